@@ -1,6 +1,7 @@
-//! The static agents as a part of this program.
+//! The statically linked agents that are embedded in this program.
 
-/// Packed agents by architecture: in release builds (build.rs). Other builds look for them beside the program.
+/// The packed agents by architecture. `build.rs` embeds them only in release builds. Other builds
+/// look for them next to the program.
 pub static EMBEDDED_AGENTS: &[(&str, &[u8])] = &[
     #[cfg(embedded_agent)]
     ("x86_64", include_bytes!(env!("KOPSRUN_AGENT_X86_64"))),

@@ -1,6 +1,6 @@
-//! kopsrun: an Ansible-style orchestrator for the life of Kubernetes clusters, over SSH.
+//! kopsrun: an Ansible-style orchestrator for the lifecycle of Kubernetes clusters, over SSH.
 //!
-//! The map of the rooms, who may call whom and the flow of one command are in ARCHITECTURE.md.
+//! ARCHITECTURE.md describes the modules, which of them may call which, and the flow of a command.
 //!
 //! ```
 //! use kopsrun::language::inventory::Inventory;

@@ -1,10 +1,10 @@
-//! Ansible's programs by name: `ansible-playbook site.yml` through a link to kopsrun, or `kopsrun ansible-playbook
-//! site.yml`, is `kopsrun play site.yml`.
+//! Support for the names of Ansible's programs. `ansible-playbook site.yml` (through a link to
+//! kopsrun) and `kopsrun ansible-playbook site.yml` both mean `kopsrun play site.yml`.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-/// Ansible's programs and the verbs that take their arguments.
+/// The name of each Ansible program, with the kopsrun command that takes its arguments.
 const PROGRAMS: [(&str, &str); 5] = [
     ("ansible-playbook", "play"),
     ("ansible-vault", "vault"),
@@ -16,7 +16,8 @@ const PROGRAMS: [(&str, &str); 5] = [
 /// The values of `--output` and `-o` that choose a format.
 const FORMATS: [&str; 4] = ["text", "table", "json", "yaml"];
 
-/// Whether kopsrun stands in for one of Ansible's programs, whose options and exit codes then apply.
+/// Returns whether kopsrun was called by the name of an Ansible program. The options and exit codes
+/// of that program then apply.
 pub(crate) fn is_ansible(words: &[OsString]) -> bool {
     verb_of_link(words).is_some() || words.get(1).is_some_and(|word| verb_of(word).is_some())
 }
@@ -30,7 +31,7 @@ fn verb_of_link(words: &[OsString]) -> Option<&'static str> {
     verb_of(Path::new(words.first()?).file_name()?)
 }
 
-/// Puts the verb in the place of Ansible's program.
+/// Rewrites a command line that names an Ansible program so that it has the kopsrun command.
 pub(super) fn translate_program(words: &mut Vec<OsString>) {
     if let Some(verb) = verb_of_link(words) {
         words.insert(1, verb.into());
@@ -41,11 +42,15 @@ pub(super) fn translate_program(words: &mut Vec<OsString>) {
     }
 }
 
-/// `--output` of ansible-vault and ansible-inventory names a file, and `-o` of ansible means one line a host. Both choose the
-/// format where the name of one follows, but not under Ansible's names: `decrypt --output text` would decrypt in place.
+/// Rewrites Ansible's options that conflict with kopsrun's `--output` and `-o`.
+///
+/// `--output` of ansible-vault and ansible-inventory names a file, and `-o` of ansible means one
+/// line per host. Both select the output format if a format name follows, except when kopsrun is
+/// called by an Ansible name: there, `decrypt --output text` must not decrypt in place.
 pub(super) fn translate_options(words: &mut [OsString], is_ansible: bool) {
     let texts: Vec<String> = words.iter().map(|w| w.to_string_lossy().into()).collect();
     let text = |at: usize| texts.get(at).map_or("", String::as_str);
+
     let options = words.iter_mut().enumerate().skip(2);
     for (at, word) in options.take_while(|(at, _)| text(*at) != "--") {
         let is_format = !is_ansible && FORMATS.contains(&text(at + 1));

@@ -1,4 +1,5 @@
-//! The setting `ansible_semantics`, or else what the collection of a playbook requires.
+//! Selects the ansible-core release to follow: from the setting `ansible_semantics`, or else from
+//! the requirement of the playbook's collection.
 
 use super::context::CommandContext;
 use super::warnings;
@@ -6,19 +7,22 @@ use crate::language::semantics::{AnsibleSemantics, release_for_kubespray, requir
 use crate::runner::{PlaySource, PlaybookRequest};
 use std::path::{Path, PathBuf};
 
-/// The meaning of templates for the whole run. A choice that nobody has typed is reported.
+/// Returns the template semantics for the whole run. Shows a warning if it selects 2.19 although
+/// the operator has not configured that.
 pub(super) fn semantics(request: &PlaybookRequest, context: &CommandContext) -> AnsibleSemantics {
     let playbooks = match (&*context.config.text("ANSIBLE_SEMANTICS"), &request.source) {
         ("2.19", _) => return AnsibleSemantics::Core219,
         ("2.18", _) | (_, PlaySource::Task { .. }) => return AnsibleSemantics::Core218,
         (_, PlaySource::Playbooks(playbooks)) => playbooks,
     };
+
     for playbook in playbooks {
         let mut dirs = collection_candidates(playbook, request).into_iter();
         let Some((requirement, dir)) = dirs.find_map(|dir| Some((requires_ansible(&dir)?, dir)))
         else {
             continue;
         };
+
         let semantics = AnsibleSemantics::from_requirement(&requirement);
         if semantics == AnsibleSemantics::Core219 {
             let text = format!(
@@ -34,7 +38,8 @@ pub(super) fn semantics(request: &PlaybookRequest, context: &CommandContext) -> 
     AnsibleSemantics::Core218
 }
 
-/// The release that `ansible_version` names for a playbook of kubespray, unless the operator has chosen one.
+/// Returns the release that `ansible_version` reports to a kubespray playbook. Returns `None` for
+/// other playbooks, and if the operator has set `ansible_semantics`.
 pub(super) fn older_release(
     request: &PlaybookRequest,
     context: &CommandContext,
@@ -45,17 +50,20 @@ pub(super) fn older_release(
     if context.config.text("ANSIBLE_SEMANTICS") != "auto" {
         return None;
     }
+
     let mut dirs = playbooks
         .iter()
         .flat_map(|playbook| collection_candidates(playbook, request));
     dirs.find_map(|dir| release_for_kubespray(&dir))
 }
 
-/// The directories around a playbook file, nearest first, or those that `namespace.collection.playbook` may mean.
+/// Returns the directories that may be the playbook's collection: the ancestors of a playbook file,
+/// nearest first, or the directories to which `namespace.collection.playbook` may refer.
 fn collection_candidates(playbook: &Path, request: &PlaybookRequest) -> Vec<PathBuf> {
     if let Ok(file) = playbook.canonicalize() {
         return file.ancestors().skip(1).map(Path::to_owned).collect();
     }
+
     let name = playbook.file_name().unwrap_or_default().to_string_lossy();
     let inside: PathBuf = name.split('.').take(2).collect();
     let beside = PathBuf::from("collections");

@@ -1,4 +1,4 @@
-//! Where copies of backup sets lie: as it was typed, else as the inventory says.
+//! The stores for copies of backup sets: from the command line, or else from the inventory.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -15,23 +15,24 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The variable of the group `all` that names stores: one, or a list.
+/// The variable of the group `all` that names one store or a list of stores.
 pub(crate) const VARIABLE: &str = "kopsrun_stores";
 
-/// From a host's name to the way to it.
+/// A function that returns the connection to the host with the given name.
 type StoreRoute<'a> = dyn Fn(&str) -> Result<HostLink, CliFailure> + 'a;
 
-/// Stores by their names. `reach` gives the hosts of SFTP.
+/// Opens the named stores. `reach` provides the connections to the hosts of SFTP stores.
 pub(crate) fn open(
     names: &[String],
     reach: &StoreRoute<'_>,
     context: &CommandContext,
 ) -> Result<Vec<Arc<dyn BackupStore>>, CliFailure> {
-    let one = |text: &String| {
+    let open_store = |text: &String| {
         let text = context.path(Path::new(text));
         let place = StoreLocation::parse(&text.to_string_lossy(), &context.directory)
             .map_err(|why| CliFailure::new(ExitKind::Input, why))?;
         let name = place.to_string();
+
         Ok::<Arc<dyn BackupStore>, CliFailure>(match place {
             StoreLocation::Directory(path) => Arc::new(DirectoryStore::new(path)),
             StoreLocation::Sftp { host, path } => {
@@ -53,10 +54,11 @@ pub(crate) fn open(
             }
         })
     };
-    names.iter().map(one).collect()
+
+    names.iter().map(open_store).collect()
 }
 
-/// Names in the value of the variable.
+/// Returns the store names in the value of [`VARIABLE`]. The list is empty if it is not set.
 pub(crate) fn names(value: Option<Value>) -> Vec<String> {
     match value {
         None | Some(Value::None | Value::Undefined(_)) => Vec::new(),
@@ -66,12 +68,13 @@ pub(crate) fn names(value: Option<Value>) -> Vec<String> {
                 .unwrap_or_else(std::sync::PoisonError::into_inner);
             list.iter().map(Value::to_text).collect()
         }
-        Some(one) => vec![one.to_text()],
+        Some(name) => vec![name.to_text()],
     }
 }
 
 impl OperationArgs {
-    /// The name as it was typed; for `latest`, that of the newest set with a snapshot. With an inventory, only its cluster's sets count.
+    /// Resolves `latest` to the name of the newest backup set that has a snapshot, and returns any
+    /// other name unchanged. With an inventory, only the sets of its cluster are considered.
     pub(crate) fn resolve_set(
         &self,
         typed: &str,
@@ -80,6 +83,7 @@ impl OperationArgs {
         if typed != "latest" {
             return Ok(typed.to_owned());
         }
+
         let has_inventory = !context.named_sources(&self.hosts).is_empty();
         let site = has_inventory.then(|| self.site(context)).transpose()?;
         let places = self.places(context)?;
@@ -99,12 +103,13 @@ impl OperationArgs {
             .collect()
     }
 
-    /// Where sets lie, for commands that work without an inventory too.
+    /// Returns the locations of backup sets, for commands that also work without an inventory.
     pub(crate) fn places(&self, context: &CommandContext) -> Result<BackupLocations, CliFailure> {
         if !context.named_sources(&self.hosts).is_empty() {
             return Ok(self.site(context)?.places());
         }
-        let nobody = |host: &str| {
+
+        let refuse_host = |host: &str| {
             Err(CliFailure::new(
                 ExitKind::Input,
                 format!("an inventory is needed to connect to {host}"),
@@ -113,57 +118,65 @@ impl OperationArgs {
         };
         Ok(BackupLocations {
             here: self.backups(context),
-            stores: open(&self.stores, &nobody, context)?,
+            stores: open(&self.stores, &refuse_host, context)?,
         })
     }
 }
 
+/// The S3 settings by lowercase variable name, and the content of the CA bundle if one is set.
 type AwsSettings = (BTreeMap<String, String>, Option<Vec<u8>>);
 
-/// Settings of S3 as AWS' own programs find them: the environment, then the files in `~/.aws`. A profile or region that
-/// the store's name has wins.
+/// Finds the S3 settings as the AWS tools do: in the environment, then in the files in `~/.aws`.
+/// A profile, region or endpoint in the store's name (`named`) takes precedence.
 fn aws(named: &BTreeMap<String, String>, context: &CommandContext) -> Result<AwsSettings, String> {
     let environment = context.environment.iter();
     let mut settings: BTreeMap<String, String> = environment
         .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty())
         .map(|(name, value)| (name.to_ascii_lowercase(), value.clone()))
         .collect();
+
     let profile = named.get("profile").map(String::as_str);
     let asked = profile.or_else(|| context.variable("AWS_PROFILE"));
     let files = profile_of(asked.unwrap_or("default"), context)?;
-    if let (Some(name), true) = (asked, files.is_empty()) {
+    if let Some(name) = asked
+        && files.is_empty()
+    {
         return Err(format!(
             "there is no profile '{name}' in the AWS config or credentials file"
         ));
     }
+
     if profile.is_some() || !settings.contains_key("aws_access_key_id") {
         for name in ["access_key_id", "secret_access_key", "session_token"] {
             settings.remove(&format!("aws_{name}"));
         }
     }
-    let keys = settings.contains_key("aws_access_key_id");
+    let has_keys = settings.contains_key("aws_access_key_id");
     for (name, value) in files {
-        // Half of a pair from here and half from there fits nothing.
-        let secret = name.contains("key") || name.contains("token");
-        if !(secret && keys) {
+        // Don't mix credentials from the environment and from the files: they would not match.
+        let is_secret = name.contains("key") || name.contains("token");
+        if !(is_secret && has_keys) {
             settings.entry(name).or_insert(value);
         }
     }
-    for (name, own) in [
+
+    for (name, setting) in [
         ("region", "aws_region"),
         ("endpoint", "aws_endpoint_url_s3"),
     ] {
         if let Some(value) = named.get(name) {
-            settings.insert(own.to_owned(), value.clone());
+            settings.insert(setting.to_owned(), value.clone());
         }
     }
+
     let authorities = settings.get("aws_ca_bundle").map(|file| {
         std::fs::read(context.path(Path::new(file))).map_err(|why| format!("{file}: {why}"))
     });
     Ok((settings, authorities.transpose()?))
 }
 
-/// What the files of AWS say of a profile, under the names that its variables have.
+/// Reads the settings of `profile` from the AWS credentials and config files. The keys are the
+/// lowercase names of the corresponding environment variables.
 fn profile_of(profile: &str, context: &CommandContext) -> Result<BTreeMap<String, String>, String> {
     const KNOWN: [&str; 6] = [
         "aws_access_key_id",
@@ -173,6 +186,7 @@ fn profile_of(profile: &str, context: &CommandContext) -> Result<BTreeMap<String
         "endpoint_url",
         "ca_bundle",
     ];
+
     let mut found = BTreeMap::new();
     for (variable, usual) in [
         ("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials"),
@@ -184,6 +198,7 @@ fn profile_of(profile: &str, context: &CommandContext) -> Result<BTreeMap<String
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
             text => text.map_err(|why| format!("{}: {why}", path.display()))?,
         };
+
         let entries = super::config::ini::parse(&text, &path)
             .map_err(|fault| format!("{}: {}", path.display(), fault.message))?;
         for entry in entries {

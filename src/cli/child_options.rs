@@ -1,4 +1,5 @@
-//! The options with which a scheduled job, `serve` and `heal` start kopsrun again. None that was accepted may be dropped.
+//! The options that a scheduled job, `serve` and `heal` pass to the kopsrun processes they start.
+//! No option that was accepted may be dropped.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -7,10 +8,11 @@ use super::vault_secrets::VaultSecretArgs;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-/// Each option is one word: `--name=value`.
+/// The options for child processes. Each option is a single argument: `--name=value`.
 pub(crate) struct ChildOptions {
     pub for_operations: Vec<String>,
-    /// Without the options for backups and for Kubernetes, which `play`, `exec` and `facts` don't take.
+    /// The options without those for backups and Kubernetes, which `play`, `exec` and `facts` don't
+    /// accept.
     #[cfg_attr(
         not(feature = "daemons"),
         expect(dead_code, reason = "only the daemons start plays")
@@ -18,7 +20,7 @@ pub(crate) struct ChildOptions {
     pub for_plays: Vec<String>,
 }
 
-/// A command line in the making.
+/// A builder for the options of a command line.
 pub(super) struct OptionWords<'a> {
     context: &'a CommandContext,
     pub words: Vec<String>,
@@ -106,7 +108,7 @@ impl<'a> OptionWords<'a> {
             ask_pass,
             connection_password_file,
             forks,
-            // Consent is for the key that the host has now. It must not hold for every later run.
+            // The consent applies only to the host's current key, not to the keys of later runs.
             accept_new_host_key: _,
         } = args;
         refuse_prompt(*ask_pass, "--ask-pass", "--connection-password-file")?;

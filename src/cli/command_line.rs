@@ -1,10 +1,11 @@
-//! The command line before it is parsed and as it is recorded: options may stand in front of the command.
+//! Normalizes the command line for parsing and for run records. Options may precede the command.
 
 use super::ansible_argv;
 use clap::Command;
 use std::ffi::OsString;
 
-/// The program, the command with its subcommands, then all options, spelled as the grammar takes them.
+/// Returns the arguments in the order and spelling that the parser expects: the program, the
+/// command with its subcommands, then all options.
 pub(crate) fn normalize(
     grammar: &Command,
     words: impl IntoIterator<Item = OsString>,
@@ -17,12 +18,18 @@ pub(crate) fn normalize(
     words
 }
 
-/// `-i` is dropped where the command has no inventory, so that `alias k='kopsrun -i prod.yml'` works for all commands.
+/// Moves the options that precede the command behind it. Drops `-i` if the command takes no
+/// inventory, so that `alias k='kopsrun -i prod.yml'` works for all commands.
 fn move_options_back(grammar: &Command, words: Vec<OsString>) -> Vec<OsString> {
     let mut words = words.into_iter().peekable();
     let mut line: Vec<OsString> = words.next().into_iter().collect();
-    let (mut command, mut inventory, mut output) = (grammar, Vec::new(), Vec::new());
-    while let Some(word) = words.peek().filter(|_| command.has_subcommands()) {
+    let mut command = grammar;
+    let mut inventory = Vec::new();
+    let mut output = Vec::new();
+
+    while command.has_subcommands()
+        && let Some(word) = words.peek()
+    {
         let word = word.to_string_lossy().into_owned();
         let (target, count) = match (command.find_subcommand(&word), word.as_str()) {
             (Some(subcommand), _) => {
@@ -40,6 +47,7 @@ fn move_options_back(grammar: &Command, words: Vec<OsString>) -> Vec<OsString> {
         };
         target.extend(words.by_ref().take(count));
     }
+
     let mut options = command.get_arguments();
     if options.any(|option| option.get_long() == Some("inventory")) {
         line.extend(inventory);
@@ -51,7 +59,8 @@ fn starts_with_any(word: &str, prefixes: &[&str]) -> bool {
     prefixes.iter().any(|prefix| word.starts_with(prefix))
 }
 
-/// The arguments of a run record, from a normalized command line: all that follows the first word of the command.
+/// Returns the arguments for a run record: all that follows the first word of the command in a
+/// normalized command line.
 pub(crate) fn record_arguments(words: &[OsString]) -> Vec<String> {
     let words = words.iter().skip(2);
     words.map(|word| word.to_string_lossy().into()).collect()

@@ -1,6 +1,8 @@
-//! What `kopsrun lint` may touch, as a list of what is allowed. Its input may be a stranger's merge request.
+//! Confines `kopsrun lint` to an allowlist of paths, because its input may be an untrusted merge
+//! request.
 //!
-//! The kernel keeps the list, also for the Python that is started: <https://docs.kernel.org/userspace-api/landlock.html>.
+//! The kernel enforces the list, also for the Python processes that lint starts:
+//! <https://docs.kernel.org/userspace-api/landlock.html>.
 
 use super::config::SettingOrigin;
 use super::context::CommandContext;
@@ -8,7 +10,7 @@ use super::failure::{CliFailure, ExitKind};
 use super::{run_playbooks, warnings};
 use std::path::{Path, PathBuf};
 
-/// The variables of the environment that stay. None of them is a secret.
+/// Returns whether lint keeps this environment variable. None of the kept variables is a secret.
 pub(super) fn keeps_variable(name: &str) -> bool {
     const NAMES: [&str; 15] = [
         "ANSIBLE_CONFIG",
@@ -31,8 +33,9 @@ pub(super) fn keeps_variable(name: &str) -> bool {
     NAMES.contains(&name) || name.starts_with("ANSIBLE_") && is_search_path.contains(&true)
 }
 
-/// Runs `work` in a thread that can write nothing, and read only the repositories of the current directory and of the `playbooks`, the
-/// `named` files, installed roles and collections, and Python. Where the system can't enforce that, it warns.
+/// Runs `action` in a thread that can write only to a temporary directory. The thread can read only
+/// the repositories of the current directory and of the `playbooks`, the `named` files, installed
+/// roles and collections, and Python. Warns if the system can't enforce that.
 pub(crate) fn to_reading<T: Send>(
     playbooks: &[PathBuf],
     named: &[PathBuf],
@@ -43,6 +46,7 @@ pub(crate) fn to_reading<T: Send>(
         let message = format!("lint can't restrict its own rights: {error}");
         CliFailure::new(ExitKind::Broken, message)
     };
+
     // ansible-core doesn't start without a directory to write to.
     let scratch = tempfile::tempdir().map_err(|error| failed(error.to_string()))?;
     let mut environment = (*context.environment).clone();
@@ -52,6 +56,7 @@ pub(crate) fn to_reading<T: Send>(
     environment.insert("ANSIBLE_LOG_PATH".to_owned(), "/dev/null".to_owned());
     environment.insert("PYTHONDONTWRITEBYTECODE".to_owned(), "1".to_owned());
     context.ansible().set_environment(environment);
+
     let rights = ReadingRights {
         repositories: repositories(playbooks, context),
         installed: [
@@ -68,22 +73,26 @@ pub(crate) fn to_reading<T: Send>(
         }
         action()
     };
+
     std::thread::scope(|scope| {
-        // As much as the main thread has: playbooks nest.
+        // Use the stack size of the main thread, because playbooks can be deeply nested.
         let thread = std::thread::Builder::new().stack_size(8 << 20);
         let thread = thread.spawn_scoped(scope, confined);
         let thread = thread.map_err(|error| failed(error.to_string()))?;
-        (thread.join()).unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        thread
+            .join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
-/// The checkout that a directory is in, or else the directory itself.
+/// Returns the root of the Git checkout that contains `directory`, or else `directory` itself.
 fn repository(directory: &Path) -> PathBuf {
     let top = directory.ancestors().find(|dir| dir.join(".git").exists());
     top.unwrap_or(directory).to_owned()
 }
 
-/// A path inside the current repository adds nothing: it may be a link that leads out of it.
+/// Returns the repositories of the current directory and of the `playbooks`. A path inside a
+/// repository that is already listed adds nothing, because it may be a link that leads out of it.
 fn repositories(playbooks: &[PathBuf], context: &CommandContext) -> Vec<PathBuf> {
     let mut found = vec![repository(&context.directory)];
     for path in playbooks {
@@ -96,20 +105,23 @@ fn repositories(playbooks: &[PathBuf], context: &CommandContext) -> Vec<PathBuf>
     found
 }
 
-/// By its text alone, without a look at links.
+/// Makes `path` absolute and normalizes it as text, without following symbolic links.
 fn absolute(path: &Path, context: &CommandContext) -> PathBuf {
     let path = context.directory.join(context.path(path));
     crate::language::path::normalize(&path.to_string_lossy()).into()
 }
 
-/// The file that lint may write its report to. A link in a repository could lead anywhere.
+/// Returns the path to which lint may write its report. Refuses a path that goes through a symbolic
+/// link in a repository, because the link could lead anywhere.
 pub(crate) fn output_path(
     file: &Path,
     playbooks: &[PathBuf],
     context: &CommandContext,
 ) -> Result<PathBuf, CliFailure> {
-    let (path, tops) = (absolute(file, context), repositories(playbooks, context));
+    let path = absolute(file, context);
+    let tops = repositories(playbooks, context);
     let is_inside = |part: &&Path| tops.iter().any(|top| part.starts_with(top) && part != top);
+
     match path
         .ancestors()
         .filter(is_inside)
@@ -126,11 +138,13 @@ pub(crate) fn output_path(
     }
 }
 
-/// What may be read of a directory: all but each `.git`, which holds tokens in CI, down to this depth. None: it has no `.git`, so all
-/// of it. A rule for a link would be one for its target.
+/// Lists the paths in `directory` that may be read: everything except each `.git` down to `depth`,
+/// because `.git` holds tokens in CI. Returns `None` if there is no `.git`, so that the whole
+/// directory may be read. Symbolic links are left out: a rule for a link applies to its target.
 #[cfg(target_os = "linux")]
 fn list_without_git(directory: &Path, depth: u8) -> Option<Vec<PathBuf>> {
-    let (mut found, mut has_git) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut has_git = false;
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         match entry.file_type() {
             _ if entry.file_name() == ".git" => has_git = true,
@@ -146,7 +160,8 @@ fn list_without_git(directory: &Path, depth: u8) -> Option<Vec<PathBuf>> {
     has_git.then_some(found)
 }
 
-/// Programs, and the roles and plugins that the user has installed. The repository's own ansible.cfg adds nothing.
+/// Lists the system's programs, and the roles and plugins that the user has installed. Paths from
+/// the repository's own ansible.cfg are not included.
 fn list_installed_paths(context: &CommandContext) -> Vec<PathBuf> {
     const SYSTEM: [&str; 18] = [
         "/bin",
@@ -168,22 +183,24 @@ fn list_installed_paths(context: &CommandContext) -> Vec<PathBuf> {
         "/usr/local/lib",
         "/usr/share",
     ];
+
     let mut found: Vec<PathBuf> = SYSTEM.map(PathBuf::from).into();
     found.push(context.home.join(".local/lib"));
     found.push(context.home.join(".ansible.cfg"));
-    // A virtual environment, and the installation that its Python is a link to.
+
+    // Allow a virtual environment, and the installation to which its Python is a link.
     let python = run_playbooks::ansible_python(context);
     for python in [python.canonicalize().ok(), Some(python)].iter().flatten() {
-        let prefix = python.ancestors().nth(2).filter(|_| python.is_absolute());
-        let parts = ["bin", "lib", "lib64", "pyvenv.cfg"];
-        found.extend(
-            prefix
-                .iter()
-                .flat_map(|dir| parts.map(|part| dir.join(part))),
-        );
+        if python.is_absolute()
+            && let Some(prefix) = python.ancestors().nth(2)
+        {
+            let parts = ["bin", "lib", "lib64", "pyvenv.cfg"];
+            found.extend(parts.map(|part| prefix.join(part)));
+        }
     }
     let exported = context.variable("PYTHONPATH").into_iter();
     found.extend(exported.flat_map(std::env::split_paths));
+
     let settings = super::installed_ansible::PATH_SETTINGS.map(|(_, setting)| setting);
     let others = [
         "COLLECTIONS_PATHS",
@@ -198,6 +215,7 @@ fn list_installed_paths(context: &CommandContext) -> Vec<PathBuf> {
     };
     let settings = settings.iter().chain(&others).filter(is_users);
     found.extend(settings.flat_map(|setting| context.config.paths(setting)));
+
     found.iter().map(|path| absolute(path, context)).collect()
 }
 
@@ -210,29 +228,35 @@ struct ReadingRights {
 }
 
 impl ReadingRights {
-    /// Restricts this thread and all that it starts. False: the kernel can't.
+    /// Restricts this thread and everything that it starts. Returns false if the kernel does not
+    /// support Landlock.
     #[cfg(target_os = "linux")]
     fn enforce(&self) -> Result<bool, String> {
         use landlock::{
             ABI, Access, AccessFs, AccessNet, Ruleset, RulesetAttr, RulesetCreatedAttr,
             RulesetStatus, path_beneath_rules,
         };
-        let entries = Vec::from_iter(self.repositories.iter().flat_map(|top| {
-            // A directory that is no checkout may be a whole disk.
+
+        let entries = self.repositories.iter().flat_map(|top| {
+            // Limit the depth outside of a Git checkout: the directory may be a whole disk.
             let depth = if top.join(".git").exists() {
                 u8::MAX
             } else {
                 2
             };
             list_without_git(top, depth).unwrap_or_else(|| vec![top.clone()])
-        }));
+        });
+        let entries: Vec<PathBuf> = entries.collect();
+
         // A link in a repository may lead anywhere.
         let is_safe = |path: &&PathBuf| {
             let is_link = path.canonicalize().is_ok_and(|real| real != **path);
             !is_link || self.repositories.iter().all(|top| !path.starts_with(top))
         };
         let installed = self.installed.iter().filter(is_safe);
-        let (abi, null) = (ABI::V5, Path::new("/dev/null"));
+
+        let abi = ABI::V5;
+        let null = Path::new("/dev/null");
         let restricted = Ruleset::default()
             .handle_access(AccessFs::from_all(abi))
             .and_then(|rules| rules.handle_access(AccessNet::from_all(abi)))
@@ -248,6 +272,7 @@ impl ReadingRights {
                     ))?
                     .restrict_self()
             });
+
         let status = restricted.map_err(|error| error.to_string())?;
         Ok(status.ruleset != RulesetStatus::NotEnforced)
     }

@@ -1,4 +1,4 @@
-//! Connections as the arguments and the environment want them.
+//! Builds the connection pool from the command line, the configuration and the environment.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -15,13 +15,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pool of connections of one command.
+/// Creates the connection pool for one command.
 pub(crate) fn pool(
     args: &shared_args::ConnectionArgs,
     context: &CommandContext,
 ) -> Result<ConnectionPool, CliFailure> {
     let config = &context.config;
     let mut settings = ConnectionSettings::new(&context.home, run_record::login(context));
+
     let configured = config.integer("DEFAULT_TIMEOUT");
     let configured = configured.and_then(|seconds| u64::try_from(seconds).ok());
     let timeout = args.timeout.or(configured).unwrap_or(1);
@@ -30,6 +31,7 @@ pub(crate) fn pool(
         args.timeout.is_some() || config.given_value("DEFAULT_TIMEOUT").is_some();
     settings.parallel = context.forks(args.forks).max(64);
     settings.parallel_sockets = super::resource_limits::count_sockets(settings.parallel);
+
     settings
         .accept_new
         .extend(args.accept_new_host_key.iter().cloned());
@@ -43,6 +45,7 @@ pub(crate) fn pool(
     if !config.flag("HOST_KEY_CHECKING") {
         settings.host_key_policy = Some(HostKeyPolicy::Off);
     }
+
     let program = std::env::current_exe().map_err(|error| {
         CliFailure::new(
             ExitKind::Broken,
@@ -54,13 +57,14 @@ pub(crate) fn pool(
         program,
         args: vec!["agent".into(), "--stdio".into()],
     });
+
     if context.interactive {
         settings.prompt = Arc::new(TerminalPrompt);
     }
     Ok(ConnectionPool::new(settings))
 }
 
-/// Variables of connections that hold where the inventory names none.
+/// Returns the connection variables that apply unless the inventory sets them.
 fn variables(
     args: &shared_args::ConnectionArgs,
     context: &CommandContext,
@@ -80,6 +84,7 @@ fn variables(
         ),
         ("ansible_port", None, "DEFAULT_REMOTE_PORT"),
     ];
+
     let values = typed.into_iter().filter_map(|(name, typed, setting)| {
         let value = typed.cloned().or_else(|| config.given_value(setting))?;
         Some((name.to_owned(), value))
@@ -87,36 +92,39 @@ fn variables(
     values.filter(|(_, value)| !value.is_empty()).collect()
 }
 
-/// The agent programs that are at hand: beside this program, and the one inside of it.
+/// Returns the available agent binaries: the files next to `program`, and the embedded ones.
 fn agents(program: &Path) -> AgentBinaries {
     const PREFIX: &str = "kopsrun-agent-";
     let mut agents = AgentBinaries::default();
     let beside = program
         .parent()
         .and_then(|directory| std::fs::read_dir(directory).ok());
-    // It runs as root on every host: only who owns this program may have put it there.
+
+    // The agent runs as root on every host, so it must belong to root or to this program's owner.
     let owner = |path: &Path| std::fs::metadata(path).map(|meta| meta.uid()).ok();
-    let ours = |path: &Path| {
+    let is_trusted = |path: &Path| {
         let uid = owner(path);
         uid.is_some() && (uid == Some(0) || uid == owner(program))
     };
+
     for entry in beside.into_iter().flatten().flatten() {
         if let Some(arch) = entry
             .file_name()
             .to_str()
             .and_then(|name| name.strip_prefix(PREFIX))
-            .filter(|_| ours(&entry.path()))
+            && is_trusted(&entry.path())
         {
             agents.add(arch, AgentProgram::File(entry.path()));
         }
     }
+
     for &(arch, bytes) in crate::embedded_agent::EMBEDDED_AGENTS {
         agents.add(arch, AgentProgram::Embedded(bytes));
     }
     agents
 }
 
-/// Asks at the terminal.
+/// Asks for SSH passphrases and host key confirmations on the terminal.
 struct TerminalPrompt;
 
 impl SshPrompt for TerminalPrompt {

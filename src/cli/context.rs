@@ -1,4 +1,4 @@
-//! Everything that kopsrun takes from its surroundings, read once.
+//! The environment, configuration and terminal state of a command, read once at its start.
 
 use super::config::AnsibleConfig;
 use super::failure::{CliFailure, ExitKind};
@@ -32,44 +32,45 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio_util::sync::CancellationToken;
 
-/// The surroundings of one command.
+/// The environment, configuration and output options of one command.
 pub(crate) struct CommandContext {
     pub environment: Arc<BTreeMap<String, String>>,
-    /// What was typed after the verb, options that came before it included.
+    /// The arguments after the command's name, including the options that were typed before it.
     pub typed: Vec<String>,
-    /// kopsrun was called by the name of one of Ansible's programs.
+    /// True if kopsrun was called by the name of one of Ansible's programs.
     pub as_ansible: bool,
-    /// ansible.cfg and ANSIBLE_* variables.
+    /// The settings from ansible.cfg and from `ANSIBLE_*` variables.
     pub config: AnsibleConfig,
     pub home: PathBuf,
     pub directory: PathBuf,
     pub format: OutputFormat,
-    /// What machines get is written as YAML.
+    /// Write machine-readable output as YAML instead of JSON.
     pub yaml: bool,
-    /// Results take one line a host.
+    /// Print results with one line per host.
     pub one_line: bool,
-    /// Runs tell only what fails.
+    /// Report only the failures of a run.
     pub quiet: bool,
     pub verbosity: u8,
     pub color: bool,
-    /// Standard output is a terminal.
+    /// True if standard output is a terminal.
     pub terminal: bool,
-    /// A person can answer questions.
+    /// True if standard input and standard error are terminals, so that prompts can be answered.
     pub interactive: bool,
-    /// Cancelled by Ctrl-C and SIGTERM.
+    /// The token that Ctrl-C and SIGTERM cancel.
     pub cancel: CancellationToken,
     pub(super) runtime: CommandRuntime,
     keyring: OnceLock<Arc<VaultKeyring>>,
     ansible: OnceLock<Arc<InstalledAnsible>>,
-    /// Set by the command that runs playbooks.
+    /// The Python callback plugins. The command that runs playbooks sets them.
     pub python_callbacks: OnceLock<super::python_callbacks::PythonCallbacks>,
-    /// Asked for once, whoever needs it first.
+    /// The SSH password. It is asked for only once, on first use.
     login_password: OnceLock<Option<Secret<String>>>,
-    /// Only files are read: what settings name isn't run. For those who look at what others have written.
+    /// Only read files, and run no program that the settings name. This is for commands that
+    /// inspect untrusted input.
     pub only_reads: bool,
-    /// Warnings that were shown: each is shown once.
+    /// The warnings that were already shown, so that each is shown only once.
     pub warned: Mutex<BTreeSet<String>>,
-    /// `log_path`, once a command has opened it.
+    /// The log file of the setting `log_path`, once a command has opened it.
     pub(super) log: OnceLock<super::log_file::LogFile>,
 }
 
@@ -83,6 +84,7 @@ impl CommandContext {
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .filter(|(name, _)| !only_reads || super::confine::keeps_variable(name))
             .collect();
+
         let terminal = io::stdout().is_terminal();
         crate::output::result_text::set_terminal(terminal || io::stderr().is_terminal());
         // `watch` gives its command a pipe, and its width in COLUMNS.
@@ -90,6 +92,7 @@ impl CommandContext {
         if let Some(columns) = terminal_width(terminal).or_else(exported) {
             table::fit_to(columns);
         }
+
         let directory = std::env::current_dir().map_err(|error| {
             CliFailure::new(
                 ExitKind::Broken,
@@ -100,6 +103,7 @@ impl CommandContext {
             .get("HOME")
             .map_or_else(|| PathBuf::from("/root"), PathBuf::from);
         let config = AnsibleConfig::load(&environment, &directory, &home)?;
+
         let color = match output.color {
             ColorWhen::Always => true,
             ColorWhen::Never => false,
@@ -115,10 +119,12 @@ impl CommandContext {
             }
             ColorWhen::Auto => terminal,
         };
+
         let configured = config
             .integer("DEFAULT_VERBOSITY")
             .and_then(|level| u8::try_from(level).ok());
         let verbosity = output.verbose.max(configured.unwrap_or(0));
+
         Ok(Self {
             typed,
             as_ansible: false,
@@ -156,7 +162,8 @@ impl CommandContext {
             .filter(|value| !value.is_empty())
     }
 
-    /// How runs are drawn; those of plays by the callback that settings name, which may not be there.
+    /// Returns the style in which a run is printed. With `plays`, it follows the configured stdout
+    /// callback, and it is an error if that callback does not exist.
     pub(crate) fn style(&self, plays: bool) -> Result<TextStyle, CliFailure> {
         let callbacks = if plays {
             output_settings::settings(self)?
@@ -173,39 +180,41 @@ impl CommandContext {
         })
     }
 
-    /// Columns of standard output, one less than it has; those of Ansible where it is no terminal.
+    /// Returns the width for output: one column less than the terminal has, but at least Ansible's
+    /// default width, which also applies without a terminal.
     pub(crate) fn columns(&self) -> usize {
         terminal_width(self.terminal)
             .map_or(0, |columns| columns - 1)
             .max(warnings::COLUMNS)
     }
 
-    /// Where state is kept that outlives a command: records of runs, facts, backups.
+    /// Returns the directory for state that outlives a command: run records, facts and backups.
     ///
-    /// `$XDG_STATE_HOME/kopsrun`, or `~/.local/state/kopsrun`.
+    /// It is `$XDG_STATE_HOME/kopsrun`, or else `~/.local/state/kopsrun`.
     pub(crate) fn state(&self) -> PathBuf {
         self.variable("XDG_STATE_HOME")
             .map_or_else(|| self.home.join(".local/state"), PathBuf::from)
             .join("kopsrun")
     }
 
-    /// What encrypts and opens backup sets when no option says otherwise.
+    /// Returns the directory of the key that encrypts and decrypts backup sets by default.
     pub(crate) fn backup_key(&self) -> KeyDirectory {
         KeyDirectory::in_state(&self.state())
     }
 
-    /// The scheduled backups of this user.
+    /// Returns the directory of this user's scheduled backups.
     pub(crate) fn schedules(&self) -> JobDirectory {
         JobDirectory(self.state().join("schedules"))
     }
 
-    /// The inventory that was named; without a name, that of the settings, else the first of the usual ones.
+    /// Loads the inventory that the command line names, or else the one that the settings name, or
+    /// else the first default file that exists.
     pub(crate) fn inventory(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
         self.read_inventory(hosts, &self.sources(hosts)?, BrokenSourcePolicy::Fails, &[])
     }
 
-    /// The same as operations see it: with kubespray's derived groups, and with the variables of all hosts read, so that an operation
-    /// doesn't stop halfway for a missing password.
+    /// Loads the inventory for an operation, with kubespray's derived groups. Reads the variables
+    /// of all hosts now, so that the operation doesn't stop halfway for a missing vault password.
     pub(crate) fn whole_inventory(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
         let sources = self.sources(hosts)?;
         let inventory =
@@ -215,8 +224,8 @@ impl CommandContext {
         Ok(inventory)
     }
 
-    /// The same for commands that may work on this machine alone, as Ansible's do: without any inventory there is
-    /// only the implicit localhost.
+    /// Loads the inventory for commands that can work on the controller alone, as Ansible's can.
+    /// Without any inventory, there is only the implicit localhost.
     pub(crate) fn inventory_or_none(&self, hosts: &HostArgs) -> Result<Arc<Inventory>, CliFailure> {
         let sources = self.named_sources(hosts);
         let broken = if self.config.flag("INVENTORY_ANY_UNPARSED_IS_FAILED") {
@@ -226,12 +235,14 @@ impl CommandContext {
         } else {
             BrokenSourcePolicy::Warns
         };
+
         let inventory = self.read_inventory(hosts, &sources, broken, &[]);
         let inventory = inventory.map_err(|failure| CliFailure {
-            // The code of ansible-playbook for sources that may not be broken.
+            // Use the exit code of ansible-playbook for a source that fails to parse.
             kind: ExitKind::Error,
             ..failure
         })?;
+
         warnings::show_of_group_names(&inventory, self);
         let nothing = sources.is_empty() || inventory.nothing_read;
         if nothing && self.config.flag("INVENTORY_UNPARSED_WARNING") {
@@ -266,6 +277,7 @@ impl CommandContext {
             derived_groups,
             program: (!self.only_reads).then(|| run_programs::runner(self)),
         };
+
         let inventory = Arc::new(Inventory::load_with(sources, settings)?);
         for warning in &inventory.warnings {
             warnings::show_fault(warning, self);
@@ -273,7 +285,8 @@ impl CommandContext {
         Ok(inventory)
     }
 
-    /// The setting `precedence`, without the words that Ansible doesn't know either.
+    /// Parses the setting `precedence`. Entries that are unknown to Ansible too are skipped with a
+    /// warning.
     fn group_precedence(&self) -> Vec<GroupVarsSource> {
         let known = |word: &String| {
             let source = GroupVarsSource::from_word(word);
@@ -287,13 +300,15 @@ impl CommandContext {
         words.iter().filter_map(known).collect()
     }
 
-    /// The ansible-core of the controller. The whole command shares its one process, which starts on first use.
+    /// Returns the ansible-core of the controller. The whole command shares one process of it,
+    /// which starts on first use.
     pub(crate) fn ansible(&self) -> &Arc<InstalledAnsible> {
         let describe = || Arc::new(super::installed_ansible::describe(self));
         self.ansible.get_or_init(describe)
     }
 
-    /// Makes the plugins and collections beside playbooks known. As in Ansible, inventories can use them too.
+    /// Registers the plugins and collections next to the playbooks. As in Ansible, inventories can
+    /// use them too.
     pub(crate) fn add_playbook_dirs(&self, playbooks: &[PathBuf]) {
         for playbook in playbooks {
             let playbook = self.directory.join(self.path(playbook));
@@ -302,12 +317,12 @@ impl CommandContext {
         }
     }
 
-    /// `hash_behaviour=merge`.
+    /// Returns whether `hash_behaviour=merge` is configured.
     pub(crate) fn merge_hashes(&self) -> bool {
         self.config.text("DEFAULT_HASH_BEHAVIOUR") == "merge"
     }
 
-    /// The secrets of vaults; people are asked once.
+    /// Loads the vault secrets. Later calls reuse them, so that the operator is asked only once.
     pub(crate) fn unlock(
         &self,
         secrets: &VaultSecretArgs,
@@ -319,7 +334,7 @@ impl CommandContext {
         Ok(Arc::clone(self.keyring.get_or_init(|| ring)))
     }
 
-    /// The secrets that were unlocked; none before that.
+    /// Returns the vault secrets that [`Self::unlock`] has loaded, or an empty keyring before that.
     pub(crate) fn keyring(&self) -> Arc<VaultKeyring> {
         self.keyring.get().cloned().unwrap_or_default()
     }
@@ -337,6 +352,8 @@ impl CommandContext {
         Ok(sources)
     }
 
+    /// Returns the inventory sources from the command line, or else from the settings, or else the
+    /// first default file that exists. The list is empty if there is none.
     pub(crate) fn named_sources(&self, hosts: &HostArgs) -> Vec<PathBuf> {
         const USUAL: [&str; 5] = [
             "inventory.yml",
@@ -345,12 +362,14 @@ impl CommandContext {
             "inventory/hosts.yml",
             "inventory",
         ];
+
         if !hosts.inventory.is_empty() {
             let typed = hosts.inventory.iter();
             return typed.map(|path| self.path(path)).collect();
         }
+
         if let Some(text) = self.config.given_value("DEFAULT_HOST_LIST") {
-            // A list of hosts (`h1,h2,`) isn't a list of paths.
+            // A list of hosts (`h1,h2,`) must not be split into paths.
             let list = text.contains(',')
                 && !text
                     .split(',')
@@ -361,9 +380,10 @@ impl CommandContext {
                 self.config.paths("DEFAULT_HOST_LIST")
             };
         }
+
         let system = PathBuf::from(inventory::SYSTEM_INVENTORY);
         if self.as_ansible {
-            // Also if it is missing: `group_vars/` beside it still count.
+            // Use it even if it is missing: a `group_vars/` next to it still applies.
             return vec![system];
         }
         let usual = USUAL.iter().map(PathBuf::from);
@@ -371,7 +391,7 @@ impl CommandContext {
         found.into_iter().collect()
     }
 
-    /// Writes text to standard output. A reader that went away is no error.
+    /// Writes text to standard output. A broken pipe is not an error.
     pub(crate) fn print(&self, text: &str) -> Result<(), CliFailure> {
         let _pause = super::live_output::pause();
         match io::stdout()
@@ -386,17 +406,17 @@ impl CommandContext {
         }
     }
 
-    /// The same for a report, in colour where that is wanted.
+    /// Writes a report to standard output, in colour if colour is enabled.
     pub(crate) fn print_report(&self, report: &ReportText) -> Result<(), CliFailure> {
         self.print(&report.paint(AnsiPainter { on: self.color }))
     }
 
-    /// What a line of JSON begins with, so that a stream of them is YAML too where that is wanted.
+    /// Returns the prefix that turns a stream of JSON lines into YAML, if YAML output is selected.
     pub(crate) fn line_begin(&self) -> &'static str {
         if self.yaml { "--- " } else { "" }
     }
 
-    /// Writes a document for machines, over several lines.
+    /// Writes a machine-readable document as indented JSON, or as YAML if that is selected.
     pub(crate) fn print_json(&self, document: &serde_json::Value) -> Result<(), CliFailure> {
         if self.yaml {
             self.print(&to_nice_yaml(&Value::from_json(document))?)
@@ -421,7 +441,7 @@ impl CommandContext {
             })
     }
 
-    /// The login password, from a file or a person.
+    /// Returns the SSH password from a file or from a prompt, or `None` if neither is configured.
     pub(crate) fn login_password(
         &self,
         args: &ConnectionArgs,
@@ -429,6 +449,7 @@ impl CommandContext {
         if let Some(known) = self.login_password.get() {
             return Ok(known.clone());
         }
+
         let config = &self.config;
         let file = args.connection_password_file.as_deref();
         let file = file.map(|path| self.path(path));
@@ -445,7 +466,8 @@ impl CommandContext {
         args.ask_pass || self.config.flag("DEFAULT_ASK_PASS")
     }
 
-    /// How users are changed on hosts. Passwords are asked for, that of the login first, as Ansible does.
+    /// Returns the settings for privilege escalation. If passwords are prompted for, the SSH
+    /// password comes first, as in Ansible.
     pub(crate) fn escalation(
         &self,
         connection: &ConnectionArgs,
@@ -453,6 +475,7 @@ impl CommandContext {
     ) -> Result<BecomeSettings, CliFailure> {
         let config = &self.config;
         let login = self.login_password(connection)?;
+
         let file = args
             .become_password_file
             .as_deref()
@@ -463,11 +486,16 @@ impl CommandContext {
             Some(file) if !args.ask_become_pass => Some(vault_secrets::password_file(&file)?),
             _ if ask && self.asks_login(connection) => {
                 let typed = self.ask_secret("BECOME password[defaults to SSH password]")?;
-                login.filter(|_| typed.expose().is_empty()).or(Some(typed))
+                if typed.expose().is_empty() && login.is_some() {
+                    login
+                } else {
+                    Some(typed)
+                }
             }
             _ if ask => Some(self.ask_secret("BECOME password")?),
             _ => None,
         };
+
         let typed =
             |typed: &Option<String>, name| typed.clone().or_else(|| config.given_value(name));
         Ok(BecomeSettings {
@@ -480,7 +508,8 @@ impl CommandContext {
         })
     }
 
-    /// How many hosts work at the same time: as typed, as settings say, else what this machine can do.
+    /// Returns the number of hosts to work on in parallel: from the command line, or else from the
+    /// settings, or else from the resources of the controller.
     pub(crate) fn forks(&self, typed: Option<usize>) -> usize {
         let configured = self.config.given_value("DEFAULT_FORKS");
         let configured = configured.and_then(|forks| forks.trim().parse().ok());
@@ -490,7 +519,7 @@ impl CommandContext {
             .max(1)
     }
 
-    /// A path as it was typed, with `~` resolved.
+    /// Expands a leading `~` in a path from the command line.
     pub(crate) fn path(&self, typed: &Path) -> PathBuf {
         match typed.strip_prefix("~") {
             Ok(rest) => self.home.join(rest),
@@ -498,16 +527,19 @@ impl CommandContext {
         }
     }
 
-    /// The same for a run record: it may be resumed in another directory.
+    /// Expands `~` and makes the path absolute. Run records need that, because a run may be resumed
+    /// in another directory.
     pub(crate) fn absolute_path(&self, path: &Path) -> PathBuf {
         let path = self.path(path);
         std::path::absolute(&path).unwrap_or(path)
     }
 }
 
-/// Columns of standard output, where it is a terminal that knows them.
+/// Returns the width of standard output, or `None` if it is not a terminal or reports no width.
 fn terminal_width(terminal: bool) -> Option<usize> {
-    let size = rustix::termios::tcgetwinsize(io::stdout()).ok();
-    let columns = size.filter(|_| terminal)?.ws_col;
+    if !terminal {
+        return None;
+    }
+    let columns = rustix::termios::tcgetwinsize(io::stdout()).ok()?.ws_col;
     (columns > 0).then_some(columns.into())
 }

@@ -1,4 +1,4 @@
-//! How a new backup set is encrypted: as the options say, else as was chosen once.
+//! Selects the encryption of a new backup set: from the options, or else from the stored choice.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -42,17 +42,18 @@ pub(crate) struct EncryptionArgs {
     plain: bool,
 }
 
-/// The outcome of the options and of the question.
+/// The encryption that was selected by the options or at the prompt.
 pub(crate) enum KeyChoice {
-    /// By an option.
+    /// The encryption that an option selects.
     Given(SetEncryption),
+    /// The choice that is stored in the controller's key directory.
     Own(SetEncryption, KeyDirectory),
-    /// The controller's identity is yet to be made.
+    /// The controller's identity, which has yet to be created in this directory.
     New(KeyDirectory),
 }
 
 impl EncryptionArgs {
-    /// Asks on a terminal, if nothing was ever chosen.
+    /// Selects the encryption. Prompts on a terminal if there is no option and no stored choice.
     pub(crate) fn choose_key(
         &self,
         operation: &OperationArgs,
@@ -68,6 +69,7 @@ impl EncryptionArgs {
         if let Some(passphrase) = operation.backup_keys(context)?.passphrase {
             return Ok(KeyChoice::Given(SetEncryption::Passphrase(passphrase)));
         }
+
         let own = context.backup_key();
         if context.interactive && own.active_file().is_none() {
             ask_for_key(&own)?;
@@ -78,13 +80,17 @@ impl EncryptionArgs {
         })
     }
 
-    /// The same once more, for another process.
+    /// Returns these options as arguments for another kopsrun process.
     pub(crate) fn words(&self, context: &CommandContext) -> Result<Vec<String>, CliFailure> {
         let recipients = self.read_recipients(context)?;
-        let recipients = recipients.iter().map(|key| format!("--recipient={key}"));
-        Ok(recipients
-            .chain(self.plain.then(|| "--plain".to_owned()))
-            .collect())
+        let mut words: Vec<String> = recipients
+            .iter()
+            .map(|key| format!("--recipient={key}"))
+            .collect();
+        if self.plain {
+            words.push("--plain".to_owned());
+        }
+        Ok(words)
     }
 
     fn read_recipients(&self, context: &CommandContext) -> Result<Vec<PublicKey>, CliFailure> {
@@ -99,6 +105,7 @@ impl EncryptionArgs {
                 )
             })?);
         }
+
         if let Some(file) = &self.recipients_file {
             let path = context.path(file);
             let text = std::fs::read_to_string(&path)
@@ -114,7 +121,8 @@ impl EncryptionArgs {
 }
 
 impl KeyChoice {
-    /// A new identity is announced to `sink`, so that the run record has it when nobody watches.
+    /// Returns the encryption to use, and creates the controller's identity if it is new. That is
+    /// reported to `sink`, so that the run record has it even if nobody is watching.
     pub(crate) fn encryption(&self, sink: &dyn EventSink) -> Result<SetEncryption, StepFailure> {
         match self {
             Self::Given(chosen) | Self::Own(chosen, _) => Ok(chosen.clone()),
@@ -122,7 +130,8 @@ impl KeyChoice {
         }
     }
 
-    /// For the end of a run. The controller's key is named each time: it is lost together with the controller.
+    /// Describes the encryption for the summary of a run. The controller's key is named every time,
+    /// because it is lost together with the controller.
     pub(crate) fn describe(&self) -> String {
         match self {
             Self::Given(SetEncryption::Open) => "not encrypted".to_owned(),
@@ -137,12 +146,14 @@ impl KeyChoice {
     }
 }
 
-/// Stores a passphrase or a recipient. For an identity it stores nothing.
+/// Asks how to encrypt, and stores the passphrase or the recipient. Stores nothing if the operator
+/// chooses a key on the controller.
 fn ask_for_key(own: &KeyDirectory) -> Result<(), CliFailure> {
     let unanswered = |why: io::Error| {
         CliFailure::new(ExitKind::Input, format!("no backup key was chosen: {why}"))
             .hint("to run without the question, add one of: --recipient KEY, --passphrase-file FILE, --plain")
     };
+
     let mut question = QUESTION;
     let stored = loop {
         match prompt::ask_line(question).map_err(unanswered)?.trim() {
@@ -153,6 +164,7 @@ fn ask_for_key(own: &KeyDirectory) -> Result<(), CliFailure> {
         }
     };
     stored.map_err(StepFailure::from)?;
+
     if let Some(file) = own.active_file() {
         eprintln!(
             "Stored in {}. Keep the passphrase or secret key outside the controller and the cluster: no backup set can be restored without it.",

@@ -1,4 +1,4 @@
-//! `-e`: variables above all others, in the forms that ansible-playbook takes.
+//! Extra variables (`-e`), in the forms that ansible-playbook accepts. They override all others.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -9,8 +9,10 @@ use indexmap::IndexMap;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Later ones win. `@FILE` reads YAML or JSON; text that begins with `{` or `[` is YAML; anything else is `k=v k2="v 2"`,
-/// and no path.
+/// Parses the values of `-e`. Later ones win.
+///
+/// `@FILE` reads YAML or JSON. Text that begins with `{` or `[` is YAML. Anything else is
+/// `k=v k2="v 2"`, except that a path without `@` is refused.
 pub(crate) fn parse(
     typed: &[String],
     context: &CommandContext,
@@ -26,6 +28,7 @@ pub(crate) fn parse(
             vars.insert(name, value);
         }
     };
+
     for text in typed {
         if let Some(path) = text.strip_prefix('@') {
             let path = context.path(Path::new(path));
@@ -37,6 +40,7 @@ pub(crate) fn parse(
                     faults: vec![fault],
                 }
             };
+
             let bytes = context.keyring().read(&path);
             let bytes = bytes.map_err(|error| unreadable(&error))??;
             let content =
@@ -63,6 +67,7 @@ fn mapping(text: &str, file: &Path) -> Result<IndexMap<String, Value>, CliFailur
     } else {
         yaml::parse(text, &file)?
     };
+
     for node in documents {
         let Some(entries) = node.as_map() else {
             let wrong = "extra variables must be a mapping of names to values";
@@ -85,7 +90,7 @@ fn pairs(text: &str) -> Result<IndexMap<String, Value>, CliFailure> {
             .hint("write name=value, JSON, YAML, or @FILE")
     };
     let line = playbook::inline_args::split(text, false).map_err(wrong)?;
-    // Words without `=` are passed over, as Ansible does.
+    // Words without `=` are ignored, as in Ansible.
     Ok(line
         .options
         .into_iter()

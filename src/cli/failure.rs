@@ -1,21 +1,22 @@
-//! Why a verb ended early: what is said, and the exit code.
+//! The failure of a command: its messages and its exit code.
 
 use crate::language::inventory::Inventory;
 use crate::language::source_location::Diagnostic;
 use std::process::ExitCode;
 
-/// The kinds of failure that a script may want to tell apart; the numbers are `args::EXIT_CODES`.
+/// The kinds of failure that a script may want to distinguish. `shared_args::EXIT_CODES` documents
+/// their exit codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExitKind {
-    /// kopsrun could not work.
+    /// kopsrun itself could not do its work.
     Broken,
-    /// What was asked for can't be done; Ansible's general error.
+    /// The request can't be carried out. This is Ansible's general error.
     Error,
     /// A host failed.
     Failed,
     /// A host is unreachable, or the input is wrong.
     Input,
-    /// Options that don't go together; Ansible's number.
+    /// The options conflict. The exit code is the same as in Ansible.
     Usage,
     /// A precondition does not hold.
     Refused,
@@ -56,7 +57,7 @@ impl From<ExitKind> for ExitCode {
     }
 }
 
-/// A failure with all that a person needs to go on.
+/// A failure, with the messages and hints that the operator needs to continue.
 #[derive(Debug)]
 pub(crate) struct CliFailure {
     pub kind: ExitKind,
@@ -71,7 +72,7 @@ impl CliFailure {
         }
     }
 
-    /// kopsrun could not work, and the error says all there is to say.
+    /// Creates a failure of kopsrun itself, with the error as its message and without a hint.
     pub(crate) fn internal(error: impl ToString) -> Self {
         Self::new(ExitKind::Broken, error.to_string())
     }
@@ -90,7 +91,7 @@ impl CliFailure {
         .hint(hint)
     }
 
-    /// A run on no host did nothing, which a script must not take for success.
+    /// Creates the failure for a run that matched no host. A script must not take that for success.
     pub(crate) fn no_hosts(inventory: &Inventory) -> Self {
         let failure = Self::new(ExitKind::Input, "No hosts matched, nothing to do");
         failure.hint(if inventory.hosts().is_empty() {
@@ -100,7 +101,7 @@ impl CliFailure {
         })
     }
 
-    /// Adds a sentence that tells what to do.
+    /// Adds a hint that tells the operator what to do.
     #[must_use]
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         if let Some(fault) = self.faults.pop() {
@@ -109,7 +110,7 @@ impl CliFailure {
         self
     }
 
-    /// The failure as one JSON object, for `--output json`.
+    /// Returns the failure as one JSON object, for `--output json`.
     pub(crate) fn json(&self) -> serde_json::Value {
         let faults: Vec<_> = self
             .faults

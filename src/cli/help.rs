@@ -1,8 +1,8 @@
-//! The layout of the help: commands in groups, and a short `-h` beside the complete `--help`.
+//! The layout of the help: commands in groups, and a short `-h` in addition to the full `--help`.
 
 use clap::Command;
 
-/// The commands in the order of the help.
+/// The groups of commands, in the order in which the help lists them.
 const GROUPS: [(&str, &str); 7] = [
     ("Start", "init apply doctor status access"),
     (
@@ -19,7 +19,8 @@ const GROUPS: [(&str, &str); 7] = [
     ("More", "explain util version"),
 ];
 
-/// Headings of options that many commands share, and the commands whose `-h` shows them nevertheless.
+/// The headings of options that many commands share, each with the commands whose `-h` still shows
+/// those options.
 const SHARED_HEADINGS: [(&str, &[&str]); 7] = [
     ("Connection", &[]),
     ("Privilege escalation", &[]),
@@ -44,12 +45,11 @@ pub(super) fn arrange(root: Command) -> Command {
     })
 }
 
-/// clap knows only one heading for all subcommands.
+/// Lists the commands under their group headings. clap supports only one heading for subcommands.
 fn list_commands(root: &Command) -> String {
-    let (header, literal) = (
-        root.get_styles().get_header(),
-        root.get_styles().get_literal(),
-    );
+    let header = root.get_styles().get_header();
+    let literal = root.get_styles().get_literal();
+
     let mut lines = Vec::new();
     for (group, names) in GROUPS {
         let commands = names
@@ -60,26 +60,26 @@ fn list_commands(root: &Command) -> String {
             if index == 0 {
                 lines.push(format!("\n{header}{group}:{header:#}\n"));
             }
-            let (name, summary) = (
-                command.get_name(),
-                command.get_about().cloned().unwrap_or_default(),
-            );
+            let name = command.get_name();
+            let summary = command.get_about().cloned().unwrap_or_default();
             lines.push(format!("  {literal}{name:12}{literal:#}  {summary}\n"));
         }
     }
     lines.concat()
 }
 
-/// Leaves to `--help` the shared options, the explanations and all examples but the first ones.
+/// Shortens `-h`: the shared options, the explanations and all but the first examples are shown
+/// only by `--help`.
 fn shorten(command: Command, verb: &str, parent: &str) -> Command {
     let path = format!("{parent} {}", command.get_name());
     let text = command.get_after_help().map(ToString::to_string);
     let examples = first_examples(text.as_deref().unwrap_or_default());
     let command = match text {
         Some(text) => command.after_long_help(text),
-        // Without a long text, clap shows the short one in both.
+        // Without a long text, clap would show the short text in `--help` too.
         None => command.after_long_help(""),
     };
+
     command
         .after_help(format!("{examples}All options and details: {path} --help"))
         .mut_args(|option| {
@@ -95,7 +95,8 @@ fn shorten(command: Command, verb: &str, parent: &str) -> Command {
 
 fn first_examples(text: &str) -> String {
     let lines = text.lines().skip_while(|line| !line.starts_with("Example"));
-    let (mut examples, mut count) = (String::new(), 0);
+    let mut examples = String::new();
+    let mut count = 0;
     for line in lines.take_while(|line| !line.is_empty()) {
         let is_continuation = !line.starts_with("  ") || line.starts_with("   ");
         count += usize::from(!is_continuation);
@@ -103,6 +104,7 @@ fn first_examples(text: &str) -> String {
             examples.extend([line, "\n"]);
         }
     }
+
     if !examples.is_empty() {
         examples.push('\n');
     }
@@ -113,14 +115,17 @@ fn first_examples(text: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Each visible command below the root, with its full name.
+    /// Returns each visible command below the root, with its full name.
     fn all_commands() -> Vec<(String, Command)> {
         let mut root = crate::cli::grammar().term_width(100);
         root.build();
-        let (mut all, mut rest) = (Vec::new(), vec![root]);
+        let mut all = Vec::new();
+        let mut rest = vec![root];
         while let Some(parent) = rest.pop() {
             let commands = parent.get_subcommands();
-            for command in commands.filter(|one| !one.is_hide_set() && one.get_name() != "help") {
+            for command in
+                commands.filter(|command| !command.is_hide_set() && command.get_name() != "help")
+            {
                 let name = command.get_bin_name().unwrap_or_default();
                 all.push((name.to_owned(), command.clone()));
                 rest.push(command.clone());
@@ -132,7 +137,9 @@ mod tests {
     #[test]
     fn each_command_is_in_one_group() {
         let root = crate::cli::grammar();
-        let visible = root.get_subcommands().filter(|one| !one.is_hide_set());
+        let visible = root
+            .get_subcommands()
+            .filter(|command| !command.is_hide_set());
         let mut visible: Vec<&str> = visible.map(Command::get_name).collect();
         let mut listed: Vec<&str> = GROUPS.iter().flat_map(|group| group.1.split(' ')).collect();
         visible.sort_unstable();
@@ -146,6 +153,7 @@ mod tests {
             Encrypt Explain Export Extract Forward Gather Generate Heal Import Inspect Install List Mark Monitor Open Pause Power Print \
             Promote Re-encrypt Rebuild Recover Remove Renew Replace Replay Restore Resume Run Save Schedule Serve Set Show Start Take \
             Transfer Trust Upgrade Verify Write Cancel Change Manage Watch";
+
         let mut wrong = Vec::new();
         for (name, command) in all_commands() {
             let summary = command
@@ -158,6 +166,7 @@ mod tests {
                 wrong.push(format!("{name}: {summary}"));
             }
         }
+
         assert!(
             wrong.is_empty(),
             "see STYLE.md, or add the verb: {wrong:#?}"

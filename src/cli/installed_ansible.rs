@@ -1,4 +1,4 @@
-//! The ansible-core of the controller, as the settings of a command describe it.
+//! Configures the ansible-core of the controller from the settings of a command.
 
 use super::context::CommandContext;
 use super::live_output;
@@ -19,7 +19,7 @@ pub(super) const PATH_SETTINGS: [(PluginKind, &str); 6] = [
     (PluginKind::Callback, "DEFAULT_CALLBACK_PLUGIN_PATH"),
 ];
 
-/// Nothing is started yet.
+/// Returns the configured ansible-core, without starting its process.
 pub(super) fn describe(context: &CommandContext) -> InstalledAnsible {
     let plugin_paths = PATH_SETTINGS.into_iter().flat_map(|(kind, setting)| {
         let paths = context.config.paths(setting).into_iter();
@@ -39,7 +39,8 @@ fn printer(format: OutputFormat) -> PrintText {
     Arc::new(move |stream, text| {
         let _pause = live_output::pause();
         let text = escape_control(text);
-        // Standard output is for machines then. A reader that went away must not end the run.
+        // With JSON output, standard output is reserved for machine-readable data. A broken pipe
+        // must not end the run.
         let _closed = match (stream, format) {
             (OutputStream::Stdout, OutputFormat::Text) => io::stdout().write_all(text.as_bytes()),
             _ => io::stderr().write_all(text.as_bytes()),

@@ -1,4 +1,5 @@
-//! What templates in the inventory see outside of a play: a host's variables, `groups` and `hostvars`.
+//! The variables that inventory templates can use outside of a play: the host's own variables,
+//! `groups` and `hostvars`.
 
 use crate::language::inventory::{Inventory, InventoryVars};
 use crate::language::template::{Templar, TemplateSettings, VariableScope};
@@ -6,10 +7,10 @@ use crate::language::value::{DynamicObject, Value};
 use std::fmt;
 use std::sync::Arc;
 
-/// Variables that ask each other through `hostvars` end here.
+/// The maximum depth of `hostvars` lookups. It stops variables that refer to each other in a cycle.
 const DEEPEST: usize = 8;
 
-/// `hostvars`
+/// The value of the variable `hostvars`.
 #[derive(Clone)]
 pub(super) struct InventoryHostVars {
     pub inventory: Arc<Inventory>,
@@ -63,6 +64,7 @@ impl DynamicObject for InventoryHostVars {
     }
 }
 
+/// One entry of `hostvars`: the variables of the named host.
 #[derive(Debug)]
 struct OtherHost(String, InventoryHostVars);
 

@@ -1,4 +1,5 @@
-//! `--syntax-check`, `--list-hosts`, `--list-tasks`, `--list-tags`: written as ansible-playbook writes them.
+//! The output of `--syntax-check`, `--list-hosts`, `--list-tasks` and `--list-tags`, in the format
+//! of ansible-playbook.
 
 use super::context::CommandContext;
 use super::failure::CliFailure;
@@ -8,7 +9,7 @@ use crate::runner::{self, PlayListing, PlaybookListing, PlaybookRequest};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-/// What is listed; nothing means a check of the syntax.
+/// The items to list. If none is selected, only the syntax is checked.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ListingOptions {
     pub hosts: bool,
@@ -16,22 +17,25 @@ pub(crate) struct ListingOptions {
     pub tags: bool,
 }
 
-/// Loads everything, and lists what was asked for; connects to nothing.
+/// Loads the playbooks and prints the requested lists, without connecting to any host.
 pub(crate) fn list_playbooks(
     request: &PlaybookRequest,
     wanted: ListingOptions,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
     let listings = runner::list(request)?;
-    let checks = !(wanted.hosts || wanted.tasks || wanted.tags);
+
+    let is_syntax_check = !(wanted.hosts || wanted.tasks || wanted.tags);
     for warning in listings.iter().flat_map(|listing| &listing.warnings) {
-        // What can't be run yet is of no interest to who lists; a check tells each once, by its first place.
-        if warning.unsupported && !checks {
+        // Unsupported features don't matter for a listing. A syntax check reports each of them
+        // once, at its first location.
+        if warning.unsupported && !is_syntax_check {
             continue;
         }
         let at = warning.place.as_ref().map(|place| format!(" ({place})"));
         warnings::show_of(&warning.message, &at.unwrap_or_default(), context);
     }
+
     let text: String = listings
         .iter()
         .map(|listing| playbook(listing, wanted))
@@ -44,19 +48,20 @@ fn playbook(listing: &PlaybookListing, wanted: ListingOptions) -> String {
     let mut text = format!("\nplaybook: {}\n", listing.playbook.display());
     if wanted.hosts || wanted.tasks || wanted.tags {
         for (index, play) in listing.plays.iter().enumerate() {
-            text.push_str(&of_play(index + 1, play, wanted));
+            text.push_str(&format_play(index + 1, play, wanted));
         }
     }
     text
 }
 
-fn of_play(number: usize, play: &PlayListing, wanted: ListingOptions) -> String {
+fn format_play(number: usize, play: &PlayListing, wanted: ListingOptions) -> String {
     let mut text = format!(
         "\n  play #{number} ({}): {}\tTAGS: [{}]\n",
         play.patterns.join(","),
         play.name,
         play.tags.join(",")
     );
+
     if wanted.hosts {
         let _infallible = writeln!(
             text,
@@ -66,6 +71,7 @@ fn of_play(number: usize, play: &PlayListing, wanted: ListingOptions) -> String 
         );
         text.extend(play.hosts.iter().map(|host| format!("      {host}\n")));
     }
+
     if wanted.tasks {
         text.push_str("    tasks:\n");
         for task in &play.tasks {
@@ -75,6 +81,7 @@ fn of_play(number: usize, play: &PlayListing, wanted: ListingOptions) -> String 
             let _infallible = writeln!(text, "      {role}{}\tTAGS: [{tags}]", task.name);
         }
     }
+
     if wanted.tags {
         let of_tasks = play.tasks.iter().flat_map(|task| &task.tags);
         let all: BTreeSet<&str> = of_tasks.chain(&play.tags).map(String::as_str).collect();
@@ -84,7 +91,7 @@ fn of_play(number: usize, play: &PlayListing, wanted: ListingOptions) -> String 
     text
 }
 
-/// As Python prints the items of a list of texts.
+/// Formats the items as Python prints a list of strings, without the brackets.
 fn python_list_items(texts: &[String]) -> String {
     let mut printed = String::new();
     for (index, text) in texts.iter().enumerate() {

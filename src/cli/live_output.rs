@@ -1,4 +1,5 @@
-//! Keeps the live lines of an operation moving, and out of the way of everything else that is written to the terminal.
+//! Refreshes the live progress lines of an operation, and pauses them while anything else writes to
+//! the terminal.
 
 use super::context::CommandContext;
 use crate::journal::{EventObserver, EventRecord, RunMeta};
@@ -10,13 +11,14 @@ use std::time::Duration;
 
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Empty when the run is over.
+/// The shared renderer. The slot is empty once the run has ended.
 type RendererSlot = Mutex<Option<OperationRenderer<Stdout>>>;
 
-/// The terminal belongs to the process, and one operation at a time draws on it.
+/// The renderer that is drawing now. It is global because the process has one terminal, on which
+/// one operation draws at a time.
 static CURRENT: Mutex<Weak<RendererSlot>> = Mutex::new(Weak::new());
 
-/// Ends the drawing together with the run, not when the ticking thread notices it.
+/// Drops the renderer as soon as the run ends, without waiting for the refresh thread.
 struct RendererOwner(Arc<RendererSlot>);
 
 impl RendererOwner {
@@ -33,7 +35,7 @@ impl Drop for RendererOwner {
     }
 }
 
-/// The style for standard output, without live lines.
+/// Returns the style for standard output, without live lines.
 pub(crate) fn style(context: &CommandContext) -> OperationStyle {
     OperationStyle {
         color: context.color,
@@ -44,7 +46,7 @@ pub(crate) fn style(context: &CommandContext) -> OperationStyle {
     }
 }
 
-/// Draws the operation of this run on standard output.
+/// Returns an observer that draws the operation of this run on standard output.
 pub(super) fn observer(meta: &RunMeta, context: &CommandContext) -> EventObserver {
     let is_live = context.terminal && context.variable("TERM") != Some("dumb");
     let style = OperationStyle {
@@ -52,9 +54,11 @@ pub(super) fn observer(meta: &RunMeta, context: &CommandContext) -> EventObserve
         ..style(context)
     };
     let renderer = OperationRenderer::new(io::stdout(), style, &meta.id, &meta.command);
+
     let slot = Arc::new(Mutex::new(Some(renderer)));
     *lock(&CURRENT) = Arc::downgrade(&slot);
     let owner = RendererOwner(Arc::clone(&slot));
+
     std::thread::spawn(move || {
         loop {
             std::thread::sleep(TICK_INTERVAL);
@@ -67,16 +71,16 @@ pub(super) fn observer(meta: &RunMeta, context: &CommandContext) -> EventObserve
     Box::new(move |record| owner.draw(record))
 }
 
-/// While it exists, an operation draws nothing.
+/// A guard that keeps the operation from drawing until it is dropped.
 #[must_use]
 pub(crate) struct OutputPause(Option<Arc<RendererSlot>>);
 
-/// For who writes to the terminal while an operation may run.
+/// Pauses the live lines. Call it before writing to the terminal while an operation may be running.
 pub(crate) fn pause() -> OutputPause {
     OutputPause::begin(false)
 }
 
-/// The same for a question of one line.
+/// Pauses the live lines for a question that takes one line.
 pub(crate) fn pause_for_question() -> OutputPause {
     OutputPause::begin(true)
 }
@@ -103,14 +107,16 @@ impl Drop for OutputPause {
     }
 }
 
-/// Erases the live lines for good. A reader that blocks the output must not keep the process from ending.
+/// Erases the live lines permanently. Waits only briefly, because a reader that blocks the output
+/// must not keep the process from exiting.
 pub(crate) fn pause_before_exit() {
     let (sender, is_paused) = mpsc::channel();
     std::thread::spawn(move || sender.send(pause()));
     std::mem::forget(is_paused.recv_timeout(TICK_INTERVAL));
 }
 
-/// A whole plan is the last thing on the terminal, so a question needn't repeat its notes.
+/// Returns whether a complete plan is the last output on the terminal, so that a question need not
+/// repeat the plan's notes.
 pub(crate) fn shows_plan() -> bool {
     let slot = lock(&CURRENT).upgrade();
     slot.is_some_and(|slot| {
@@ -124,7 +130,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Serial consoles report no size.
+/// Returns the size of the terminal, or 80x24 if it reports none, as serial consoles do.
 fn terminal_size() -> TerminalSize {
     let size = rustix::termios::tcgetwinsize(io::stdout()).ok();
     let size = size.filter(|size| size.ws_col > 0 && size.ws_row > 0);

@@ -1,4 +1,5 @@
-//! Ansible's `log_path`: what a run of playbooks shows is also appended to a file, in the lines of Ansible's log.
+//! Ansible's `log_path`: the output of a playbook run is also appended to a file, in the format of
+//! Ansible's log.
 
 use super::context::CommandContext;
 use super::failure::CliFailure;
@@ -18,12 +19,14 @@ pub(crate) struct LogFile {
     user: String,
 }
 
-/// Opens the log, if one is configured. Only commands that run tasks do: `lint` must not write where a repository says.
+/// Opens the log, if one is configured. Only commands that run tasks call this: `lint` must not
+/// write to a path that a repository chooses.
 pub(crate) fn open(context: &CommandContext) {
     let Some(path) = context.config.path("DEFAULT_LOG_PATH") else {
         return;
     };
-    // Results may hold secrets.
+
+    // Only the owner may read the file, because results may hold secrets.
     let mut options = OpenOptions::new();
     match options.append(true).create(true).mode(0o600).open(&path) {
         Ok(file) => {
@@ -42,14 +45,14 @@ pub(crate) fn open(context: &CommandContext) {
     }
 }
 
-/// Appends a message, if there is a log. `level` is one of Python's `logging`.
+/// Appends a message, if there is a log. `level` is a level name of Python's `logging` module.
 pub(crate) fn append(level: &str, text: &str, context: &CommandContext) {
     if let Some(log) = context.log.get() {
         log.append(level, text);
     }
 }
 
-/// The observer, followed by one that draws the same events into the log, without colours.
+/// Wraps `observer` so that each event is also written to the log, without colours.
 pub(super) fn with_log(
     observer: EventObserver,
     plays: bool,
@@ -58,10 +61,14 @@ pub(super) fn with_log(
     let Some(log) = context.log.get() else {
         return Ok(observer);
     };
+
     let mut style = context.style(plays)?;
-    (style.color, style.terminal, style.quiet) = (false, false, false);
+    style.color = false;
+    style.terminal = false;
+    style.quiet = false;
     style.callbacks.junit = None;
-    // Whole lines only: each begins with the time.
+
+    // Write only whole lines, because each line begins with a timestamp.
     let writer = || LineBuffer {
         log: log.clone(),
         pending: Vec::new(),
@@ -76,13 +83,16 @@ pub(super) fn with_log(
 }
 
 impl LogFile {
-    /// Lines that continue a result get no time of their own. A full disk must not end a run half-way.
+    /// Appends `text` with a timestamp on each line, except on lines that continue a result. Write
+    /// errors are ignored: a full disk must not end a run halfway.
     fn append(&self, level: &str, text: &str) {
-        // People read the log on a terminal, wherever the run's own output went.
+        // The log is read on a terminal later, even if the run's own output did not go to one.
         let text = crate::output::result_text::escape_for_terminal(text);
         let now = jiff::Zoned::now();
         let time = now.strftime("%Y-%m-%d %H:%M:%S,%3f");
-        let (process, user) = (std::process::id(), &self.user);
+        let process = std::process::id();
+        let user = &self.user;
+
         let mut lines = String::new();
         for line in text.lines().filter(|line| !line.is_empty()) {
             let _infallible = if line.starts_with([' ', '}']) {

@@ -1,5 +1,5 @@
-//! What commands share: arguments, settings, prompts, exit codes. Only this module and `commands` read the environment, the home
-//! directory and the terminal.
+//! Code that the commands share: arguments, settings, prompts and exit codes. Only this module and
+//! `commands` read the environment, the home directory and the terminal.
 #![expect(clippy::print_stderr, reason = "this room talks to the terminal")]
 #![expect(
     clippy::disallowed_methods,
@@ -80,7 +80,7 @@ pub(crate) struct Cli {
     verb: CliCommand,
 }
 
-/// All verbs with their options.
+/// Returns the definition of the command line: all commands with their options.
 pub(crate) fn grammar() -> clap::Command {
     let cli =
         Cli::command().mut_subcommands(|command| shared_args::refuse_unused_limit(command, ""));
@@ -90,7 +90,7 @@ pub(crate) fn grammar() -> clap::Command {
     }))
 }
 
-/// The command, and its arguments as they are recorded.
+/// Parses the command line. Also returns its arguments in the form that a run record stores.
 fn parse(words: impl IntoIterator<Item = OsString>) -> Result<(Cli, Vec<String>), clap::Error> {
     let grammar = grammar();
     let words = command_line::normalize(&grammar, words);
@@ -98,12 +98,13 @@ fn parse(words: impl IntoIterator<Item = OsString>) -> Result<(Cli, Vec<String>)
     Ok((cli, command_line::record_arguments(&words)))
 }
 
-/// The exit code of a wrong command line: `EX_USAGE`. The usual 2 means "unhealthy" to whoever monitors `status`.
+/// The exit code for an invalid command line (`EX_USAGE`). The usual code 2 would mean "unhealthy"
+/// to a monitor that runs `status`.
 const WRONG_COMMAND_LINE: u8 = 64;
-/// The same in Ansible's programs.
+/// The exit code for an invalid command line when kopsrun is called as one of Ansible's programs.
 const WRONG_ANSIBLE_COMMAND_LINE: u8 = 2;
 
-/// Shows the mistake, or the help or version that was asked for.
+/// Prints the usage error, or the requested help or version, and returns the exit code.
 fn report_usage(error: &clap::Error, words: &[OsString]) -> ExitCode {
     let _closed = error.print();
     ExitCode::from(if !error.use_stderr() {
@@ -115,17 +116,19 @@ fn report_usage(error: &clap::Error, words: &[OsString]) -> ExitCode {
     })
 }
 
-/// The exit code after a defect of kopsrun's own, as that of an unexpected exception in Ansible.
+/// The exit code after a panic. Ansible uses the same code for an unexpected exception.
 const UNEXPECTED: u8 = 250;
 
 /// Runs the command that was typed.
 pub fn main() -> ExitCode {
     host::keep_memory_private();
+
     let words: Vec<OsString> = std::env::args_os().collect();
     let (cli, arguments) = match parse(words.iter().cloned()) {
         Ok(parsed) => parsed,
         Err(error) => return report_usage(&error, &words),
     };
+
     let context = match CommandContext::new(&cli.output, arguments, cli.verb.only_reads()) {
         Ok(mut context) => {
             context.as_ansible = ansible_argv::is_ansible(&words);
@@ -143,11 +146,12 @@ pub fn main() -> ExitCode {
             return failure.kind.into();
         }
     };
+
     let run_command = std::panic::AssertUnwindSafe(|| dispatch(&cli.verb, &context));
     match std::panic::catch_unwind(run_command) {
-        // The panic has printed itself on standard error.
+        // The panic message is already on standard error.
         Err(_) => ExitCode::from(UNEXPECTED),
-        // However the command took the missing answer, the person has interrupted it.
+        // An interrupted prompt counts as an interruption, whatever the command has returned.
         Ok(_) if prompt::was_interrupted() => ExitKind::Interrupted.into(),
         Ok(Ok(code)) => ExitCode::from(code),
         Ok(Err(failure)) => {
@@ -157,7 +161,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Runs a command line that was typed before, in the directory where it was typed.
+/// Runs a recorded command line in its original working directory.
 pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8, CliFailure> {
     let line = std::iter::once("kopsrun".into()).chain(words.iter().map(OsString::from));
     let (cli, arguments) = parse(line).map_err(|error| {
@@ -166,6 +170,7 @@ pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8,
             format!("the recorded command line is not valid for this kopsrun version: {error}"),
         )
     })?;
+
     std::env::set_current_dir(directory).map_err(|error| {
         let dir = directory.display();
         CliFailure::new(
@@ -173,16 +178,18 @@ pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8,
             format!("can't change to the original working directory {dir}: {error}"),
         )
     })?;
+
     let context = CommandContext::new(&cli.output, arguments, cli.verb.only_reads())?;
     dispatch(&cli.verb, &context)
 }
 
-/// Says why a verb ended early: on standard error for people, on standard output for machines.
+/// Reports why a command failed: as text on standard error, or as JSON on standard output.
 pub(crate) fn report(failure: &CliFailure, context: &CommandContext) {
     for fault in &failure.faults {
         let text = crate::output::result_text::escape_control(&fault.message);
         log_file::append("ERROR", &format!("ERROR! {text}"), context);
     }
+
     if context.format == OutputFormat::Json {
         let begin = context.line_begin();
         let _closed = context.print(&format!("{begin}{}\n", failure.json()));

@@ -1,4 +1,4 @@
-//! Arguments that operations on nodes share: the backup that they demand, and task files of the operator.
+//! Arguments that node operations share: the backup that they require, and the operator's hooks.
 
 use super::context::CommandContext;
 use crate::operations::engine::hooks::HookFiles;
@@ -23,7 +23,7 @@ pub(crate) struct BackupAgeArgs {
 }
 
 impl BackupAgeArgs {
-    /// None: no backup is demanded.
+    /// Returns the maximum age of the required backup, or `None` if no backup is required.
     pub(crate) fn age_limit(&self) -> Option<Duration> {
         (!self.without_backup).then_some(self.backup_age)
     }
@@ -117,7 +117,7 @@ impl ReadyTimeoutArg {
 }
 
 impl SafetyArgs {
-    /// None: no backup is demanded.
+    /// Returns the maximum age of the required backup, or `None` if no backup is required.
     pub(crate) fn backup_age(&self) -> Option<Duration> {
         self.backup.age_limit()
     }
@@ -132,7 +132,7 @@ impl SafetyArgs {
     }
 }
 
-/// `90s`, `2h`, `1h 30m`; a number alone counts seconds.
+/// Parses a duration such as `90s`, `2h` or `1h 30m`. A number without a unit means seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if let Ok(seconds) = text.parse() {
         return Ok(Duration::from_secs(seconds));

@@ -1,4 +1,4 @@
-//! What operations work with, put together from arguments, inventory and surroundings.
+//! Builds the inputs of an operation from its arguments, the inventory and the environment.
 
 use super::backup_stores;
 use super::block_on;
@@ -94,17 +94,18 @@ impl OperationArgs {
         }
     }
 
-    /// The same options for another process, with absolute paths.
+    /// Returns these options for another kopsrun process, with absolute paths.
     ///
     /// # Errors
-    /// An option asks for a password on the terminal, which that process doesn't have.
+    /// Fails if an option prompts for a password, because that process has no terminal.
     pub(crate) fn for_child(&self, context: &CommandContext) -> Result<ChildOptions, CliFailure> {
-        // No `..` here or below: the compiler then asks what a child does with each new option.
+        // Don't use `..` here or in the functions called below: the compiler then forces a decision
+        // on whether to pass each new option to the child.
         let Self {
             hosts,
             escalation,
             connection,
-            // The child gets the directory of records by its environment.
+            // The child gets the directory of run records through its environment.
             records: _,
             steps,
             backups_dir,
@@ -133,7 +134,7 @@ impl OperationArgs {
         })
     }
 
-    /// What opens encrypted sets.
+    /// Returns the keys that can decrypt backup sets.
     pub(crate) fn backup_keys(
         &self,
         context: &CommandContext,
@@ -145,6 +146,7 @@ impl OperationArgs {
                 encryption::identities(text.expose()).map_err(|why| file_failure(file, &why))?;
             keys.identities.extend(found);
         }
+
         if let Some(file) = &self.passphrase_file {
             let text = secret_file(&context.path(file))?;
             let line = text.expose().lines().next().unwrap_or_default();
@@ -156,7 +158,8 @@ impl OperationArgs {
         Ok(keys)
     }
 
-    /// Runs an operation, with a record from which `kopsrun resume` can go on. Returns the exit code.
+    /// Runs an operation, with a run record from which `kopsrun resume` can continue. Returns the
+    /// exit code.
     pub(crate) fn execute(
         &self,
         request: impl Into<OperationRequest>,
@@ -174,15 +177,17 @@ impl OperationArgs {
         meta.user = run_record::user(context);
         meta.steps = playbook_path::find_directory(site)?;
         meta.options = request.to_record(mode);
+
         let observer = run_record::observer(&meta, context)?;
         let run = RecordedRun::create(&site.runs, meta, Some(observer))?;
         run_request(request, mode, site, run, context)
     }
 
-    /// Everything that an operation needs, from what was typed and what the inventory says.
+    /// Builds everything that an operation needs from the arguments and the inventory.
     pub(crate) fn site(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
-        // They make a play 4 % faster. An operation mostly waits, and would need 30 MB more.
+        // Huge pages speed up a play by 4%. An operation mostly waits, and would need 30 MB more.
         host::avoid_huge_pages();
+
         let inventory = context.whole_inventory(&self.hosts)?;
         for path in inventory.list_unused_group_vars() {
             let text = format!(
@@ -191,12 +196,14 @@ impl OperationArgs {
             );
             warnings::show(&text, context);
         }
+
         let site = self.site_of(inventory, self.cluster(context)?, context)?;
         warn_of_unchecked_host_keys(&site, context);
         Ok(site)
     }
 
-    /// For commands that would report success, or make a key, without a single host.
+    /// Builds the site like [`Self::site`], but refuses an inventory without hosts. This is for
+    /// commands that would otherwise report success, or create a key, without a single host.
     pub(crate) fn site_with_hosts(
         &self,
         context: &CommandContext,
@@ -211,7 +218,7 @@ impl OperationArgs {
         Ok(site)
     }
 
-    /// The same where there may be no inventory, because the work needs no host.
+    /// Builds the site for work that needs no host. The inventory is empty if there is none.
     pub(crate) fn site_or_none(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
         if !context.named_sources(&self.hosts).is_empty() {
             return self.site(context);
@@ -234,6 +241,7 @@ impl OperationArgs {
             variables.lookup_maker(&pool, self.connection.user.clone(), become_settings.clone());
         let lookups = make_lookups(&inventory);
         let request = self.request(&inventory, become_settings, context);
+
         let reach = |host: &str| {
             if !inventory.has_host(host) {
                 return Err(CliFailure::new(
@@ -249,6 +257,7 @@ impl OperationArgs {
             &self.stores
         };
         let stores = backup_stores::open(stores, &reach, context)?;
+
         let site = ClusterSite {
             target: lookups.target,
             variables: HostVariables::new(lookups.render),
@@ -280,6 +289,7 @@ impl OperationArgs {
             inventory,
             pool,
         };
+
         site.check_addresses().map_err(|why| CliFailure {
             kind: ExitKind::Input,
             ..why.into()
@@ -310,7 +320,7 @@ impl OperationArgs {
         request
     }
 
-    /// What names the cluster where its hosts can't: the paths of its inventory.
+    /// Returns a key made of the inventory's paths. It identifies the cluster if its hosts can't.
     fn cluster(&self, context: &CommandContext) -> Result<String, CliFailure> {
         Ok(operations::facts::cluster_identity::inventory_key(
             &context.sources(&self.hosts)?,
@@ -318,7 +328,8 @@ impl OperationArgs {
     }
 }
 
-/// kubespray's own ansible.cfg turns the check off, and operations send the cluster's keys to the hosts.
+/// Warns if SSH host keys are not checked. kubespray's own ansible.cfg turns the check off, and
+/// operations send the cluster's keys to the hosts.
 fn warn_of_unchecked_host_keys(site: &ClusterSite, context: &CommandContext) {
     let is_unchecked = |host: &String| {
         (site.target)(host).is_ok_and(|target| target.connection.accepts_any_host_key())
@@ -343,7 +354,7 @@ fn warn_of_unchecked_host_keys(site: &ClusterSite, context: &CommandContext) {
     warnings::show(&text, context);
 }
 
-/// The same in a record that is open already.
+/// Runs an operation with a run record that is already open. Returns the exit code.
 pub(crate) fn run_request(
     request: &OperationRequest,
     mode: RunMode,
@@ -369,10 +380,10 @@ pub(crate) fn file_failure(path: &Path, why: &str) -> CliFailure {
     CliFailure::new(ExitKind::Input, format!("{}: {why}", path.display()))
 }
 
-/// Variables of the inventory, rendered when they are asked for.
+/// The variables of the inventory, rendered on demand.
 struct RenderedVariables {
     inventory: Arc<Inventory>,
-    /// `--connection`: the kind where the inventory names none.
+    /// The value of `--connection`: the connection type for hosts that set none in the inventory.
     connection: Option<String>,
     settings: Arc<TemplateSettings>,
 }
@@ -395,15 +406,17 @@ impl RenderedVariables {
         }
     }
 
-    /// Reads any inventory with the same settings.
+    /// Returns a function that builds the lookups for any inventory, with these same settings.
     fn lookup_maker(
         &self,
         pool: &ConnectionPool,
         user: Option<String>,
         escalation: BecomeSettings,
     ) -> Arc<MakeLookups> {
-        let (connection, settings) = (self.connection.clone(), Arc::clone(&self.settings));
+        let connection = self.connection.clone();
+        let settings = Arc::clone(&self.settings);
         let pool = pool.clone();
+
         Arc::new(move |inventory| {
             let variables = Arc::new(Self {
                 inventory: Arc::clone(inventory),
@@ -412,7 +425,10 @@ impl RenderedVariables {
             });
             let of_target = Arc::clone(&variables);
             let of_become = Arc::clone(&variables);
-            let (pool, user, escalation) = (pool.clone(), user.clone(), escalation.clone());
+            let pool = pool.clone();
+            let user = user.clone();
+            let escalation = escalation.clone();
+
             InventoryLookups {
                 target: Arc::new(move |host| of_target.resolve_target(host, &pool)),
                 render: Arc::new(move |host, name| {
@@ -425,7 +441,8 @@ impl RenderedVariables {
         })
     }
 
-    /// A variable that can't be rendered is an error: without it the way could lead past a bastion, to another machine.
+    /// Returns the connection target of `host`. A variable that can't be rendered is an error:
+    /// without it, the connection could bypass a bastion and reach another machine.
     fn resolve_target(
         &self,
         host: &str,
@@ -461,7 +478,7 @@ impl RenderedVariables {
             })
     }
 
-    /// A variable of the group `all`.
+    /// Renders a variable of the group `all`. Returns `None` if it is not defined.
     fn of_all(&self, name: &str) -> Result<Option<Value>, CliFailure> {
         self.render(self.inventory.group_vars("all")?, name)
             .map_err(|why| {
@@ -482,7 +499,8 @@ impl RenderedVariables {
             .map_err(|error| error.to_string())
     }
 
-    /// How root is reached; none where the login user is root already.
+    /// Returns the privilege escalation to root on `host`. Returns `None` if the login user is
+    /// root, or if neither a login user nor escalation is configured.
     fn escalation(
         &self,
         host: &str,
@@ -497,6 +515,7 @@ impl RenderedVariables {
         if login == Some("root") {
             return Ok(None);
         }
+
         let wanted = self.value(host, "ansible_become")?;
         let wanted = wanted.is_some_and(|value| BecomeSettings::is_enabled_by(&value));
         if !typed.enabled && !wanted && login.is_none() {
@@ -515,7 +534,7 @@ impl RenderedVariables {
     }
 }
 
-/// Asks at the terminal.
+/// Asks for the confirmation of a plan on the terminal.
 struct TerminalConfirm;
 
 impl ConfirmPlan for TerminalConfirm {

@@ -1,4 +1,4 @@
-//! Files that an option names for writing. A slip of the hand must not cost what was there.
+//! Output files that an option names. A mistyped path must not destroy the file that is there.
 
 use super::context::CommandContext;
 use super::failure::CliFailure;
@@ -9,30 +9,34 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Call this before `path` is replaced. What is there is kept as `PATH.bak`, with a warning, unless it is an earlier output of the same
-/// kind: one that has `mark` in it.
+/// Saves the content of `path` as `PATH.bak`, with a warning. Call this before replacing `path`.
+/// Nothing is saved if the file contains `mark`, which identifies earlier output of the same kind.
 pub(crate) fn keep_other_content(
     path: &Path,
     mark: &[u8],
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
-    // A device or a pipe has nothing to lose.
+    // A device or a pipe has no content that could be lost.
     if !path.is_file() {
         return Ok(());
     }
+
     let failed = |error: io::Error| file_failure(path, &format!("no copy can be kept: {error}"));
     let old = zeroize::Zeroizing::new(fs::read(path).map_err(failed)?);
     if old.is_empty() || !mark.is_empty() && old.windows(mark.len()).any(|part| part == mark) {
         return Ok(());
     }
+
     let copy = keep_copy(path, &old).map_err(failed)?;
-    let (path, copy) = (path.display(), copy.display());
+    let path = path.display();
+    let copy = copy.display();
     let text = format!("{path} is replaced. Its old content is kept in {copy}");
     warnings::show(&text, context);
     Ok(())
 }
 
-/// Under the first free name, and for its owner only. Ansible passes over `.bak` in a directory of inventories.
+/// Writes `content` to the first unused `.bak` name, readable only by its owner, and returns that
+/// path. Ansible ignores `.bak` files in an inventory directory.
 fn keep_copy(path: &Path, content: &[u8]) -> io::Result<PathBuf> {
     for count in 1u32.. {
         let copy = match count {

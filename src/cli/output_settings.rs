@@ -1,4 +1,4 @@
-//! The settings of callbacks: which of them print a run, and how.
+//! The callback settings: they select the callbacks that print a run, and their options.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind as Why};
@@ -8,11 +8,11 @@ use crate::output::callback::{
 };
 use crate::output::results::ResultFormat;
 
-/// Callbacks for standard output, by their short names.
+/// The short names of the built-in stdout callbacks.
 const KNOWN: &str =
     "default, minimal, oneline, json, yaml, debug, null, skippy, default_without_diff";
 
-/// Those of common collections that draw what the default one tells in another way.
+/// Callbacks of common collections that show the same information as the default one, differently.
 const FOREIGN: &[&str] = &[
     "actionable",
     "counter_enabled",
@@ -24,7 +24,7 @@ const FOREIGN: &[&str] = &[
     "unixy",
 ];
 
-/// What the settings and the command line say about output.
+/// Returns the output settings for plays, from the configuration and the command line.
 pub(crate) fn settings(context: &CommandContext) -> Result<CallbackSettings, CliFailure> {
     let config = &context.config;
     let pretty = config.given_value("pretty_results");
@@ -51,11 +51,13 @@ pub(crate) fn settings(context: &CommandContext) -> Result<CallbackSettings, Cli
         junit: None,
         advice: context.terminal,
     };
+
     let python = context.python_callbacks.get();
     match python.and_then(|python| python.stdout.as_ref()) {
         Some(_) => settings.kind = StdoutCallbackKind::Null,
-        None => main(&mut settings, context)?,
+        None => select_stdout_callback(&mut settings, context)?,
     }
+
     for name in config.list("CALLBACKS_ENABLED") {
         if !python.is_some_and(|python| python.enabled.contains(&name)) {
             add_callback(&mut settings, &name, context);
@@ -64,14 +66,14 @@ pub(crate) fn settings(context: &CommandContext) -> Result<CallbackSettings, Cli
     Ok(settings)
 }
 
-/// True for a callback that needs no Python.
+/// Returns whether the callback is built in, so that it needs no Python.
 pub(super) fn is_built_in(name: &str) -> bool {
     let name = crate::language::template::filters::short_name(name);
     let mut known = KNOWN.split(", ").chain(["timer", "profile_tasks", "junit"]);
     known.any(|known| known == name)
 }
 
-/// For `exec`, `facts` and records, which settings of callbacks don't change.
+/// Returns the output settings for `exec`, `facts` and run records, which ignore callback settings.
 pub(crate) fn for_operations(context: &CommandContext) -> CallbackSettings {
     CallbackSettings {
         kind: if context.one_line {
@@ -88,14 +90,18 @@ pub(crate) fn for_operations(context: &CommandContext) -> CallbackSettings {
     }
 }
 
-/// The callback for standard output.
-fn main(settings: &mut CallbackSettings, context: &CommandContext) -> Result<(), CliFailure> {
+/// Applies the configured stdout callback to `settings`. Refuses an unknown callback.
+fn select_stdout_callback(
+    settings: &mut CallbackSettings,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
     let name = context.config.text("DEFAULT_STDOUT_CALLBACK");
     let plain = |settings: &mut CallbackSettings, kind| {
         settings.kind = kind;
         settings.format.yaml = false;
         settings.format.pretty = None;
     };
+
     match name.as_str() {
         "default" | "ansible.builtin.default" => {}
         "minimal" | "ansible.builtin.minimal" => plain(settings, StdoutCallbackKind::Minimal),
@@ -127,7 +133,8 @@ fn main(settings: &mut CallbackSettings, context: &CommandContext) -> Result<(),
     Ok(())
 }
 
-/// A callback beside the one for standard output. What isn't known is reported and left out, as in Ansible.
+/// Enables a callback in addition to the stdout callback. An unknown one is skipped with a warning,
+/// as in Ansible.
 fn add_callback(settings: &mut CallbackSettings, name: &str, context: &CommandContext) {
     let config = &context.config;
     match name {

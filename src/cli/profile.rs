@@ -1,4 +1,4 @@
-//! `--profile`: where the time of a run went, as a table, and as a trace for a viewer.
+//! The output of `--profile`: a table of the time spent in a run, and a trace for a trace viewer.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -10,24 +10,25 @@ use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-/// The trace's file in the folder of the run.
+/// The name of the trace file in the run's directory.
 const TRACE: &str = "trace.json";
 
-/// How many of the slowest tasks and hosts are listed.
+/// The number of slowest tasks and of busiest hosts that are listed.
 const LISTED: usize = 10;
 
-/// What `--profile` asks for.
+/// The output that `--profile` requests.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum ProfileFormat {
     #[default]
     Nothing,
-    /// The trace goes into the folder of the run.
+    /// The table, with the trace in the run's directory.
     Table,
+    /// The table, with the trace in this file.
     TraceIn(PathBuf),
 }
 
 impl ProfileFormat {
-    /// By the option's value; empty where it has none.
+    /// Interprets the value of `--profile`, which is empty if the option was given without a file.
     pub(crate) fn from_option(option: Option<&str>, context: &CommandContext) -> Self {
         match option {
             None => Self::Nothing,
@@ -60,6 +61,7 @@ pub(crate) fn write_profile(
         let message = format!("the trace {} can't be written: {error}", path.display());
         CliFailure::new(ExitKind::Broken, message)
     })?;
+
     let text = format!(
         "{}\ntrace: {} (open it in chrome://tracing or ui.perfetto.dev)\n",
         text(&profile.sums()),
@@ -85,12 +87,14 @@ fn text(sums: &ProfileSums) -> String {
         ("waiting for slower hosts", sums.others),
     ];
     let all: f64 = rows.iter().map(|(_, seconds)| seconds).sum();
+
     let mut text = format!(
         "\nPROFILE: {:.3} s for {} hosts and {} tasks\n\n",
         sums.wall,
         sums.hosts.len(),
         sums.tasks.len()
     );
+
     let mut table = TextTable::new(["ACTIVITY", "HOST SECONDS", "SHARE"]);
     for (what, seconds) in rows {
         let share = if all > 0.0 {
@@ -100,6 +104,7 @@ fn text(sums: &ProfileSums) -> String {
         };
         table.row([what.to_owned(), clock(seconds), format!("{share:.1} %")]);
     }
+
     text.push_str(&table.text());
     let _infallible = write!(text, "\n{}\n{}", tasks(sums), hosts(sums));
     text
@@ -141,7 +146,7 @@ fn hosts(sums: &ProfileSums) -> String {
     table.text()
 }
 
-/// Seconds with as many places as a terminal needs.
+/// Formats seconds with three decimal places.
 fn clock(seconds: f64) -> String {
     format!("{seconds:.3}")
 }
@@ -168,6 +173,7 @@ mod tests {
             agent: 0.05,
             modules: 0.3,
         };
+
         let sums = ProfileSums {
             wall: 1.5,
             connect: 0.4,
@@ -180,6 +186,7 @@ mod tests {
             tasks: vec![task("install", 0.4), task("wait", 1.1)],
             hosts: vec![host("b", 1.4), host("a", 0.6)],
         };
+
         insta::assert_snapshot!(text(&sums), @"
         PROFILE: 1.500 s for 2 hosts and 2 tasks
 

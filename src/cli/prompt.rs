@@ -1,4 +1,4 @@
-//! Questions to the person at the terminal. Ctrl-C and SIGTERM end each of them at once.
+//! Prompts on the terminal. Ctrl-C and SIGTERM end any prompt at once.
 
 use crate::output::result_text::escape_control;
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
@@ -8,22 +8,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-/// How soon a prompt notices a signal.
+/// The interval at which a prompt checks for a signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-// Signals and the terminal belong to the process, so these do too.
+// These flags are global because signals and the terminal belong to the whole process.
 static SIGNAL_RECEIVED: AtomicBool = AtomicBool::new(false);
 static PROMPT_OPEN: AtomicBool = AtomicBool::new(false);
 static PROMPT_INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Ends the open prompt and all later ones. True if one was open.
+/// Ends the open prompt and all later ones. Returns true if one was open or has been interrupted.
 pub(crate) fn interrupt() -> bool {
     let was_open = PROMPT_OPEN.load(Ordering::SeqCst) || was_interrupted();
     SIGNAL_RECEIVED.store(true, Ordering::SeqCst);
     was_open
 }
 
-/// A question was ended by a signal instead of an answer.
+/// Returns whether a prompt was ended by a signal instead of an answer.
 pub(crate) fn was_interrupted() -> bool {
     PROMPT_INTERRUPTED.load(Ordering::SeqCst)
 }
@@ -56,12 +56,12 @@ pub(crate) fn ask_hidden(question: &str) -> io::Result<String> {
     let modes = tcgetattr(&terminal)?;
     let question = escape_control(question).into_owned();
     let answer = wait_for_answer(move || rpassword::prompt_password(question));
-    // An interrupted reader can't turn the echo on again.
+    // Restore the modes here, because an interrupted reader can't turn the echo on again.
     tcsetattr(&terminal, OptionalActions::Now, &modes)?;
     answer
 }
 
-/// The answer to a question that was already shown.
+/// Reads the answer to a question that was already shown.
 pub(crate) fn read_line() -> io::Result<String> {
     wait_for_answer(read_input_line)
 }
@@ -76,7 +76,8 @@ fn read_input_line() -> io::Result<String> {
     Ok(line)
 }
 
-/// A blocking read can't be cancelled, so it gets a thread that may be left behind.
+/// Runs `read` and waits for its answer or for a signal. A blocking read can't be cancelled, so it
+/// runs in a thread that may be abandoned.
 fn wait_for_answer(
     read: impl FnOnce() -> io::Result<String> + Send + 'static,
 ) -> io::Result<String> {
@@ -86,6 +87,7 @@ fn wait_for_answer(
     if !SIGNAL_RECEIVED.load(Ordering::SeqCst) {
         std::thread::spawn(move || sender.send(read()));
     }
+
     let answer = loop {
         match answers.recv_timeout(POLL_INTERVAL) {
             Ok(answer) => break answer,
@@ -93,9 +95,10 @@ fn wait_for_answer(
             Err(_) => break Err(io::Error::new(ErrorKind::Interrupted, "interrupted")),
         }
     };
+
     let is_interrupted = matches!(&answer, Err(error) if error.kind() == ErrorKind::Interrupted);
     if is_interrupted && !PROMPT_INTERRUPTED.swap(true, Ordering::SeqCst) {
-        // The cursor still stands behind the question.
+        // End the line, because the cursor is still behind the question.
         let _closed = writeln!(io::stderr());
     }
     PROMPT_OPEN.store(false, Ordering::SeqCst);

@@ -1,4 +1,5 @@
-//! Callback plugins of Python: they get the events of a run as its record has them, so `no_log` holds for them too.
+//! Python callback plugins. They receive the events of a run as the run record stores them, so
+//! `no_log` applies to them too.
 
 use super::context::CommandContext;
 use super::output_settings;
@@ -8,12 +9,12 @@ use crate::language::python_plugins::{INSTALL_HINT, PluginKind};
 use serde_json::{Value as Json, json};
 use std::sync::{Arc, OnceLock};
 
-/// The callbacks that settings name, that aren't built in, and that ansible-core has.
+/// The configured callbacks that are not built in and that ansible-core provides.
 #[derive(Default)]
 pub(crate) struct PythonCallbacks {
     pub stdout: Option<String>,
     pub enabled: Vec<String>,
-    /// What callbacks see of the command line.
+    /// The command-line options that callbacks can read.
     options: Json,
 }
 
@@ -21,7 +22,8 @@ impl PythonCallbacks {
     pub(crate) fn find(check: bool, diff: bool, context: &CommandContext) -> Self {
         let is_python = |name: &String| {
             !output_settings::is_built_in(name)
-                && (context.ansible())
+                && context
+                    .ansible()
                     .has_plugin(PluginKind::Callback, name, false)
                     .unwrap_or(false)
         };
@@ -35,11 +37,13 @@ impl PythonCallbacks {
     }
 }
 
-/// The observer, and the callbacks after it. They are loaded with the first playbook, when its roles are known.
+/// Wraps `observer` so that the Python callbacks also receive each event. They are loaded when the
+/// first playbook starts, because its roles are known by then.
 pub(crate) fn add_to(observer: EventObserver, context: &CommandContext) -> EventObserver {
     let Some(named) = context.python_callbacks.get() else {
         return observer;
     };
+
     let ansible = Arc::clone(context.ansible());
     let any_named = named.stdout.is_some() || !named.enabled.is_empty();
     let mut built_in = context.config.list("CALLBACKS_ENABLED");
@@ -54,6 +58,7 @@ pub(crate) fn add_to(observer: EventObserver, context: &CommandContext) -> Event
             NO_MORE_HOSTS: "v2_playbook_on_no_hosts_remaining",
         },
     });
+
     let loaded = OnceLock::new();
     Box::new(move |record: &EventRecord| {
         observer(record);
@@ -69,7 +74,8 @@ pub(crate) fn add_to(observer: EventObserver, context: &CommandContext) -> Event
     })
 }
 
-/// True when there are callbacks. As in Ansible, a run goes on without those that can't be loaded.
+/// Loads the callbacks and returns whether there are any. As in Ansible, a run continues without
+/// the ones that can't be loaded.
 fn load(ansible: &InstalledAnsible, request: &Json) -> bool {
     let loaded = ansible.call("callbacks.load", request.clone());
     loaded.unwrap_or_else(|why| {

@@ -1,20 +1,21 @@
-//! What this machine can do at once.
+//! Limits on parallel work, derived from the controller's processors and its limit of open files.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Hosts for each processor: they wait most of the time.
+/// The number of hosts per processor. It is high because most of the time is spent waiting.
 const PER_PROCESSOR: usize = 64;
 const SOCKETS_PER_LOGIN: usize = 32;
 
-/// How many hosts work at the same time when nobody says: more with more processors, and no more than half of the files
-/// that may be open.
+/// Returns the default number of hosts to work on in parallel. It grows with the number of
+/// processors, up to half of the limit of open files.
 pub(crate) fn forks() -> usize {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     max_forks(processors, count_files())
 }
 
-/// How many sockets may wait while `logins` hosts log in. sshd drops a connection that waits for longer than its `LoginGraceTime`, which
-/// hardened hosts set to a minute. They take no more than half of the files that may be open.
+/// Returns the number of sockets that may wait while `logins` hosts log in, at most half of the
+/// limit of open files. The number is limited because sshd drops a connection that waits longer
+/// than its `LoginGraceTime`, which hardened hosts set to a minute.
 pub(super) fn count_sockets(logins: usize) -> usize {
     open_many_files();
     logins
@@ -32,8 +33,8 @@ fn max_forks(processors: usize, files: usize) -> usize {
     (processors * PER_PROCESSOR).min(most)
 }
 
-/// A connection is an open file and stays open for the run: a thousand of them are more than shells allow at first, and
-/// less than they may be asked for.
+/// Raises the soft limit of open files to the hard limit. Each connection is a file that stays open
+/// for the whole run, and a thousand of them exceed the usual soft limit, but not the hard one.
 pub(crate) fn open_many_files() {
     let limit = getrlimit(Resource::Nofile);
     if limit.current < limit.maximum || limit.maximum.is_none() && limit.current.is_some() {
@@ -42,7 +43,7 @@ pub(crate) fn open_many_files() {
             current: limit.maximum.or(limit.current.max(Some(10_240))),
             ..limit
         };
-        // Where it isn't allowed, connections fail one by one and say so.
+        // Ignore a refusal: the connections over the limit then fail with their own errors.
         setrlimit(Resource::Nofile, more).unwrap_or_default();
     }
 }

@@ -80,6 +80,7 @@ impl RollingArgs {
         let chosen = site
             .inventory
             .select("all", limit, UnknownNamePolicy::Fault)?;
+
         Ok(RollingOptions {
             hosts: chosen.hosts.iter().map(ToString::to_string).collect(),
             window: self.window.clone(),

@@ -1,4 +1,5 @@
-//! What `play` and `exec` share: filling a request, running it under a record, and ending with Ansible's exit codes.
+//! Code that `play` and `exec` share: it fills a request, runs it with a run record, and returns
+//! Ansible's exit codes.
 
 use super::connection_pool;
 use super::context::CommandContext;
@@ -27,7 +28,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Puts what all runs share into a request.
+/// Fills `request` with the options and settings that all runs share.
 pub(crate) fn fill(
     request: &mut PlaybookRequest,
     run: &RunArgs,
@@ -43,19 +44,22 @@ pub(crate) fn fill(
     request.diff = run.diff || context.config.flag("DIFF_ALWAYS");
     request.forks = Some(context.forks(connection.forks));
     request.escalate = context.escalation(connection, escalation)?;
+
     let user = connection.user.clone();
     request.remote_user = user.or_else(|| context.config.given_value("DEFAULT_REMOTE_USER"));
     let kind = connection.connection.clone();
     request.connection = kind.or_else(|| context.config.given_value("DEFAULT_TRANSPORT"));
     request.facts = facts(context);
     request.verbosity = context.verbosity;
-    // A listing has no use for a callback that isn't there; a run refuses it.
+
+    // An unknown callback doesn't matter for a listing. A run refuses it later.
     let output = output_settings::settings(context)
         .unwrap_or_else(|_| output_settings::for_operations(context));
     request.tell = OptionalEvents {
         starts: output.show_per_host_start,
         arguments: output.display_args || output.junit.is_some(),
     };
+
     request.command = Some(run_programs::shell());
     request.asker = context
         .interactive
@@ -64,7 +68,7 @@ pub(crate) fn fill(
     Ok(())
 }
 
-/// Puts what it takes to read playbooks into a request.
+/// Fills `request` with the options and settings that are needed to read playbooks.
 pub(crate) fn fill_for_reading(
     request: &mut PlaybookRequest,
     extra_vars: &[String],
@@ -72,15 +76,18 @@ pub(crate) fn fill_for_reading(
 ) -> Result<(), CliFailure> {
     extensions(context)?;
     warn_of_ignored_settings(context);
+
     request.extra_vars = extra_vars::parse(extra_vars, context)?;
     request.vault = context.keyring();
     request.roles_path = roles_path(context);
     request.collections_path = collections_path(context);
+
     let ansible = context.ansible();
     if !matches!(request.source, PlaySource::Playbooks(_)) {
         ansible.plugins.add_collections(&context.directory);
     }
     request.ansible = Some(Arc::clone(ansible));
+
     request.semantics = super::ansible_release::semantics(request, context);
     request.older_release = super::ansible_release::older_release(request, context);
     let is_219 = request.semantics == AnsibleSemantics::Core219;
@@ -88,9 +95,10 @@ pub(crate) fn fill_for_reading(
     request.private_role_vars = context.config.given_flag("DEFAULT_PRIVATE_ROLE_VARS");
     request.merge_hashes = context.merge_hashes();
     request.config_file.clone_from(&context.config.file);
+
     let mut settings = context.config.values();
     if is_219 {
-        // 2.19 has another default for the first, and ignores the others.
+        // ansible-core 2.19 has a different default for the first setting, and ignores the others.
         let broken = context.config.given_flag("ALLOW_BROKEN_CONDITIONALS");
         for (name, value) in [
             (
@@ -104,24 +112,26 @@ pub(crate) fn fill_for_reading(
         }
     }
     request.config = Arc::new(settings);
+
     request.environment = Arc::clone(&context.environment);
     request.working_directory.clone_from(&context.directory);
     Ok(())
 }
 
-/// Names each setting that would make Ansible do something else.
+/// Warns about each ignored setting that would change Ansible's behaviour.
 fn warn_of_ignored_settings(context: &CommandContext) {
     let config = &context.config;
     for ignored in &config.ignored {
         if config.changes_meaning(ignored) {
-            let (name, origin) = (&ignored.name, &ignored.origin);
+            let name = &ignored.name;
+            let origin = &ignored.origin;
             let reason = ignored.reason.unwrap_or_default();
             warnings::show(&format!("{name} ({origin}) is ignored. {reason}"), context);
         }
     }
 }
 
-/// Extensions of Jinja2 that are always on.
+/// The Jinja2 extensions that are always enabled.
 const EXTENSIONS: [&str; 4] = [
     "jinja2.ext.do",
     "jinja2.ext.loopcontrols",
@@ -129,7 +139,7 @@ const EXTENSIONS: [&str; 4] = [
     "jinja2.ext.autoescape",
 ];
 
-/// Refuses extensions of Jinja2 that templates can't have here.
+/// Refuses configured Jinja2 extensions that kopsrun doesn't support.
 fn extensions(context: &CommandContext) -> Result<(), CliFailure> {
     let named = context.config.list("DEFAULT_JINJA2_EXTENSIONS");
     let unknown = named
@@ -145,11 +155,12 @@ fn extensions(context: &CommandContext) -> Result<(), CliFailure> {
     }
 }
 
-/// What a pattern that matches nothing means: `host_pattern_mismatch`.
+/// Handles the warnings about patterns that match no host, as the setting `host_pattern_mismatch`
+/// specifies: ignores them, shows them, or fails.
 fn mismatch(warnings: &[String], context: &CommandContext) -> Result<(), CliFailure> {
-    let meant = context.config.text("HOST_PATTERN_MISMATCH");
+    let policy = context.config.text("HOST_PATTERN_MISMATCH");
     for warning in warnings {
-        match meant.as_str() {
+        match policy.as_str() {
             "ignore" => {}
             "error" => return Err(CliFailure::new(ExitKind::Error, warning)),
             _ => warnings::show(warning, context),
@@ -158,12 +169,12 @@ fn mismatch(warnings: &[String], context: &CommandContext) -> Result<(), CliFail
     Ok(())
 }
 
-/// Where roles are looked for after those beside the playbook.
+/// Returns the directories that are searched for roles after those next to the playbook.
 fn roles_path(context: &CommandContext) -> Vec<PathBuf> {
     context.config.paths("DEFAULT_ROLES_PATH")
 }
 
-/// Where collections are looked for after those beside the playbook.
+/// Returns the directories that are searched for collections after those next to the playbook.
 pub(super) fn collections_path(context: &CommandContext) -> Vec<PathBuf> {
     let mut paths = context.config.paths("COLLECTIONS_PATHS");
     if context.config.flag("COLLECTIONS_SCAN_SYS_PATH") {
@@ -172,8 +183,9 @@ pub(super) fn collections_path(context: &CommandContext) -> Vec<PathBuf> {
     paths
 }
 
-/// Collections on the `sys.path` of ansible-core's Python, such as those of the package `ansible`. Asking Python would cost
-/// every run a process, so these are the places where pip and distributions install.
+/// Returns the collection directories on the `sys.path` of ansible-core's Python, such as that of
+/// the package `ansible`. Asking Python would cost a process in every run, so this searches the
+/// places where pip and distributions install packages.
 pub(super) fn installed_collections(python: &Path, context: &CommandContext) -> Vec<PathBuf> {
     let own = python.parent().and_then(Path::parent);
     let prefixes = match own {
@@ -184,6 +196,7 @@ pub(super) fn installed_collections(python: &Path, context: &CommandContext) -> 
             .map(Path::to_owned)
             .collect(),
     };
+
     let exported = context.variable("PYTHONPATH").into_iter();
     let mut packages: Vec<PathBuf> = exported.flat_map(std::env::split_paths).collect();
     for prefix in prefixes {
@@ -198,11 +211,12 @@ pub(super) fn installed_collections(python: &Path, context: &CommandContext) -> 
         found.sort();
         packages.extend(found);
     }
+
     let collections = packages.iter().map(|dir| dir.join("ansible_collections"));
     collections.filter(|dir| dir.is_dir()).collect()
 }
 
-/// What runs `ansible-playbook`, or else the Python that PATH finds.
+/// Returns the interpreter of the `ansible-playbook` on `PATH`, or else `python3`.
 pub(super) fn ansible_python(context: &CommandContext) -> PathBuf {
     let path = context.environment.get("PATH").cloned().unwrap_or_default();
     std::env::split_paths(&path)
@@ -210,7 +224,7 @@ pub(super) fn ansible_python(context: &CommandContext) -> PathBuf {
         .unwrap_or_else(|| PathBuf::from("python3"))
 }
 
-/// The Python that a script names in its first line.
+/// Returns the Python in the shebang line of `script`, or `None` if that line names no Python.
 fn interpreter(script: &Path) -> Option<PathBuf> {
     let mut first = String::new();
     let file = std::fs::File::open(script).ok()?.take(256);
@@ -219,10 +233,11 @@ fn interpreter(script: &Path) -> Option<PathBuf> {
     python.contains("python").then(|| PathBuf::from(python))
 }
 
-/// The fact cache that is no plugin of Ansible's.
+/// The name of the fact cache in etcd. Ansible has no such plugin.
 pub(crate) const ETCD: &str = "etcd";
 
-/// When facts are gathered, and the cache that settings name. Ansible's own default keeps none.
+/// Returns the configured gathering policy and fact cache. By default, as in Ansible, no facts are
+/// cached between runs.
 pub(crate) fn facts(context: &CommandContext) -> FactSettings {
     let config = &context.config;
     let gathering = match config.text("DEFAULT_GATHERING").as_str() {
@@ -232,20 +247,24 @@ pub(crate) fn facts(context: &CommandContext) -> FactSettings {
     };
     let seconds = config.integer("CACHE_PLUGIN_TIMEOUT");
     let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
+
     let cache = config.text("CACHE_PLUGIN");
-    let (kept, shared) = (cache.ends_with("jsonfile"), cache == ETCD);
-    if !kept && !shared && !cache.ends_with("memory") {
+    let is_file_cache = cache.ends_with("jsonfile");
+    let is_shared = cache == ETCD;
+    if !is_file_cache && !is_shared && !cache.ends_with("memory") {
         let text = format!(
             "the fact cache {cache} is a Python plugin, so facts are kept for this run only (use fact_caching = jsonfile or etcd)"
         );
         warnings::show(&text, context);
     }
+
     let folder = config.path("CACHE_PLUGIN_CONNECTION");
-    let folder = if shared {
+    let folder = if is_shared {
         Some(shared_facts(context))
     } else {
-        kept.then(|| folder.unwrap_or_else(|| own_facts(context)))
+        is_file_cache.then(|| folder.unwrap_or_else(|| own_facts(context)))
     };
+
     FactSettings {
         gathering,
         cache: folder,
@@ -255,12 +274,13 @@ pub(crate) fn facts(context: &CommandContext) -> FactSettings {
     }
 }
 
-/// Where facts are kept when no setting names a folder. Ansible refuses `jsonfile` without one.
+/// Returns the directory of the fact cache for when no setting names one. Ansible refuses
+/// `jsonfile` in that case.
 pub(crate) fn own_facts(context: &CommandContext) -> PathBuf {
     context.state().join("facts")
 }
 
-/// Where the facts are that an etcd keeps for several people.
+/// Returns the local directory for the facts that several operators share through etcd.
 pub(crate) fn shared_facts(context: &CommandContext) -> PathBuf {
     context.state().join("shared-facts")
 }
@@ -277,6 +297,7 @@ pub(crate) fn run(
     let profile = (!wanted.is_nothing()).then(Arc::<RunProfile>::default);
     request.profile.clone_from(&profile);
     let record = Arc::new(record);
+
     super::block_on(context, async {
         let sink: Arc<dyn EventSink> = Arc::clone(&record) as Arc<dyn EventSink>;
         let links = SshTransport::new(pool).with_profile(profile.clone());
@@ -285,6 +306,7 @@ pub(crate) fn run(
         if let Some(shared) = shared {
             shared.send(context).await;
         }
+
         let inventory = &request.inventory;
         let result = result.and_then(|summary| {
             let is_idle = !summary.matched_hosts && !summary.interrupted;
@@ -294,6 +316,7 @@ pub(crate) fn run(
                 Ok(summary)
             }
         });
+
         let code = finish(result, record.as_ref())?;
         if let Some(profile) = &profile {
             profile::write_profile(profile, wanted, record.as_ref(), context)?;
@@ -302,7 +325,7 @@ pub(crate) fn run(
     })
 }
 
-/// Records the end, and gives Ansible's exit code.
+/// Records the end of the run and returns Ansible's exit code.
 pub(crate) fn finish(
     result: Result<PlaybookSummary, PlayError>,
     record: &dyn EventSink,
@@ -314,6 +337,7 @@ pub(crate) fn finish(
         Err(error @ PlayError::Refused(_)) => (RunEnd::Refused, error.exit_code()),
         Err(error @ PlayError::Stopped(_)) => (RunEnd::Failed, error.exit_code()),
     };
+
     let finished = RunEvent::RunFinished {
         end,
         exit_code,
@@ -363,13 +387,14 @@ pub(crate) fn some_hosts(
         }
         return Ok(());
     }
+
     let selection = inventory.select(pattern, limit, UnknownNamePolicy::Warn)?;
     mismatch(&selection.warnings, context)?;
     if selection.hosts.is_empty() {
         let message =
             "Specified inventory, host pattern and/or --limit leaves us with no hosts to target.";
         let mut failure = CliFailure::new(ExitKind::Error, message);
-        // Which name is wrong, and what it may have meant.
+        // Add the hints that name the unknown host or group and suggest similar names.
         if let Err(fault) = inventory.select(pattern, limit, UnknownNamePolicy::Fault) {
             failure = fault.hints.into_iter().fold(failure, CliFailure::hint);
         }
@@ -378,7 +403,7 @@ pub(crate) fn some_hosts(
     Ok(())
 }
 
-/// The person at this terminal.
+/// Reads the answers to a playbook's prompts from the terminal.
 struct TerminalAnswerer;
 
 impl PromptAnswerer for TerminalAnswerer {

@@ -1,4 +1,4 @@
-//! Programs of the operator: executable inventories, command lines of lookups.
+//! Runs the operator's programs: executable inventories and the command lines of lookups.
 
 use super::context::CommandContext;
 use crate::language::inventory::RunProgram;
@@ -6,7 +6,7 @@ use crate::language::template::RunCommand;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-/// Runs a program with the environment of the command, from the current directory.
+/// Returns a function that runs a program with the command's environment and working directory.
 pub(crate) fn runner(context: &CommandContext) -> RunProgram {
     let directory = context.directory.clone();
     Arc::new(move |program, args| {
@@ -17,14 +17,15 @@ pub(crate) fn runner(context: &CommandContext) -> RunProgram {
             .output()
             .map_err(|error| format!("it can't be started: {error}"))?;
         if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            return Err(format!("{}: {}", output.status, said.trim()));
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            return Err(format!("{}: {}", output.status, stderr.trim()));
         }
         String::from_utf8(output.stdout).map_err(|_| "its output is not valid UTF-8".to_owned())
     })
 }
 
-/// Runs a command line of `lookup('pipe')` by the shell, in a directory; what it writes to standard error is shown.
+/// Returns a function that runs the command line of `lookup('pipe')` with the shell, in a given
+/// directory. The standard error of the command is passed through.
 pub(crate) fn shell() -> RunCommand {
     Arc::new(|line, directory| {
         let mut command = Command::new("/bin/sh");
@@ -37,6 +38,7 @@ pub(crate) fn shell() -> RunCommand {
             .stderr(Stdio::inherit())
             .output()
             .map_err(|error| format!("/bin/sh can't be started: {error}"))?;
+
         match output.status.code() {
             Some(0) => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
             Some(code) => Err(format!("lookup_plugin.pipe({line}) returned {code}")),

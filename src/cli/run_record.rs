@@ -1,4 +1,4 @@
-//! Opens the record of a run and draws its events as they come.
+//! Creates the run record and prints the run's events as they occur.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -13,7 +13,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-/// The folder that holds the records of runs.
+/// Returns the directory of the run records.
 pub(crate) fn root(records: &RecordArgs, context: &CommandContext) -> PathBuf {
     records
         .runs_dir
@@ -21,7 +21,7 @@ pub(crate) fn root(records: &RecordArgs, context: &CommandContext) -> PathBuf {
         .map_or_else(|| context.state().join("runs"), |dir| context.path(dir))
 }
 
-/// Starts the record of a run of `verb`, drawn on standard output as it goes.
+/// Creates the record for a run of `verb`. Its events are printed on standard output as they occur.
 pub(crate) fn create(
     verb: &str,
     arguments: &[String],
@@ -37,7 +37,7 @@ pub(crate) fn create(
     RecordedRun::create(&root(records, context), meta, Some(observer)).map_err(CliFailure::from)
 }
 
-/// The same paths from any directory.
+/// Makes the paths absolute, so that they are valid from any directory.
 pub(crate) fn absolute(paths: &[PathBuf]) -> Vec<PathBuf> {
     paths
         .iter()
@@ -45,7 +45,7 @@ pub(crate) fn absolute(paths: &[PathBuf]) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The record itself failed: nothing more may be done.
+/// Returns the failure for a run record that can't be written. The run must not continue then.
 pub(crate) fn unwritable(error: io::Error) -> CliFailure {
     CliFailure::new(
         ExitKind::Broken,
@@ -53,7 +53,8 @@ pub(crate) fn unwritable(error: io::Error) -> CliFailure {
     )
 }
 
-/// For a run that has no steps, and leaves nothing when it is given up.
+/// Awaits `work`, or fails as soon as the operator stops the run. This is for a run that has no
+/// steps and leaves nothing behind when it is abandoned.
 pub(crate) async fn stop_at_signal<T>(
     site: &ClusterSite,
     run: &RecordedRun,
@@ -64,7 +65,7 @@ pub(crate) async fn stop_at_signal<T>(
     ended.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))
 }
 
-/// The end and the exit code of such a run.
+/// Returns the outcome and the exit code for a failure of [`stop_at_signal`].
 pub(crate) fn classify_failure(why: &StepFailure) -> (RunEnd, u8) {
     if *why == StepFailure::stopped_by_operator() {
         (RunEnd::Interrupted, ExitKind::Interrupted.code())
@@ -73,7 +74,7 @@ pub(crate) fn classify_failure(why: &StepFailure) -> (RunEnd, u8) {
     }
 }
 
-/// The user of this machine, as far as the environment tells: also who SSH logs in as where nothing else is named.
+/// Returns the controller's user according to the environment. This is also the default SSH user.
 pub(crate) fn login(context: &CommandContext) -> String {
     ["SUDO_USER", "USER", "LOGNAME"]
         .iter()
@@ -82,16 +83,18 @@ pub(crate) fn login(context: &CommandContext) -> String {
         .to_owned()
 }
 
-/// The person for whom this is done: the user, or who has asked the daemon for it that has started this process.
+/// Returns the user on whose behalf the command runs: the one who made the request if a daemon has
+/// started this process, or else the local user.
 pub(crate) fn user(context: &CommandContext) -> String {
-    let supervised = runtime::is_supervised(context);
-    let by = context
-        .variable(RunMeta::USER_VARIABLE)
-        .filter(|_| supervised);
-    by.map_or_else(|| login(context), str::to_owned)
+    if runtime::is_supervised(context)
+        && let Some(requester) = context.variable(RunMeta::USER_VARIABLE)
+    {
+        return requester.to_owned();
+    }
+    login(context)
 }
 
-/// The last event also has the commands of its hints.
+/// Encodes an event as JSON. The final event also gets the commands that its hints contain.
 fn encode_record(record: &crate::journal::EventRecord) -> serde_json::Result<String> {
     match &record.event {
         crate::journal::RunEvent::RunFinished { next, .. } if !next.is_empty() => {
@@ -104,7 +107,8 @@ fn encode_record(record: &crate::journal::EventRecord) -> serde_json::Result<Str
     }
 }
 
-/// Draws events on standard output: for people, or one JSON object a line.
+/// Returns an observer that prints events on standard output: as text, or as one JSON object per
+/// line.
 pub(crate) fn observer(
     meta: &RunMeta,
     context: &CommandContext,
@@ -114,7 +118,7 @@ pub(crate) fn observer(
             let begin = context.line_begin();
             Box::new(move |record| {
                 if let Ok(line) = encode_record(record) {
-                    // A reader that went away must not end an operation half-way.
+                    // A broken pipe must not end an operation halfway.
                     let _closed = writeln!(io::stdout().lock(), "{begin}{line}");
                 }
             })

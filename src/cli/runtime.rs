@@ -1,4 +1,4 @@
-//! The one tokio runtime of a command, and the signals that stop it.
+//! The single tokio runtime of a command, and the signals that stop the command.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -10,11 +10,13 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-/// The process that closes the standard input of its children when they have to end. It names itself, since what a child
-/// starts inherits the variable, and may read its own input.
+/// The variable in which a parent process announces that it closes the standard input of its
+/// children to stop them. The value is the parent's process ID, because a child's own children
+/// inherit the variable and may need to read their input.
 pub(crate) const SUPERVISED: &str = "KOPSRUN_SUPERVISED";
 
-/// Started by the first [`block_on`] and kept for the next: a connection works only while the runtime that opened it runs.
+/// The runtime that the first [`block_on`] starts and later calls reuse. A connection works only
+/// as long as the runtime that opened it is running.
 #[derive(Default)]
 pub(super) struct CommandRuntime(OnceLock<Runtime>);
 
@@ -31,7 +33,7 @@ impl CommandRuntime {
 
 impl Drop for CommandRuntime {
     fn drop(&mut self) {
-        // Connections that don't close must not keep the command from ending.
+        // Connections that don't close must not keep the command from exiting.
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_timeout(Duration::from_millis(500));
         }
@@ -46,25 +48,29 @@ pub(crate) fn block_on<T>(
     let broken = |what: &str, error| CliFailure::new(ExitKind::Broken, format!("{what}: {error}"));
     let runtime = context.runtime.get_or_start();
     let runtime = runtime.map_err(|error| broken("threads can't be started", error))?;
+
     runtime.block_on(async {
         let signals = watch_signals(context.cancel.clone())
             .map_err(|error| broken("signal handlers can't be installed", error))?;
         if is_supervised(context) {
             end_with_input(context.cancel.clone());
         }
+
         let result = future.await;
-        // The next part, or a command that this one starts, watches for itself.
+        // The next call, or a command that this one starts, installs its own signal watcher.
         signals.abort();
         result
     })
 }
 
+/// Returns whether the direct parent of this process has set [`SUPERVISED`].
 pub(super) fn is_supervised(context: &CommandContext) -> bool {
     let by = context.variable(SUPERVISED);
     by.is_some_and(|by| by.parse() == Ok(std::os::unix::process::parent_id()))
 }
 
-/// End as after Ctrl-C when standard input does: whoever has started this process wants it, or is gone.
+/// Cancels the command, as Ctrl-C does, when standard input closes. The parent process then wants
+/// this one to stop, or has exited.
 fn end_with_input(cancel: CancellationToken) {
     std::thread::spawn(move || {
         let mut input = io::stdin();
@@ -78,28 +84,32 @@ fn watch_signals(cancel: CancellationToken) -> io::Result<JoinHandle<()>> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
+
     Ok(tokio::spawn(async move {
-        let mut asked = false;
+        let mut is_stopping = false;
         loop {
             tokio::select! {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
-            if asked {
+
+            if is_stopping {
                 super::live_output::pause_before_exit();
-                // The operator insists; the journal is synced at every step, so nothing is lost.
+                // Exiting now loses nothing, because the journal is synced at every step.
                 #[expect(
                     clippy::exit,
                     reason = "the second Ctrl-C ends the process without waiting for anything"
                 )]
                 std::process::exit(ExitKind::Interrupted.code().into());
             }
-            asked = true;
+
+            is_stopping = true;
             cancel.cancel();
             if super::prompt::interrupt() {
                 continue;
             }
-            // Output can block, and the next signal must still be seen.
+
+            // Write from another thread: output can block, and the next signal must be handled.
             tokio::task::spawn_blocking(|| {
                 let _pause = super::live_output::pause();
                 let _closed = writeln!(

@@ -1,4 +1,5 @@
-//! kopsrun once more, as a process of its own: one that crashes harms nobody, and each has its record.
+//! Starts kopsrun again as a child process, so that a crash affects no other run and each run has
+//! its own record.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -7,7 +8,8 @@ use crate::server::SpawnKopsrun;
 use std::sync::Arc;
 use tokio::process::Command;
 
-/// From words of a command line to the process that carries them out, with the inventory and the settings of this one.
+/// Returns a function that builds the child process for a command line. The child gets the
+/// inventory and the settings of this process.
 pub(crate) fn commands(
     operation: &OperationArgs,
     context: &CommandContext,
@@ -21,13 +23,15 @@ pub(crate) fn commands(
     let shared = operation.for_child(context)?;
     let directory = context.directory.clone();
     let runs = super::run_record::root(&operation.records, context);
+
     Ok(Arc::new(move |words: &[String]| {
         let shared = match words.first().map(String::as_str) {
             Some("play" | "exec" | "facts") => &shared.for_plays,
             _ => &shared.for_operations,
         };
+
         let mut command = Command::new(&program);
-        // What follows `--` belongs to the command that `exec` runs.
+        // The arguments after `--` belong to the command that `exec` runs.
         let end = words.iter().position(|word| word == "--");
         let (options, rest) = words.split_at(end.unwrap_or(words.len()));
         command

@@ -1,4 +1,4 @@
-//! What the commands share that start a temporary API server from a backup set.
+//! Code shared by the commands that start a temporary API server from a backup set.
 
 use super::block_on;
 use super::context::CommandContext;
@@ -13,13 +13,14 @@ use crate::output::manifest::format_manifest;
 use serde_json::json;
 use std::path::Path;
 
-/// `configured`: the value of `--programs`.
+/// Returns the directories to search for the programs of the temporary API server. `configured` is
+/// the value of `--programs`.
 pub(crate) fn locate_programs(
     configured: Option<&Path>,
     context: &CommandContext,
 ) -> DrillPrograms {
     DrillPrograms {
-        // The programs run in another directory.
+        // Make the path absolute, because the programs run in another directory.
         configured: configured.map(|dir| context.directory.join(context.path(dir))),
         path: context
             .variable("PATH")
@@ -28,9 +29,11 @@ pub(crate) fn locate_programs(
     }
 }
 
-/// As YAML documents, or in JSON as kubectl does it: one object, or a `List`.
+/// Prints the selected objects of `set` as YAML documents, or as JSON in the form that kubectl
+/// uses: a single object, or a `List`.
 pub(crate) fn print_manifests(
-    (site, set): (&ClusterSite, &BackupSet),
+    site: &ClusterSite,
+    set: &BackupSet,
     selection: &ObjectSelection,
     programs: &DrillPrograms,
     context: &CommandContext,
@@ -45,6 +48,7 @@ pub(crate) fn print_manifests(
     let all = block_on(context, async {
         Ok(Box::pin(source.read_manifests(selection)).await?)
     })?;
+
     match (context.format, &all[..]) {
         (_, []) => {
             return Err(CliFailure::new(
@@ -58,7 +62,8 @@ pub(crate) fn print_manifests(
             context.print_json(&json!({ "apiVersion": "v1", "kind": "List", "items": all }))?;
         }
         (OutputFormat::Text, _) => {
-            context.print(&Vec::from_iter(all.iter().map(format_manifest)).join("---\n"))?;
+            let documents: Vec<_> = all.iter().map(format_manifest).collect();
+            context.print(&documents.join("---\n"))?;
         }
     }
     Ok(0)

@@ -1,4 +1,4 @@
-//! `--shard I/N`: a part of the hosts for this process, and the etcd in which it meets the others.
+//! `--shard I/N`: this process's share of the hosts, and the etcd that coordinates the shards.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -41,7 +41,7 @@ pub(crate) struct ShardArgs {
     shard_wait: u64,
 }
 
-/// `0/3`
+/// Parses a shard such as `0/3` into its index and the number of shards.
 fn parse_shard(typed: &str) -> Result<(u32, u32), String> {
     let numbers = typed.split_once('/');
     let numbers = numbers.and_then(|(i, n)| Some((i.parse().ok()?, n.parse().ok()?)));
@@ -56,7 +56,8 @@ fn parse_shard(typed: &str) -> Result<(u32, u32), String> {
 }
 
 impl ShardArgs {
-    /// What was typed, for a request that is otherwise complete.
+    /// Returns the shard options, or `None` without `--shard`. `request` must be complete in all
+    /// other respects, because the name of the run is derived from it.
     pub(crate) fn read(
         &self,
         request: &PlaybookRequest,
@@ -66,19 +67,21 @@ impl ShardArgs {
         let Some((index, count)) = self.shard else {
             return Ok(None);
         };
+
         let mut holder = LockHolder::from_run(record.meta());
-        holder.run = place(request, count)?;
+        holder.run = derive_run_name(request, count)?;
         let endpoint = etcd_endpoint(self.shard_etcd.clone(), context)?;
-        let patience = Duration::from_secs(self.shard_wait);
+        let wait_limit = Duration::from_secs(self.shard_wait);
         Ok(Some(ShardOptions {
             index,
             count,
-            coordinator: Arc::new(EtcdShardCoordinator::new(endpoint, patience, holder)),
+            coordinator: Arc::new(EtcdShardCoordinator::new(endpoint, wait_limit, holder)),
         }))
     }
 }
 
-/// To these addresses, with the certificates that etcdctl would take.
+/// Returns the connection settings for these etcd endpoints, with the certificates that etcdctl
+/// would use.
 pub(crate) fn etcd_endpoint(
     endpoints: Vec<String>,
     context: &CommandContext,
@@ -100,14 +103,15 @@ fn read(path: &Path) -> Result<Vec<u8>, CliFailure> {
         .map_err(|error| CliFailure::new(ExitKind::Error, format!("{}: {error}", path.display())))
 }
 
-/// Names what all processes of a run must have in common, so that nobody has to think of a name: the playbooks, the hosts,
-/// and which of them and of the tasks are meant.
-fn place(request: &PlaybookRequest, count: u32) -> Result<String, CliFailure> {
+/// Derives a name for the run, so that the operator need not choose one. It is a hash of what all
+/// shards must have in common: the playbooks, the hosts, and the selection of hosts and tasks.
+fn derive_run_name(request: &PlaybookRequest, count: u32) -> Result<String, CliFailure> {
     let mut hash = Sha256::new();
     let mut add = |part: &[u8]| {
         hash.update(part.len().to_be_bytes());
         hash.update(part);
     };
+
     if let PlaySource::Playbooks(playbooks) = &request.source {
         for playbook in playbooks {
             add(&read(playbook)?);
@@ -125,6 +129,7 @@ fn place(request: &PlaybookRequest, count: u32) -> Result<String, CliFailure> {
         request.check,
     );
     add(format!("{choice:?}").as_bytes());
+
     Ok(hex::encode(&hash.finalize()[..8]))
 }
 

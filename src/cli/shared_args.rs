@@ -1,4 +1,4 @@
-//! Arguments that several verbs share, named as in ansible-playbook where it has them.
+//! Arguments that several commands share. Those that ansible-playbook also has keep its names.
 
 use crate::cli::vault_secrets::VaultSecretArgs;
 use clap::{Args, ValueEnum};
@@ -55,11 +55,11 @@ pub(crate) enum OutputStyle {
     Oneline,
 }
 
-/// Who reads it.
+/// The kind of output: text for people, or machine-readable data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OutputFormat {
     Text,
-    /// As JSON or YAML: see `Context::print_json`.
+    /// JSON or YAML: see `CommandContext::print_json`.
     Json,
 }
 
@@ -253,7 +253,8 @@ pub(crate) struct RecordArgs {
     pub runs_dir: Option<PathBuf>,
 }
 
-/// `-c` is the file of settings here, as in other daemons, and not the kind of connection as in Ansible.
+/// Makes `-c` select the settings file, as in other daemons, instead of the connection type, as in
+/// Ansible.
 pub(crate) fn settings_by_c(command: clap::Command) -> clap::Command {
     let verbs: Vec<String> = command
         .get_subcommands()
@@ -292,12 +293,14 @@ const LIMITED: [&str; 13] = [
     "certs diff",
 ];
 
-/// All other commands have `--limit` only because they share [`HostArgs`]. To ignore it would change more hosts than were named.
+/// Makes every command that is not in [`LIMITED`] refuse `--limit`. They have the option only
+/// because they share [`HostArgs`], and ignoring it would change more hosts than were named.
 pub(crate) fn refuse_unused_limit(command: clap::Command, parent: &str) -> clap::Command {
     let path = format!("{parent} {}", command.get_name());
     if LIMITED.contains(&path.trim_start()) {
         return command;
     }
+
     let refuse = |_: &str| Err::<String, _>("this command can't be limited to some hosts");
     command
         .mut_args(|option| {

@@ -1,4 +1,5 @@
-//! A line on standard error when an answer takes long, so that nobody watches an empty screen during a timeout.
+//! Prints a notice on standard error when hosts are slow to answer, so that the screen does not
+//! stay empty during a timeout.
 
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
@@ -9,13 +10,13 @@ use crate::output::result_text::escape_control;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-/// Leaves time to start the program and to print within a second.
+/// The delay before the notice. With the program's startup, it still appears within a second.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// Awaits `future`, which changes no host. If that takes long, names the hosts that it waits for.
+/// Awaits `future`, which must not change any host. If it is slow, prints the hosts it waits for.
 ///
 /// # Errors
-/// The operator has stopped it.
+/// Fails if the operator stops the command.
 pub(crate) async fn with_notice<T>(
     site: &ClusterSite,
     context: &CommandContext,
@@ -24,7 +25,7 @@ pub(crate) async fn with_notice<T>(
     let is_for_program = context.format == OutputFormat::Json && !io::stderr().is_terminal();
     let notice = async {
         if !context.quiet && !is_for_program {
-            // The limit doesn't end while a person checks host keys.
+            // The delay does not expire while the operator is checking host keys.
             let never = std::future::pending::<()>();
             site.pool.limit_time(PATIENCE, never).await;
             let text = site.pending.describe(Duration::ZERO);
@@ -33,6 +34,7 @@ pub(crate) async fn with_notice<T>(
         }
         std::future::pending().await
     };
+
     let ended = tokio::select! {
         ended = until_stopped(&context.cancel, future) => ended,
         never = notice => never,

@@ -1,4 +1,5 @@
-//! With `-vvv` or `RUST_LOG`, standard error shows when each step, wait and call to a host begins and ends. That tells where a run hangs.
+//! With `-vvv` or `RUST_LOG`, logs on standard error when each step, wait and call to a host begins
+//! and ends. That shows where a run hangs.
 
 use super::context::CommandContext;
 use super::live_output::{self, OutputPause};
@@ -12,7 +13,8 @@ pub(super) fn start(context: &CommandContext) {
     let Some(levels) = context.variable("RUST_LOG").or(verbose) else {
         return;
     };
-    // The libraries for SSH and TLS log whole packets.
+
+    // Log only kopsrun's own messages: the SSH and TLS libraries log whole packets.
     let is_ours = filter_fn(|about| about.target().starts_with("kopsrun"));
     let lines = tracing_subscriber::fmt::layer()
         .with_span_events(FmtSpan::NEW | FmtSpan::CLOSE)
@@ -22,11 +24,11 @@ pub(super) fn start(context: &CommandContext) {
         .with_target(false)
         .with_ansi(false)
         .with_filter(is_ours.and(EnvFilter::new(levels)));
-    // `recover` runs several operations.
+    // A subscriber may be set already, because `recover` runs several operations.
     let _set_before = tracing_subscriber::registry().with(lines).try_init();
 }
 
-/// Keeps the live line out of the way while one line is written.
+/// A writer to standard error that pauses the live lines while one log line is written.
 struct LogLine {
     _pause: OutputPause,
 }

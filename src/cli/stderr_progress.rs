@@ -1,4 +1,5 @@
-//! What is reported on standard error beside an answer on standard output: how far a transfer is, and warnings.
+//! Prints the progress of transfers and warnings on standard error, for commands whose result goes
+//! to standard output.
 
 use crate::journal::{EventSink, RunEvent};
 use crate::output::result_text::escape_control;
@@ -9,7 +10,7 @@ pub(crate) struct StderrProgress;
 impl EventSink for StderrProgress {
     fn emit(&self, event: RunEvent) {
         let mut out = io::stderr().lock();
-        // A reader that went away is no error.
+        // A broken pipe is not an error.
         let _closed = match event {
             RunEvent::Progress {
                 text, done, total, ..

@@ -1,4 +1,4 @@
-//! Every command that the documentation and the help show is one that kopsrun understands.
+//! Checks that kopsrun accepts every command that the documentation and the help show.
 
 use super::grammar;
 use super::parse;
@@ -6,7 +6,7 @@ use clap::error::ErrorKind;
 use std::fs;
 use std::path::Path;
 
-/// Commands in a text: in its examples, and between backticks.
+/// Returns the commands in `text` that begin with `program`, from examples and between backticks.
 fn commands(text: &str, is_page: bool, program: &str) -> Vec<String> {
     let quoted = text.split('`').skip(1).step_by(2);
     let mut fenced = !is_page;
@@ -17,7 +17,8 @@ fn commands(text: &str, is_page: bool, program: &str) -> Vec<String> {
     let examples = examples.map(|line| line.trim_start().trim_start_matches("$ "));
     let all = quoted.chain(examples).map(|part| part.replace('\n', " "));
     let mut commands: Vec<String> = all.filter(|part| part.starts_with(program)).collect();
-    // What follows tells about the command, or takes what it prints.
+
+    // Cut off what follows the command: a comment, a pipe, a redirection or another command.
     for command in &mut commands {
         let ends = ["  ", " # ", " | ", " >", " && ", "; ", " &", "…", "..."];
         let end = ends.iter().filter_map(|end| command.find(end)).min();
@@ -27,7 +28,7 @@ fn commands(text: &str, is_page: bool, program: &str) -> Vec<String> {
     commands
 }
 
-/// Targets of the Makefile, and the project's scripts.
+/// Returns the Makefile targets and project scripts that `text` names but that don't exist.
 fn find_missing_scripts(root: &Path, text: &str) -> Vec<String> {
     let all = ["make ", "benches/", "lab/lab ", ".ci/", "packaging/"]
         .map(|program| commands(text, true, program));
@@ -40,6 +41,7 @@ fn find_missing_scripts(root: &Path, text: &str) -> Vec<String> {
     all
 }
 
+/// Adds the long help text of `command` and of all its subcommands to `found`, each with a label.
 fn helps(command: &clap::Command, found: &mut Vec<(String, String)>) {
     let help = command.get_after_long_help().map(ToString::to_string);
     found.extend(help.map(|help| (format!("kopsrun {} --help", command.get_name()), help)));
@@ -69,7 +71,9 @@ fn commands_of_the_documentation_are_understood() {
         })
         .collect();
     helps(&grammar(), &mut texts);
-    let (mut wrong, mut count) = (Vec::new(), 0);
+
+    let mut wrong = Vec::new();
+    let mut count = 0;
     for (place, text) in &texts {
         wrong.extend(
             find_missing_scripts(root, text)
@@ -77,14 +81,14 @@ fn commands_of_the_documentation_are_understood() {
                 .map(|command| format!("{place}: {command}: not found")),
         );
         for command in commands(text, place.ends_with(".md"), "kopsrun ") {
-            // A quote that is closed on the next line.
+            // Skip a command with a quote that is closed on the next line.
             let Ok(words) = host::words::split(&command) else {
                 continue;
             };
             count += 1;
             match parse(words.into_iter().map(Into::into)) {
                 Ok(_) => {}
-                // A verb may be named without all that it needs.
+                // The text may name a command without its required arguments.
                 Err(error)
                     if [
                         ErrorKind::MissingRequiredArgument,
@@ -98,6 +102,7 @@ fn commands_of_the_documentation_are_understood() {
             }
         }
     }
+
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     assert!(count > 200, "only {count} commands were found");
 }
@@ -105,10 +110,10 @@ fn commands_of_the_documentation_are_understood() {
 /// The folders and files whose messages, comments and scripts name commands.
 const SOURCES: &str = "src crates playbooks roles lab benches packaging examples docs/monitoring .ci .github Makefile SECURITY.md";
 
-/// Words behind `: kopsrun` that make it the subject of a sentence.
+/// Words after `: kopsrun` that show that it is the subject of a sentence, not a command.
 const PROSE: [&str; 6] = ["and", "can't", "is", "needs", "offers", "prepares"];
 
-/// The commands that a line advises or quotes, without `kopsrun`.
+/// Returns the commands that a line advises or quotes, without the leading `kopsrun`.
 fn find_hints(line: &str) -> impl Iterator<Item = &str> {
     let starts = [": kopsrun ", "`kopsrun ", "<code>kopsrun "];
     let hints = starts
@@ -126,7 +131,7 @@ fn find_hints(line: &str) -> impl Iterator<Item = &str> {
         })
 }
 
-/// The first word that is neither a command nor an option of its command.
+/// Returns the first word that is neither a command nor an option of its command.
 fn find_unknown_word<'a>(root: &clap::Command, hint: &'a str) -> Option<&'a str> {
     let mut command = root;
     let mut words = hint
@@ -145,14 +150,17 @@ fn find_unknown_word<'a>(root: &clap::Command, hint: &'a str) -> Option<&'a str>
     })
 }
 
-/// Scenarios carry the important ones out (`follow_hint`). Here all are held against the commands and options that there are.
+/// Checks all hints against the existing commands and options. Scenarios also run the important
+/// hints (`follow_hint`).
 #[test]
 fn commands_in_hints_exist() {
     let mut root = grammar();
     root.build();
-    let (mut wrong, mut count) = (Vec::new(), 0);
+
+    let mut wrong = Vec::new();
+    let mut count = 0;
     let top = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut paths = Vec::from_iter(SOURCES.split(' ').map(|name| top.join(name)));
+    let mut paths: Vec<_> = SOURCES.split(' ').map(|name| top.join(name)).collect();
     while let Some(path) = paths.pop() {
         let entries = fs::read_dir(&path).into_iter().flatten().flatten();
         paths.extend(
@@ -167,13 +175,14 @@ fn commands_in_hints_exist() {
             wrong.extend(word.map(|word| format!("{}: {word} in {hint}", path.display())));
         }
     }
+
     assert!(wrong.is_empty() && count > 300, "of {count}: {wrong:#?}");
     for stale in ["etcd coldstart", "drain node4", "etcd status --crashes 2"] {
         assert!(find_unknown_word(&root, stale).is_some(), "{stale}");
     }
 }
 
-/// The web page builds no request itself: this command line does, with its defaults.
+/// The web page builds no request itself. It relies on the command line and its defaults.
 #[cfg(feature = "daemons")]
 #[test]
 fn every_form_of_the_web_page_is_a_command_line() {
@@ -193,6 +202,7 @@ fn every_form_of_the_web_page_is_a_command_line() {
             };
             (field.name.to_owned(), value.to_owned())
         });
+
         let line = form.command_line(&values.collect(), false, |_| true);
         let words = [vec!["kopsrun".to_owned()], line.expect("a line")].concat();
         let parsed = grammar().try_get_matches_from(&words);

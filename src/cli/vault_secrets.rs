@@ -1,4 +1,4 @@
-//! Where the passwords of vaults come from: files, executable scripts and prompts, each under an id.
+//! Reads vault passwords from files, executable scripts and prompts, each under a vault ID.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -40,27 +40,29 @@ pub(crate) struct VaultSecretArgs {
     pub ask_vault_password: bool,
 }
 
-/// What happens when no secret is named.
+/// The behaviour when no vault secret is configured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WhenNoSecret {
-    /// A person is asked.
+    /// Prompt for a password.
     IfNone,
-    /// There are none.
+    /// Continue without secrets.
     Never,
 }
 
-/// The prompt without a label in its question.
+/// The source name for a prompt that shows no vault ID in its question.
 const UNLABELLED: &str = "prompt_ask_vault_pass";
 
-/// The secrets that arguments and settings name, in Ansible's order: those of `vault_identity_list`, of `--vault-id`,
-/// of password files, then what is asked for. As in Ansible's `setup_vault_secrets`, a file or script that fails is only a
-/// warning if another source gives a secret.
+/// Loads the secrets that the arguments and settings name, in Ansible's order:
+/// `vault_identity_list`, `--vault-id`, password files, then the prompt. As in Ansible's
+/// `setup_vault_secrets`, a failing file or script is only a warning if another source gives a
+/// secret.
 pub(crate) fn load(
     args: &VaultSecretArgs,
     asking: WhenNoSecret,
     context: &CommandContext,
 ) -> Result<VaultKeyring, CliFailure> {
-    let (mut keys, mut failures) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut failures = Vec::new();
     for (id, source) in secret_sources(args, asking, context) {
         match key(&id, &source, &keys, false, context) {
             Ok(key) => keys.push(key),
@@ -68,7 +70,12 @@ pub(crate) fn load(
             Err(failure) => failures.push((id, failure)),
         }
     }
-    let fatal = failures.pop_if(|_| keys.is_empty());
+
+    let fatal = if keys.is_empty() {
+        failures.pop()
+    } else {
+        None
+    };
     for (id, failure) in failures {
         for fault in failure.faults {
             let text = format!(
@@ -81,14 +88,15 @@ pub(crate) fn load(
     if let Some((_, failure)) = fatal {
         return Err(failure);
     }
+
     Ok(VaultKeyring::new(
         keys,
         context.config.flag("DEFAULT_VAULT_ID_MATCH"),
     ))
 }
 
-/// The same for encrypting: a password that is asked for is asked for twice. Every source must work, so that nothing is
-/// encrypted with another password than was meant.
+/// Loads the secrets for encrypting. A prompt asks for the password twice. Every source must work,
+/// so that nothing is encrypted with an unintended password.
 pub(crate) fn for_encryption(
     args: &VaultSecretArgs,
     context: &CommandContext,
@@ -100,12 +108,13 @@ pub(crate) fn for_encryption(
     Ok(VaultKeyring::new(keys, false))
 }
 
-/// A secret that replaces another one: `LABEL@SOURCE`.
+/// Loads the secret that replaces another one. `wanted` has the form `LABEL@SOURCE`.
 pub(crate) fn new_key(wanted: &str, context: &CommandContext) -> Result<VaultSecret, CliFailure> {
     let (id, source) = split(wanted, context);
     key(&id, &source, &[], true, context)
 }
 
+/// Returns the vault ID and the source of each secret, in the order in which they are loaded.
 fn secret_sources(
     args: &VaultSecretArgs,
     asking: WhenNoSecret,
@@ -113,20 +122,26 @@ fn secret_sources(
 ) -> Vec<(String, String)> {
     let config = &context.config;
     let default = config.text("DEFAULT_VAULT_IDENTITY");
-    // Settings that came with the playbooks may name a program.
-    let reads = context.only_reads;
-    let listed = config.list("DEFAULT_VAULT_IDENTITY_LIST");
+
+    // Ignore the settings when only reading: they came with the playbooks and may name a program.
+    let (listed, configured) = if context.only_reads {
+        (Vec::new(), None)
+    } else {
+        (
+            config.list("DEFAULT_VAULT_IDENTITY_LIST"),
+            config.path("DEFAULT_VAULT_PASSWORD_FILE"),
+        )
+    };
+
     let mut wanted: Vec<(String, String)> = listed
         .iter()
-        .filter(|_| !reads)
         .chain(&args.vault_ids)
         .map(|written| split(written, context))
         .collect();
-    let configured = config.path("DEFAULT_VAULT_PASSWORD_FILE");
-    let configured = configured.filter(|_| !reads);
     for file in args.vault_password_files.iter().chain(&configured) {
         wanted.push((default.clone(), file.display().to_string()));
     }
+
     let ask = args.ask_vault_password || config.flag("DEFAULT_ASK_VAULT_PASS");
     if ask || wanted.is_empty() && asking == WhenNoSecret::IfNone {
         wanted.push((default, UNLABELLED.to_owned()));
@@ -134,7 +149,7 @@ fn secret_sources(
     wanted
 }
 
-/// `LABEL@SOURCE`, or a source alone.
+/// Splits `LABEL@SOURCE` into the vault ID and the source. Without a label, the default ID applies.
 fn split(written: &str, context: &CommandContext) -> (String, String) {
     let default = || context.config.text("DEFAULT_VAULT_IDENTITY");
     match written.split_once('@') {
@@ -165,7 +180,7 @@ fn key(
     })
 }
 
-/// A password of a connection or of become: what a file holds, or an executable file prints.
+/// Reads an SSH or become password: the content of a file, or the output of an executable file.
 pub(crate) fn password_file(path: &Path) -> Result<Secret<String>, CliFailure> {
     let bytes = from_file(DEFAULT_ID, path, &[])?;
     let text = std::str::from_utf8(&bytes).map_err(|_| {
@@ -195,6 +210,7 @@ fn prompt_password(
             )
         }
     };
+
     let first = context.ask_secret(&question(if fresh {
         "New Vault password"
     } else {
@@ -206,6 +222,7 @@ fn prompt_password(
             return Err(CliFailure::new(ExitKind::Error, "Passwords do not match"));
         }
     }
+
     let password = Zeroizing::new(first.expose().trim().as_bytes().to_vec());
     if password.is_empty() {
         return Err(CliFailure::new(
@@ -216,8 +233,8 @@ fn prompt_password(
     Ok(password)
 }
 
-/// What a file holds or an executable file prints, without white space around it. The file may itself be a vault
-/// that an earlier secret opens.
+/// Returns the content of a file or the output of an executable file, without surrounding
+/// whitespace. The content may itself be a vault that one of the `known` secrets decrypts.
 fn from_file(
     id: &str,
     path: &Path,
@@ -233,6 +250,7 @@ fn from_file(
         let message = format!("the vault password file {} is a directory", path.display());
         return Err(CliFailure::new(ExitKind::Error, message));
     }
+
     let script = meta.permissions().mode() & 0o111 != 0;
     let bytes = if script {
         run_password_script(id, path)?
@@ -246,6 +264,7 @@ fn from_file(
         })?;
         Zeroizing::new(bytes)
     };
+
     let bytes = if is_encrypted(&bytes) {
         VaultKeyring::new(known.to_vec(), false)
             .open(&bytes)
@@ -255,6 +274,7 @@ fn from_file(
     } else {
         bytes
     };
+
     let password = Zeroizing::new(bytes.trim_ascii().to_vec());
     if password.is_empty() {
         let kind = if script { "script" } else { "file" };
@@ -269,7 +289,8 @@ fn from_file(
     Ok(password)
 }
 
-/// What a script prints. One whose name ends with `-client` (before its extension) is given the ID.
+/// Runs a password script and returns its output. A script whose name ends with `-client` (before
+/// its extension) gets the vault ID as an argument.
 fn run_password_script(id: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, CliFailure> {
     let mut command = Command::new(path);
     let client = path
@@ -278,6 +299,7 @@ fn run_password_script(id: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, CliF
     if client {
         command.args(["--vault-id", id]);
     }
+
     let failed = |why: String| {
         let hint = "if this is not a script, remove the executable bit from the file";
         let message = format!(
@@ -286,6 +308,7 @@ fn run_password_script(id: &str, path: &Path) -> Result<Zeroizing<Vec<u8>>, CliF
         );
         CliFailure::new(ExitKind::Error, message).hint(hint)
     };
+
     let output = command
         .stdin(Stdio::inherit())
         .stderr(Stdio::inherit())

@@ -7,15 +7,15 @@ use crate::language::textwrap;
 use std::io::{self, IsTerminal};
 use std::sync::PoisonError;
 
-/// Columns where standard error is no terminal.
+/// Line width in columns if standard error is not a terminal.
 pub(crate) const COLUMNS: usize = 79;
 
-/// `[WARNING]: text`, wrapped to the width of the terminal.
+/// Prints `[WARNING]: text` once, wrapped to the width of the terminal.
 pub(crate) fn show(text: &str, context: &CommandContext) {
     show_of(text, "", context);
 }
 
-/// The same with more behind it, where it is shown for the first time.
+/// Prints a warning like [`show`], with `more` appended. Only `text` is used to detect a repeat.
 pub(crate) fn show_of(text: &str, more: &str, context: &CommandContext) {
     let mut warned = context
         .warned
@@ -24,6 +24,7 @@ pub(crate) fn show_of(text: &str, more: &str, context: &CommandContext) {
     if !warned.insert(text.to_owned()) {
         return;
     }
+
     let _pause = super::live_output::pause();
     let columns = if io::stderr().is_terminal() {
         columns(context)
@@ -35,6 +36,7 @@ pub(crate) fn show_of(text: &str, more: &str, context: &CommandContext) {
     let line = format!("[WARNING]: {text}{more}");
     let line = crate::output::result_text::escape_control(&line);
     super::log_file::append("WARNING", &line, context);
+
     if context.color && io::stderr().is_terminal() {
         eprintln!("\x1b[1;35m{wrapped}\x1b[0m");
     } else {
@@ -52,11 +54,12 @@ fn columns(context: &CommandContext) -> usize {
         .unwrap_or(COLUMNS)
 }
 
-/// What a file of people says wrongly, as a warning: with its place and its line.
+/// Prints a fault in a user's file as a warning, once, with its location and its source line.
 pub(crate) fn show_fault(fault: &Diagnostic, context: &CommandContext) {
     if fault.place.is_none() {
         return show(&fault.message, context);
     }
+
     let new = context
         .warned
         .lock()
@@ -70,14 +73,14 @@ pub(crate) fn show_fault(fault: &Diagnostic, context: &CommandContext) {
     }
 }
 
-/// The warnings about the files of `group_vars/` and `host_vars/` that were read so far.
+/// Prints the warnings about the files of `group_vars/` and `host_vars/` that were read so far.
 pub(crate) fn show_of_var_files(inventory: &Inventory, context: &CommandContext) {
     for warning in inventory.take_file_warnings() {
         show_fault(&warning, context);
     }
 }
 
-/// One warning for all groups that templates can't write as `groups.NAME`, as in Ansible.
+/// Prints one warning for all groups that templates can't write as `groups.NAME`, as Ansible does.
 pub(crate) fn show_of_group_names(inventory: &Inventory, context: &CommandContext) {
     let setting = context.config.given_value("TRANSFORM_INVALID_GROUP_CHARS");
     let mut groups = inventory.groups();
@@ -85,6 +88,7 @@ pub(crate) fn show_of_group_names(inventory: &Inventory, context: &CommandContex
     if groups.is_empty() || setting.as_deref() == Some("ignore") {
         return;
     }
+
     let details = match context.verbosity {
         0..4 => ", use -vvvv to see details".to_owned(),
         _ => format!(": {}", groups.join(", ")),

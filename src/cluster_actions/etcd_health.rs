@@ -1,4 +1,4 @@
-//! `etcd_health`: how well the members are, by a linearizable read on each.
+//! `etcd_health`: checks the health of the etcd members with a linearizable read on each.
 
 use super::{add_cluster_facts, failure_result, open};
 use crate::cluster::{ClusterView, MemberHealth};
@@ -7,7 +7,7 @@ use crate::runner::{ActionCall, TaskResult};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Between two looks.
+/// Pause between two health checks.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> {
@@ -17,6 +17,7 @@ pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> 
         .and_then(|text| text.parse().ok())
         .unwrap_or(0);
     let until = Instant::now() + Duration::from_secs(wait);
+
     loop {
         let done = check_etcd_health(call, &require).await?;
         if !done.is_failed() || Instant::now() >= until {
@@ -35,6 +36,7 @@ async fn check_etcd_health(call: ActionCall<'_>, require: &str) -> Result<TaskRe
         Ok(view) => view,
         Err(error) => return Ok(failure_result(&error)),
     };
+
     let wrong = unmet_requirements(&view, require);
     let done = if wrong.is_empty() {
         TaskResult::changed(false).with("msg", "etcd is healthy")
@@ -44,7 +46,8 @@ async fn check_etcd_health(call: ActionCall<'_>, require: &str) -> Result<TaskRe
     Ok(add_cluster_facts(done, &view))
 }
 
-/// What keeps the cluster from being as well as is required.
+/// Returns the reasons why the cluster doesn't meet `require` (`quorum` or `all`). The list is
+/// empty if it does.
 fn unmet_requirements(view: &ClusterView, require: &str) -> Vec<String> {
     let voters = view.voters();
     let mut wrong = Vec::new();
@@ -59,6 +62,7 @@ fn unmet_requirements(view: &ClusterView, require: &str) -> Vec<String> {
     if require == "quorum" {
         return wrong;
     }
+
     for seen in &view.members {
         let label = seen.member.label();
         match &seen.health {

@@ -1,4 +1,5 @@
-//! `etcd_member`: one member added as a learner, promoted, or removed, behind the gates of `kopsrun replace-node`.
+//! `etcd_member`: adds one member as a learner, promotes it or removes it, with the safety checks
+//! of `kopsrun replace-node`.
 
 use super::{add_cluster_facts, failure_result, open};
 use crate::cluster::etcd::quorum::{MembershipChange, UnsafeChange, VoterCount, may_remove};
@@ -11,7 +12,7 @@ use crate::runner::{ActionCall, TaskResult};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
-/// Members are changed one after the other: a play on several hosts does it at the same time.
+/// Serializes membership changes, because a play runs the task on several hosts at the same time.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
 
 pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> {
@@ -24,6 +25,7 @@ pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> 
         Ok(view) => view,
         Err(error) => return Ok(failure_result(&error)),
     };
+
     let wanted = MemberArgs {
         state: call.text("state").unwrap_or_else(|| "present".to_owned()),
         name: call.text("name"),
@@ -46,10 +48,12 @@ pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> 
             &view,
         ));
     }
+
     if call.is_check_mode() {
         let done = TaskResult::changed(true).with("msg", todo.sentence());
         return Ok(add_cluster_facts(done, &view));
     }
+
     let sentence = todo.sentence();
     match carry_out(call, &etcd, &wanted, todo).await {
         Ok(id) => {
@@ -66,7 +70,9 @@ pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> 
     }
 }
 
-/// A new member copies the leader's data, and a healthy one that leaves takes its vote along.
+/// Refuses the change if the voters' data differs: a new member copies the leader's data, and a
+/// healthy member that leaves takes its vote with it. The removal of an unhealthy member is not
+/// checked here.
 async fn check_data(
     etcd: &EtcdCluster,
     view: &ClusterView,
@@ -79,6 +85,7 @@ async fn check_data(
     if leaving.is_some_and(|member| !view.by_id(member.id).is_some_and(ObservedMember::healthy)) {
         return Ok(());
     }
+
     let found = etcd
         .compare_voters(view)
         .await
@@ -97,7 +104,7 @@ async fn check_data(
     }
 }
 
-/// What the task asks for.
+/// Arguments of an `etcd_member` task.
 struct MemberArgs {
     state: String,
     name: Option<String>,
@@ -125,7 +132,7 @@ impl MemberStep {
 }
 
 impl MemberArgs {
-    /// The member that is meant: by id, by name, or by an address.
+    /// Finds the member that the task names: by `id` if given, else by `peer_urls`, else by `name`.
     fn find<'a>(&self, view: &'a ClusterView) -> Option<&'a ObservedMember> {
         view.members.iter().find(|seen| {
             let member = &seen.member;
@@ -133,11 +140,10 @@ impl MemberArgs {
                 .id
                 .as_ref()
                 .map(|id| u64::from_str_radix(id, 16) == Ok(member.id));
-            let by_name = self.name.as_ref().filter(|_| self.peer_urls.is_empty());
-            match (by_id, by_name) {
-                (Some(is_it), _) => is_it,
-                (None, Some(name)) => member.name == *name,
-                (None, None) => member
+            match (by_id, &self.name) {
+                (Some(has_id), _) => has_id,
+                (None, Some(name)) if self.peer_urls.is_empty() => member.name == *name,
+                (None, _) => member
                     .peer_urls
                     .iter()
                     .any(|url| self.peer_urls.contains(url)),
@@ -145,11 +151,13 @@ impl MemberArgs {
         })
     }
 
-    /// The change that is needed and may be made.
+    /// Returns the change that is needed, or `None` if the member is already in the requested
+    /// state. The error says why the change is refused.
     fn todo(&self, view: &ClusterView) -> Result<Option<MemberStep>, String> {
         if view.stale {
             return Err("quorum is lost: no member can be added, promoted or removed".to_owned());
         }
+
         let voters = view.voters();
         match (self.state.as_str(), self.find(view)) {
             ("absent", None) => Ok(None),
@@ -157,7 +165,7 @@ impl MemberArgs {
                 if seen.member.learner {
                     voters
                         .step(MembershipChange::RemoveLearner)
-                        .map_err(|why| words(why, voters))?;
+                        .map_err(|why| describe_refusal(why, voters))?;
                 } else {
                     if seen.healthy() && !view.alarms.is_empty() {
                         return Err(format!(
@@ -165,7 +173,8 @@ impl MemberArgs {
                             view.alarms.join(", ")
                         ));
                     }
-                    may_remove(voters, !seen.healthy()).map_err(|why| words(why, voters))?;
+                    may_remove(voters, !seen.healthy())
+                        .map_err(|why| describe_refusal(why, voters))?;
                 }
                 Ok(Some(MemberStep::Remove(seen.member.clone())))
             }
@@ -179,7 +188,7 @@ impl MemberArgs {
                 }
                 voters
                     .step(MembershipChange::Promote)
-                    .map_err(|why| words(why, voters))?;
+                    .map_err(|why| describe_refusal(why, voters))?;
                 Ok(Some(MemberStep::Promote(seen.member.clone())))
             }
             ("promoted", None) => {
@@ -197,10 +206,10 @@ impl MemberArgs {
                     ));
                 }
                 if voters.learners > 0 {
-                    return Err(words(UnsafeChange::LearnerPresent, voters));
+                    return Err(describe_refusal(UnsafeChange::LearnerPresent, voters));
                 }
                 if voters.dead() > 0 {
-                    return Err(words(
+                    return Err(describe_refusal(
                         UnsafeChange::OtherDead {
                             dead: voters.dead(),
                         },
@@ -213,7 +222,8 @@ impl MemberArgs {
     }
 }
 
-fn words(why: UnsafeChange, now: VoterCount) -> String {
+/// Builds the message for a refused membership change.
+fn describe_refusal(why: UnsafeChange, now: VoterCount) -> String {
     let reason = match why {
         UnsafeChange::QuorumLost { healthy, quorum } => {
             format!("quorum is lost: {healthy} voters are healthy, {quorum} are needed")
@@ -234,13 +244,15 @@ fn words(why: UnsafeChange, now: VoterCount) -> String {
         }
         UnsafeChange::NoneToChange => "there is no such member".to_owned(),
     };
+
     format!(
         "refused ({} of {} voters are healthy): {reason}",
         now.healthy, now.total
     )
 }
 
-/// Under the lock that kopsrun's operations take, and judged once more when it is held.
+/// Makes the change under the cluster lock, and returns the member's ID. The safety checks are
+/// repeated once the lock is held.
 async fn carry_out(
     call: ActionCall<'_>,
     etcd: &Arc<EtcdCluster>,
@@ -259,6 +271,7 @@ async fn carry_out(
     let holder = serde_json::to_string(&holder).map_err(|error| error.to_string())?;
     let lock = ClusterLock::take(Arc::clone(etcd), holder, |_| false).await;
     let lock = lock.map_err(|error| format!("the cluster lock could not be taken: {error}"))?;
+
     let result = async {
         let view = etcd.cluster_view().await.map_err(text)?;
         match (wanted.todo(&view)?, todo) {
@@ -284,11 +297,12 @@ async fn carry_out(
         }
     }
     .await;
+
     lock.release().await;
     result
 }
 
-/// A leader hands over before it goes, so that no election holds up writes.
+/// Moves the leadership away from `member` if it is the leader, so that no election delays writes.
 async fn step_down(
     etcd: &EtcdCluster,
     view: &ClusterView,
@@ -297,6 +311,7 @@ async fn step_down(
     if view.leader != Some(member.id) {
         return Ok(());
     }
+
     let others = view
         .members
         .iter()

@@ -1,4 +1,5 @@
-//! `etcd_snapshot`: the database of one member as a backup set on the controller, read back before it counts.
+//! `etcd_snapshot`: saves one member's database as a backup set on the controller. The set counts
+//! only after it has been read back.
 
 use super::{failure_result, open};
 use crate::backup::SetDirectory;
@@ -9,7 +10,7 @@ use crate::runner::{ActionCall, TaskResult};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
-/// Progress isn't reported: a task has one result.
+/// A sink that collects warnings and drops progress events, because a task has only one result.
 #[derive(Default)]
 struct WarningSink(Mutex<Vec<String>>);
 
@@ -53,6 +54,7 @@ async fn take_snapshot(
         .playbook_dir()
         .join(call.text("dest").ok_or_else(missing)?);
     let dest = SetDirectory::in_state(state).at(dest);
+
     let etcd = match open(call).await? {
         Ok(etcd) => etcd,
         Err(done) => return Ok(done),
@@ -61,6 +63,7 @@ async fn take_snapshot(
         Ok(view) => view,
         Err(error) => return Ok(failure_result(&error)),
     };
+
     let source = match SnapshotMember::choose_member(&etcd, &view, sink).await {
         Ok(Some(source)) => source,
         Ok(None) => {
@@ -75,12 +78,14 @@ async fn take_snapshot(
             "quorum is lost, so a snapshot may miss the latest writes; to take it anyway, set without_quorum: true",
         ));
     }
+
     let from = source.member.label().to_owned();
     if call.is_check_mode() {
         return Ok(TaskResult::changed(true)
             .with("member", from)
             .with("msg", "a snapshot would be taken"));
     }
+
     let set = match take(&dest, &etcd, &source, sink).await {
         Ok(set) => set,
         Err(error) => return Ok(TaskResult::failed(error.to_string()).with("member", from)),

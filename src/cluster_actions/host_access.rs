@@ -1,4 +1,5 @@
-//! A play's host for the crate `cluster`: its files are read, and its ports are reached, over the play's connection.
+//! Gives the crate `cluster` access to a play's host: it reads the host's files and reaches its
+//! ports over the play's connection.
 
 use crate::cluster::host_access::HostAccess;
 use crate::connection::HostTunnel;
@@ -42,6 +43,7 @@ impl HostAccess for TransportHostAccess {
             task.args.insert("src".to_owned(), path.into());
             let ran = self.connect.run(&self.at, task, BlobsByName::new()).await;
             let outcome = ran.map_err(|lost| io::Error::other(lost.message))?;
+
             let text = |key: &str| {
                 outcome
                     .data
@@ -56,6 +58,7 @@ impl HostAccess for TransportHostAccess {
                 }
                 return Err(io::Error::other(format!("{path}: {}", text("msg"))));
             }
+
             base64::engine::general_purpose::STANDARD
                 .decode(text("content"))
                 .map(|bytes| Some(Secret::new(bytes)))

@@ -1,6 +1,8 @@
-//! What plays get from the cluster tool: the actions on etcd, and the etcd in which shards meet. The runner knows neither.
+//! Cluster features for plays: the etcd actions, and the coordination of shards through etcd. The
+//! runner depends on neither.
 //!
-//! Each action goes through the host that the task works on, so a play on the group of members can call it.
+//! Each action connects through the task's host, so a play on the group of etcd members can call
+//! it.
 
 mod etcd_health;
 mod etcd_member;
@@ -19,7 +21,7 @@ use serde_json::{Value as Json, json};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// `etcd_health`, `etcd_member` and `etcd_snapshot`.
+/// The actions `etcd_health`, `etcd_member` and `etcd_snapshot`.
 pub struct ClusterActions {
     /// The controller's state directory. It has the key that signs backup sets.
     pub state: PathBuf,
@@ -40,7 +42,7 @@ impl ProgramActions for ClusterActions {
     }
 }
 
-/// The cluster through the task's host.
+/// Connects to etcd through the task's host. The inner error is the result of the failed task.
 async fn open(call: ActionCall<'_>) -> Result<Result<EtcdCluster, TaskResult>, Diagnostic> {
     let host_access = TransportHostAccess::new(call)?;
     Ok(EtcdCluster::open(vec![Arc::new(host_access)])
@@ -52,7 +54,7 @@ fn failure_result(error: &EtcdError) -> TaskResult {
     TaskResult::failed(error.to_string())
 }
 
-/// Everything that was seen, under names of their own.
+/// Adds the members, cluster ID, leader, alarms and voter counts of `view` to the task result.
 fn add_cluster_facts(done: TaskResult, view: &ClusterView) -> TaskResult {
     let voters = view.voters();
     let members = serde_json::to_value(&view.members).unwrap_or_default();

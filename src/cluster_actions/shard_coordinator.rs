@@ -14,12 +14,13 @@ pub struct EtcdShardCoordinator {
     endpoint: EtcdEndpoint,
     patience: Duration,
     holder: LockHolder,
-    /// None before the shard has joined, and after it has left.
+    /// The barrier, or `None` before the shard has joined and after it has left.
     barrier: Mutex<Option<ShardBarrier>>,
 }
 
 impl EtcdShardCoordinator {
-    /// Processes whose `holder` names the same run belong together. A missing one is waited for as long as `patience`.
+    /// Creates a coordinator. Processes whose `holder` names the same run are shards of that run.
+    /// `patience` is the longest wait for a missing shard.
     pub fn new(endpoint: EtcdEndpoint, patience: Duration, holder: LockHolder) -> Self {
         Self {
             endpoint,

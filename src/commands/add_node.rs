@@ -1,4 +1,4 @@
-//! `kopsrun add-node`: machines become nodes.
+//! `kopsrun add-node`: joins hosts to the cluster as nodes.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -60,7 +60,7 @@ pub(super) fn run(args: &AddNode, context: &CommandContext) -> Result<u8, CliFai
 
     let mut first_site = Some(site);
     for (index, options) in runs.iter().enumerate() {
-        // What an earlier run has read of the cluster is no longer true.
+        // Each run needs a new site: what an earlier run read from the cluster is out of date.
         let site = match first_site.take() {
             Some(site) => site,
             None => args.operation.site(context)?,

@@ -1,4 +1,4 @@
-//! `kopsrun apply`: creates the cluster that the inventory declares, or brings it in line.
+//! `kopsrun apply`: creates the cluster that the inventory declares, or makes the cluster match it.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -79,11 +79,14 @@ pub(super) fn run(args: &ApplyArgs, context: &CommandContext) -> Result<u8, CliF
         without_trial: args.without_trial,
         rolling: args.rolling.options(&site, context)?,
     };
+
     if !options.is_limited {
-        // A later run then counts as another try of this one, also with a changed inventory.
+        // Without the hosts, a later run counts as a retry of this one even if the inventory
+        // changed.
         options.rolling.hosts.clear();
     } else if options.rolling.hosts.is_empty() {
         return Err(CliFailure::no_hosts(&site.inventory));
     }
+
     operation.execute(options, args.rolling.mode(), &site, context)
 }

@@ -64,6 +64,7 @@ pub(super) fn run(args: &BundleArgs, context: &CommandContext) -> Result<u8, Cli
         packages: args.packages.clone(),
         directory: context.path(&args.dir),
     };
+
     block_on(context, async {
         let made = bundle::create_bundle(&site, &options, &StderrProgress, &context.cancel).await;
         let made = made.map_err(|why| CliFailure {
@@ -74,6 +75,7 @@ pub(super) fn run(args: &BundleArgs, context: &CommandContext) -> Result<u8, Cli
             },
             ..why.into()
         })?;
+
         match context.format {
             OutputFormat::Text => context.print(&format!(
                 "wrote {file}\nKubernetes {version} for {}: {}, {}, {} MiB\nSHA-256: {}\n\

@@ -1,4 +1,5 @@
-//! `kopsrun config`: which settings hold, where they come from, and which were set for nothing.
+//! `kopsrun config`: shows the effective settings, their origins, and the settings that are
+//! ignored.
 
 use crate::cli::config::table::{SETTINGS, SettingSpec};
 use crate::cli::config::{AnsibleConfig as Settings, SettingOrigin};
@@ -15,7 +16,7 @@ Examples:
   kopsrun config dump --only-changed
   ANSIBLE_CONFIG=site/ansible.cfg kopsrun config dump --output json";
 
-/// Said of what isn't a setting of ansible-core 2.18.
+/// The reason shown for a name that isn't a setting of ansible-core 2.18.
 const UNKNOWN: &str = "ansible-core has no such setting.";
 
 /// Show the effective and the ignored Ansible settings
@@ -48,10 +49,12 @@ pub(crate) fn run(args: &ConfigArgs, context: &CommandContext) -> Result<u8, Cli
         .iter()
         .filter(|setting| !only_changed || config.origin(setting.name) != SettingOrigin::Default)
         .collect();
+
     if context.format == OutputFormat::Json {
         context.print_json(&document(&shown, config))?;
         return Ok(0);
     }
+
     let file = config.file.as_ref();
     let file = file.map_or("None".to_owned(), |path| path.display().to_string());
     let mut text = format!("CONFIG_FILE() = {file}\n");
@@ -60,6 +63,7 @@ pub(crate) fn run(args: &ConfigArgs, context: &CommandContext) -> Result<u8, Cli
         let value = shown_value(setting, config);
         let _infallible = writeln!(text, "{}({origin}) = {value}", setting.name);
     }
+
     if !config.ignored.is_empty() {
         text.push_str("\nIgnored:\n");
     }
@@ -82,6 +86,7 @@ fn document(shown: &[&SettingSpec], config: &Settings) -> Json {
             })
         })
         .collect();
+
     let ignored: Vec<Json> = config
         .ignored
         .iter()
@@ -95,11 +100,12 @@ fn document(shown: &[&SettingSpec], config: &Settings) -> Json {
             })
         })
         .collect();
+
     let file = config.file.as_ref().map(|path| path.display().to_string());
     json!({ "file": file, "settings": settings, "ignored": ignored })
 }
 
-/// As Python prints it, which is how `ansible-config dump` shows values.
+/// Formats a setting's value as Python prints it, which is how `ansible-config dump` shows values.
 fn shown_value(setting: &SettingSpec, config: &Settings) -> String {
     match config.value(setting).to_json() {
         Json::Null => "None".to_owned(),

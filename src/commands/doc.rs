@@ -1,4 +1,5 @@
-//! `kopsrun doc`: what modules and actions take, from the specifications that also check it.
+//! `kopsrun doc`: documents the arguments of modules and actions, from the same specifications that
+//! validate them.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -67,7 +68,7 @@ fn list(context: &CommandContext) -> Result<u8, CliFailure> {
     Ok(0)
 }
 
-/// All modules as a page of a book.
+/// Returns the documentation of all modules as one Markdown page.
 pub(super) fn page() -> String {
     let mut specs = documented_specs();
     specs.sort_by_key(|spec| spec.name);
@@ -113,6 +114,7 @@ fn text_of(spec: &ModuleSpec) -> String {
     for rule in spec.rules {
         text.push_str(&format!("  {}\n", sentence(rule)));
     }
+
     text.push('\n');
     for arg in public_arguments(spec) {
         let mut facts = vec![kind_of(arg)];
@@ -135,6 +137,7 @@ fn text_of(spec: &ModuleSpec) -> String {
             arg.doc
         ));
     }
+
     if !spec.returns.is_empty() {
         text.push_str("\n  Returns\n");
         for key in spec.returns {
@@ -145,7 +148,7 @@ fn text_of(spec: &ModuleSpec) -> String {
     text
 }
 
-/// A task with what has to be given.
+/// Returns an example task with the required arguments, or an empty string if none is required.
 fn example(spec: &ModuleSpec) -> String {
     let needed: Vec<&ArgSpec> = public_arguments(spec).filter(|arg| arg.required).collect();
     if needed.is_empty() {
@@ -159,7 +162,8 @@ fn example(spec: &ModuleSpec) -> String {
     text
 }
 
-/// What people give; names that begin with an underscore are the program's own.
+/// Returns the arguments that users may give, the required ones first. Names that begin with an
+/// underscore are internal to kopsrun.
 fn public_arguments(spec: &ModuleSpec) -> impl Iterator<Item = &'static ArgSpec> + use<> {
     let mut args: Vec<&ArgSpec> = spec
         .args

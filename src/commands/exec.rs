@@ -1,4 +1,4 @@
-//! `kopsrun exec`: one task on some hosts.
+//! `kopsrun exec`: runs one task on the selected hosts.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -79,11 +79,12 @@ pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFa
     let inventory = context.inventory_or_none(&args.hosts)?;
     let limit = args.hosts.limit.as_deref();
     let selection = inventory.select(&args.pattern, limit, UnknownNamePolicy::Fault)?;
-    // An empty list is an answer, unless the inventory is missing or broken.
+    // For --list-hosts, an empty list is a valid result, unless the inventory is missing or broken.
     let is_answer = args.list_hosts && !inventory.hosts().is_empty();
     if selection.hosts.is_empty() && !is_answer && !context.as_ansible {
         return Err(CliFailure::no_hosts(&inventory));
     }
+
     if args.list_hosts && context.format == OutputFormat::Json {
         let names: Vec<&str> = selection.hosts.iter().map(AsRef::as_ref).collect();
         let listing = serde_json::json!({ "hosts": names });
@@ -96,6 +97,7 @@ pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFa
         context.print(&format!("  hosts ({}):\n{names}", selection.hosts.len()))?;
         return Ok(0);
     }
+
     let task = PlaySource::Task {
         pattern: args.pattern.clone(),
         module: args.module.clone(),
@@ -110,6 +112,7 @@ pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFa
         &args.escalation,
         context,
     )?;
+
     let record = run_record::create(
         "exec",
         &context.typed,

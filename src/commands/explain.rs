@@ -1,4 +1,4 @@
-//! `kopsrun explain`: what a message or an exit code means, from the page of the book about it.
+//! `kopsrun explain`: explains a message or an exit code, from `docs/troubleshooting.md`.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -18,9 +18,9 @@ pub(crate) struct ExplainArgs {
     words: Vec<String>,
 }
 
-/// One part of the page.
+/// One `##` section of the troubleshooting page.
 struct PageSection {
-    /// A code, a word, or both.
+    /// The heading: an exit code, a keyword, or both, separated by ", ".
     names: &'static str,
     text: &'static str,
 }
@@ -47,7 +47,8 @@ pub(super) fn run(args: &ExplainArgs, context: &CommandContext) -> Result<u8, Cl
 /// Lines longer than this are hard to read, however wide the terminal is.
 const WIDEST: usize = 100;
 
-/// The text without what it is found by, broken for the terminal: paragraphs and the items of lists on their own.
+/// Wraps a section's text to `width`, each paragraph and list item separately. Leaves out the
+/// quoted lines, which are the messages that [`find`] matches.
 fn paragraphs(text: &str, width: usize) -> String {
     let mut parts: Vec<String> = Vec::new();
     let mut goes_on = false;
@@ -66,27 +67,28 @@ fn paragraphs(text: &str, width: usize) -> String {
 fn sections() -> impl Iterator<Item = PageSection> {
     PAGE.split("\n## ").skip(1).filter_map(|part| {
         let (names, text) = part.split_once('\n')?;
-        // Headings above stand at the end of the part before.
+        // The next top-level heading is at the end of this part, and doesn't belong to it.
         let text = text.split("\n# ").next().unwrap_or(text);
         Some(PageSection { names, text })
     })
 }
 
-/// By name, or by what it says: the quoted lines of the page, in which `…` is anything.
+/// Finds a section by its name, or else by a message: the section's quoted lines are patterns, in
+/// which `…` matches anything.
 fn find(asked: &str) -> Option<PageSection> {
     let asked = asked.to_lowercase();
     let named = |section: &PageSection| section.names.split(", ").any(|name| name == asked);
-    let says = |section: &PageSection| {
-        let said = section
+    let longest_match = |section: &PageSection| {
+        let patterns = section
             .text
             .lines()
             .filter_map(|line| line.strip_prefix("> "));
-        let fits = said.filter(|line| matches_pattern(&asked, &line.to_lowercase()));
-        // The longer the text, the less it fits by chance.
+        let fits = patterns.filter(|line| matches_pattern(&asked, &line.to_lowercase()));
+        // A longer pattern is less likely to match by chance.
         fits.map(str::len).max()
     };
     sections().find(named).or_else(|| {
-        let fitting = sections().filter_map(|section| Some((says(&section)?, section)));
+        let fitting = sections().filter_map(|section| Some((longest_match(&section)?, section)));
         fitting
             .max_by_key(|(length, _)| *length)
             .map(|(_, section)| section)
@@ -136,7 +138,8 @@ mod tests {
 
     #[test]
     fn what_hosts_do_is_found_by_its_message() {
-        let (host, address) = ("node1".to_owned(), "10.0.0.1:22".to_owned());
+        let host = "node1".to_owned();
+        let address = "10.0.0.1:22".to_owned();
         let limit = Duration::from_secs(10);
         let errors = [
             (
@@ -191,6 +194,7 @@ mod tests {
                 "sudo password",
             ),
         ];
+
         for (error, name) in errors {
             let section = find(&error.to_string()).map(|section| section.names);
             assert_eq!(section, Some(name), "{error}");

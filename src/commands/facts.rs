@@ -1,4 +1,4 @@
-//! `kopsrun facts`: gathers, shows and clears what is known of hosts.
+//! `kopsrun facts`: gathers, shows and clears the cached facts of hosts.
 
 use crate::cli::connection_pool;
 use crate::cli::context::CommandContext;
@@ -71,9 +71,11 @@ pub(super) fn run(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliF
 fn show_facts(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let settings = run_playbooks::facts(context);
     let cache = FactCache::new(&folder(context), &settings.prefix, settings.ttl);
+
     if let Some(pattern) = &args.gather {
         return gather(pattern, args, context);
     }
+
     if let Some(host) = &args.show {
         let facts = cache.load(host).map_err(CliFailure::internal)?;
         let facts = facts.ok_or_else(|| {
@@ -86,6 +88,7 @@ fn show_facts(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliFailu
         context.print_json(&facts.into())?;
         return Ok(0);
     }
+
     if let Some(pattern) = &args.clear {
         let inventory = context.inventory(&args.hosts)?;
         for host in inventory
@@ -104,10 +107,12 @@ fn show_facts(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliFailu
         }
         return Ok(0);
     }
+
     list(&cache, context)
 }
 
-/// The cache of the settings (`fact_caching = jsonfile`), which plays use too; without one a folder of kopsrun's own.
+/// Returns the directory of the configured fact cache (`fact_caching = jsonfile`), which plays use
+/// too. If none is configured, returns kopsrun's own directory.
 fn folder(context: &CommandContext) -> PathBuf {
     let configured = run_playbooks::facts(context).cache;
     configured.unwrap_or_else(|| run_playbooks::own_facts(context))
@@ -123,6 +128,7 @@ fn list(cache: &FactCache, context: &CommandContext) -> Result<u8, CliFailure> {
         context.print_json(&rows.into())?;
         return Ok(0);
     }
+
     let mut table = TextTable::new(["HOST", "AGE", "STATE"]);
     for entry in &entries {
         let state = if entry.stale { "too old" } else { "fresh" };
@@ -136,7 +142,7 @@ fn list(cache: &FactCache, context: &CommandContext) -> Result<u8, CliFailure> {
     Ok(0)
 }
 
-/// `42 s`, `7 min`, `5 h 12 min`, `3 d 4 h`.
+/// Formats an age as `42 s`, `7 min`, `5 h 12 min` or `3 d 4 h`.
 fn age(age: Duration) -> String {
     let seconds = age.as_secs();
     match (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60) {
@@ -154,6 +160,7 @@ fn gather(pattern: &str, args: &FactsArgs, context: &CommandContext) -> Result<u
         args.hosts.limit.as_deref(),
         UnknownNamePolicy::Fault,
     )?;
+
     let mut request = PlaybookRequest::new(PlaySource::Playbooks(Vec::new()), inventory);
     request.limit.clone_from(&args.hosts.limit);
     run_playbooks::fill(
@@ -164,6 +171,7 @@ fn gather(pattern: &str, args: &FactsArgs, context: &CommandContext) -> Result<u
         context,
     )?;
     request.facts.cache = Some(folder(context));
+
     let pool = connection_pool::pool(&args.connection, context)?;
     let record = run_record::create(
         "facts",
@@ -173,6 +181,7 @@ fn gather(pattern: &str, args: &FactsArgs, context: &CommandContext) -> Result<u
         context,
     )?;
     let record = Arc::new(record);
+
     crate::cli::block_on(context, async {
         let sink: Arc<dyn EventSink> = Arc::clone(&record) as Arc<dyn EventSink>;
         let result =

@@ -1,4 +1,4 @@
-//! `kopsrun inventory`: the hosts, groups and variables that an inventory means.
+//! `kopsrun inventory`: shows the hosts, groups and variables of an inventory.
 
 use super::vault::files;
 use crate::cli::context::CommandContext;
@@ -101,6 +101,7 @@ fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure
     if let Some(dir) = &args.playbook_dir {
         inventory = inventory.with_playbook_dir(&context.path(dir)).into();
     }
+
     let extra = extra_vars::parse(&args.extra_vars, context)?;
     let limit = args.hosts.limit.as_deref();
     let limit = limit
@@ -111,6 +112,7 @@ fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure
         export: args.form.export || context.config.flag("INVENTORY_EXPORT"),
         extra: Some(&extra),
     };
+
     let what = &args.what;
     if let Some(host) = &what.host {
         inventory.select(host, None, UnknownNamePolicy::Fault)?;
@@ -127,13 +129,14 @@ fn show(args: &InventoryArgs, context: &CommandContext) -> Result<u8, CliFailure
             json(&output::list(&inventory, &shown)?)
         };
         match &args.form.output_file {
-            // As ansible-inventory writes it: without the last line's end.
+            // Omit the final newline, as ansible-inventory does.
             Some(file) => {
                 files::write_output(file, None, text.trim_end_matches('\n').as_bytes(), context)?;
             }
             None => context.print(&text)?,
         }
     }
+
     crate::cli::warnings::show_of_var_files(&inventory, context);
     Ok(0)
 }
@@ -167,7 +170,7 @@ impl InventoryFormat {
     }
 }
 
-/// JSON as ansible-inventory indents it.
+/// Formats JSON with the indentation of ansible-inventory.
 fn json(json: &serde_json::Value) -> String {
     format!("{}\n", crate::output::json::to_indented(json))
 }

@@ -1,4 +1,4 @@
-//! `kopsrun lint`: what had better be written otherwise.
+//! `kopsrun lint`: checks playbooks for mistakes and risks.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -66,11 +66,12 @@ pub(super) fn run(args: &LintArgs, context: &CommandContext) -> Result<u8, CliFa
         return list(context);
     }
     check_rule_names(&args.skip)?;
-    // The operator has named these; they may lie anywhere.
+
+    // The operator has named these files, so they may be read from any directory.
     context.unlock(&args.hosts.secrets)?;
     let extra_files = args.extra_vars.iter();
     let extra_files = extra_files.filter_map(|vars| vars.strip_prefix('@'));
-    let mut named = Vec::from_iter(extra_files.map(PathBuf::from));
+    let mut named: Vec<_> = extra_files.map(PathBuf::from).collect();
     for inventory in &args.hosts.inventory {
         named.push(inventory.clone());
         named.extend(["group_vars", "host_vars"].map(|name| inventory.with_file_name(name)));
@@ -79,10 +80,12 @@ pub(super) fn run(args: &LintArgs, context: &CommandContext) -> Result<u8, CliFa
     let report = report
         .map(|file| confine::output_path(file, &args.playbooks, context))
         .transpose()?;
-    // The playbooks may be anybody's, and the settings beside them too.
+
+    // Confine the linter: the playbooks and the settings beside them may be untrusted.
     let findings = confine::to_reading(&args.playbooks, &named, context, || {
         find_and_print(args, context)
     })?;
+
     if let Some(file) = report {
         let text = format!("{:#}\n", sarif(&findings, context));
         output_file::keep_other_content(&file, b"sarif-2.1.0", context)?;
@@ -95,6 +98,7 @@ pub(super) fn run(args: &LintArgs, context: &CommandContext) -> Result<u8, CliFa
             CliFailure::new(ExitKind::Error, format!("{}: {error}", file.display()))
         })?;
     }
+
     let bad = findings
         .iter()
         .any(|found| found.rule.level > LintLevel::Note);
@@ -107,7 +111,7 @@ fn find_and_print(
 ) -> Result<Vec<LintFinding>, CliFailure> {
     let playbooks = args.playbooks.iter().map(|path| context.path(path));
     let source = PlaySource::Playbooks(playbooks.collect());
-    // Hosts matter only to names of files that are made of groups.
+    // The inventory is optional: it only matters for file names that are built from groups.
     let inventory = if context.named_sources(&args.hosts).is_empty() {
         Arc::default()
     } else {
@@ -116,6 +120,7 @@ fn find_and_print(
     context.add_playbook_dirs(&args.playbooks);
     let mut request = PlaybookRequest::new(source, inventory);
     run_playbooks::fill_for_reading(&mut request, &args.extra_vars, context)?;
+
     let mut findings = lint(&request);
     let skip = [args.skip.clone(), configured_skip_list(context)?].concat();
     findings.retain(|finding| !skip.iter().any(|rule| rule == finding.rule.name));
@@ -124,6 +129,7 @@ fn find_and_print(
             finding.hints = vec![CONFINED.to_owned()];
         }
     }
+
     match context.format {
         OutputFormat::Json => context.print_json(&findings.iter().map(document).collect())?,
         OutputFormat::Text => print_findings(&findings, context)?,
@@ -131,7 +137,7 @@ fn find_and_print(
     Ok(findings)
 }
 
-/// Refuses rules that nobody has: a mistyped one would silence nothing.
+/// Refuses unknown rule names, because a mistyped name would silence nothing.
 fn check_rule_names(skip: &[String]) -> Result<(), CliFailure> {
     let unknown = skip
         .iter()
@@ -145,7 +151,7 @@ fn check_rule_names(skip: &[String]) -> Result<(), CliFailure> {
     }
 }
 
-/// `skip_list` of ansible-lint's own settings, where they lie.
+/// Reads `skip_list` from the settings file of ansible-lint. The list is empty if there is no file.
 fn configured_skip_list(context: &CommandContext) -> Result<Vec<String>, CliFailure> {
     let files = [".ansible-lint", ".config/ansible-lint.yml"];
     let mut files = files.iter().map(|name| context.directory.join(name));
@@ -187,6 +193,7 @@ fn print_findings(findings: &[LintFinding], context: &CommandContext) -> Result<
             LintLevel::Warning | LintLevel::Note => snippet::draw_warning(&fault, context.color),
         })?;
     }
+
     let count = |level| {
         findings
             .iter()
@@ -201,7 +208,7 @@ fn print_findings(findings: &[LintFinding], context: &CommandContext) -> Result<
     ))
 }
 
-/// As people write it: from the directory where they are.
+/// Makes the location's path relative to the working directory, if it is below that directory.
 fn relative(place: SourceLocation, context: &CommandContext) -> SourceLocation {
     match place.file.strip_prefix(&context.directory) {
         Ok(file) => SourceLocation {
@@ -236,7 +243,7 @@ fn describe_rule(rule: &LintRule) -> Value {
     json!({ "rule": rule.name, "level": level(rule), "advice": rule.advice })
 }
 
-/// Static Analysis Results Interchange Format 2.1.0, as GitHub takes it:
+/// Builds the report in the Static Analysis Results Interchange Format 2.1.0, as GitHub accepts it:
 /// <https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html>.
 fn sarif(findings: &[LintFinding], context: &CommandContext) -> Value {
     let rules = RULES.iter().map(|rule| {
@@ -247,6 +254,7 @@ fn sarif(findings: &[LintFinding], context: &CommandContext) -> Value {
             "defaultConfiguration": { "level": level(rule) },
         })
     });
+
     let results = findings.iter().map(|finding| {
         let place = finding.place.clone().map(|place| relative(place, context));
         let location = place.map(|place| {
@@ -262,6 +270,7 @@ fn sarif(findings: &[LintFinding], context: &CommandContext) -> Value {
             "locations": location.into_iter().collect::<Vec<_>>(),
         })
     });
+
     let driver = json!({
         "name": "kopsrun",
         "version": env!("CARGO_PKG_VERSION"),

@@ -1,4 +1,6 @@
-//! One file or folder a command: its arguments, and `run`. A new command is a file, three lines here and its name in `cli::help`.
+//! The commands. Each has one file or folder, with its arguments and a function `run`.
+//!
+//! A new command needs a file, three lines in this module, and its name in `cli::help`.
 #![expect(clippy::print_stderr, reason = "commands talk to the terminal")]
 #![expect(clippy::disallowed_methods, reason = "commands read the environment")]
 
@@ -89,13 +91,14 @@ pub(crate) enum CliCommand {
 }
 
 impl CliCommand {
-    /// The command reads files that may be anybody's.
+    /// Returns true if the command only reads files. The files may be untrusted, so no program
+    /// that they name is run.
     pub(crate) fn only_reads(&self) -> bool {
         matches!(self, Self::Lint(_))
     }
 }
 
-/// Runs a command; its exit code.
+/// Runs a command and returns its exit code.
 pub(crate) fn dispatch(verb: &CliCommand, context: &CommandContext) -> Result<u8, CliFailure> {
     match verb {
         CliCommand::Play(args) => play::run(args, context),

@@ -1,4 +1,4 @@
-//! `kopsrun patch`: updates of the operating system, node by node.
+//! `kopsrun patch`: installs operating system updates, node by node.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;

@@ -98,12 +98,14 @@ struct OnlyArgs {
 }
 
 impl PlaybookArgs {
-    /// Reads the inventory, the extra variables and the settings. [`CommandContext::add_playbook_dirs`] comes first.
+    /// Builds the request from the inventory, the extra variables and the settings.
+    /// Call [`CommandContext::add_playbook_dirs`] first.
     pub(super) fn request(&self, context: &CommandContext) -> Result<PlaybookRequest, CliFailure> {
         let inventory = context.inventory_or_none(&self.hosts)?;
         for path in &self.playbooks {
-            exists(&context.path(path))?;
+            require_playbook(&context.path(path))?;
         }
+
         let playbooks = self
             .playbooks
             .iter()
@@ -111,6 +113,7 @@ impl PlaybookArgs {
             .collect();
         let mut request = PlaybookRequest::new(PlaySource::Playbooks(playbooks), inventory);
         request.limit.clone_from(&self.hosts.limit);
+
         let config = &context.config;
         request.tags = config.list("TAGS_RUN");
         request.tags.extend(self.tags.iter().cloned());
@@ -118,6 +121,7 @@ impl PlaybookArgs {
         request.skip_tags.extend(self.skip_tags.iter().cloned());
         request.start_at.clone_from(&self.start_at);
         request.force_handlers = self.force_handlers || config.flag("DEFAULT_FORCE_HANDLERS");
+
         run_playbooks::fill(
             &mut request,
             &self.run,
@@ -130,6 +134,7 @@ impl PlaybookArgs {
             request.retry = dir.map_or(RetryFiles::BesidePlaybook, RetryFiles::In);
         }
         request.library = library(&self.module_path, context);
+
         run_playbooks::some_hosts(&request.inventory, "all", request.limit.as_deref(), context)?;
         Ok(request)
     }
@@ -140,24 +145,28 @@ pub(super) fn run(args: &PlayArgs, context: &CommandContext) -> Result<u8, CliFa
     context.add_playbook_dirs(&args.play.playbooks);
     let find = || PythonCallbacks::find(args.play.run.check, args.play.run.diff, context);
     context.python_callbacks.get_or_init(find);
+
     let mut request = args.play.request(context)?;
     request.facts.flush = args.flush_cache;
     request.step = args
         .step
         .then(|| Arc::new(StepPrompter) as Arc<dyn PromptAnswerer>);
+
     let only = &args.only;
     if only.syntax_check || only.list_tasks || only.list_hosts || only.list_tags {
         if only.list_tags && request.tags.is_empty() {
-            // Without tags that were asked for, ansible-playbook also lists those of tasks that only run when they are asked for.
+            // If no tags are requested, ansible-playbook also lists the tags of tasks that run only
+            // on request.
             request.tags = vec!["all".to_owned(), "never".to_owned()];
         }
-        let look = list_tasks::ListingOptions {
+        let listing = list_tasks::ListingOptions {
             hosts: only.list_hosts,
             tasks: only.list_tasks,
             tags: only.list_tags,
         };
-        return list_tasks::list_playbooks(&request, look, context);
+        return list_tasks::list_playbooks(&request, listing, context);
     }
+
     if context.verbosity > 0 && context.format == OutputFormat::Text {
         let config = &context.config.file;
         let config = config.as_ref().map(|path| path.display());
@@ -166,6 +175,7 @@ pub(super) fn run(args: &PlayArgs, context: &CommandContext) -> Result<u8, CliFa
             None => "No config file found; using defaults\n".to_owned(),
         })?;
     }
+
     let record = run_record::create(
         "play",
         &context.typed,
@@ -178,7 +188,8 @@ pub(super) fn run(args: &PlayArgs, context: &CommandContext) -> Result<u8, CliFa
     run_playbooks::run(request, &args.play.connection, record, &profile, context)
 }
 
-/// Whoever types at standard input: `--step` asks there, also where it is no terminal, as ansible-playbook does.
+/// Reads the answers for `--step` from standard input. Like ansible-playbook, it does so even if
+/// that is not a terminal.
 struct StepPrompter;
 
 impl PromptAnswerer for StepPrompter {
@@ -190,13 +201,14 @@ impl PromptAnswerer for StepPrompter {
     }
 }
 
-/// A playbook is a file that is there.
-fn exists(path: &Path) -> Result<(), CliFailure> {
-    // `namespace.collection.playbook` is looked for in collections.
+/// Refuses a playbook path that is missing or is a directory.
+fn require_playbook(path: &Path) -> Result<(), CliFailure> {
+    // A name like `namespace.collection.playbook` is looked up in the collections later.
     let in_collection = path
         .to_str()
         .and_then(|path| path.rsplit('/').next())
         .is_some_and(|name| name.split('.').count() > 2);
+
     let message = match std::fs::metadata(path) {
         Err(_) if in_collection => return Ok(()),
         Err(error) => format!(
@@ -212,7 +224,7 @@ fn exists(path: &Path) -> Result<(), CliFailure> {
     Err(CliFailure::new(ExitKind::Error, message))
 }
 
-/// Directories of Python modules: those of the arguments before those of the settings.
+/// Returns the directories of Python modules: first from the command line, then from the settings.
 fn library(typed: &[String], context: &CommandContext) -> Vec<PathBuf> {
     let typed = typed.iter().flat_map(|paths| paths.split(':'));
     let typed = typed.filter(|path| !path.is_empty());

@@ -1,4 +1,4 @@
-//! `kopsrun rebuild`: empty machines and a backup set become the cluster again.
+//! `kopsrun rebuild`: rebuilds a lost cluster on empty machines from a backup set.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;

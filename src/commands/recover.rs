@@ -1,4 +1,5 @@
-//! `kopsrun recover`: one command for a cluster that is down. It runs the operations that fit, one after the other.
+//! `kopsrun recover`: recovers a cluster that is down. It chooses the suitable operations and runs
+//! them in order.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;

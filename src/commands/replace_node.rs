@@ -1,4 +1,4 @@
-//! `kopsrun replace-node`: another machine, or the same one set up anew, takes the place of a node.
+//! `kopsrun replace-node`: replaces a node with another machine, or with the same one reinstalled.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -73,11 +73,13 @@ pub(crate) struct ReplaceNode {
 pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, CliFailure> {
     let mut operation = args.operation.clone();
     let target = args.with.as_deref().unwrap_or(&args.node);
-    // Only the operation accepts the key of the machine that it replaces, after it has looked at it.
+    // Only the operation may accept the new host key of its target, after it has checked the
+    // machine.
     operation
         .connection
         .accept_new_host_key
         .retain(|host| host != target);
+
     let options = ReplaceOptions {
         node: args.node.clone(),
         with: args.with.clone(),
@@ -98,6 +100,7 @@ pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, Cl
         backup_age: args.guards.backup_age(),
         ready_timeout: args.patience.limit(),
     };
+
     let site = operation.site(context)?;
     let mode = RunMode {
         plan_only: args.plan,

@@ -1,4 +1,4 @@
-//! `kopsrun resume`: goes on with what was interrupted.
+//! `kopsrun resume`: continues an interrupted run.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -43,6 +43,7 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
     };
     let id = journal::find_outermost(&root, id);
     let (meta, _) = journal::open(&root, &id)?;
+
     if meta.is_repeated() {
         return repeat(&root, &meta, context);
     }
@@ -60,22 +61,25 @@ pub(super) fn run(args: &ResumeArgs, context: &CommandContext) -> Result<u8, Cli
         }
         return Ok(0);
     }
+
     let mut operation = args.operation.clone();
-    is_its_cluster(&operation.hosts.inventory, &meta, context)?;
+    require_same_inventory(&operation.hosts.inventory, &meta, context)?;
     if !meta.inventory.is_empty() {
         operation.hosts.inventory.clone_from(&meta.inventory);
     }
     let mut site = operation.site(context)?;
     site.steps = site.steps.for_resume(&meta)?;
+
     let (request, mut mode) = OperationRequest::from_record(&meta)?;
-    // What was confirmed once needn't be confirmed again.
+    // A confirmation that is stored in the run record stays valid.
     mode.yes |= args.yes;
     let observer = Some(run_record::observer(&meta, context)?);
     let (run, _) = RecordedRun::reopen(&root, &id, &run_record::user(context), observer)?;
     run_request(&request, mode, &site, run, context)
 }
 
-/// The run that is meant when none is named. None: nothing is unfinished.
+/// Selects the run to resume if none is named: the only unfinished one, after a confirmation.
+/// Returns `None` if no run is unfinished.
 fn select_run(
     args: &ResumeArgs,
     root: &Path,
@@ -84,10 +88,12 @@ fn select_run(
     let inventory = inventory_key(&context.named_sources(&args.operation.hosts));
     let mut all = journal::list(root)?;
     all.retain(|run| {
-        // A run that another controller began has no inventory.
-        let own = inventory_key(&run.meta.inventory);
-        !run.meta.only_plans() && (inventory.is_empty() || own.is_empty() || own == inventory)
+        // A run that was started on another controller has no inventory.
+        let recorded = inventory_key(&run.meta.inventory);
+        !run.meta.only_plans()
+            && (inventory.is_empty() || recorded.is_empty() || recorded == inventory)
     });
+
     let runs = list_unfinished(&all);
     let describe = |meta: &RunMeta| format!("{} (kopsrun {})", meta.id, meta.line());
     let why = match runs.as_slice() {
@@ -104,7 +110,8 @@ fn select_run(
             }
             return Ok(None);
         }
-        // An operation may have been confirmed long ago, and a play never asks: the person has to see which run it is.
+        // The user must see which run is resumed: an operation may have been confirmed long ago,
+        // and a play never asks.
         [meta] => {
             let question = format!("Resume the run {}?", describe(meta));
             if args.yes || context.interactive && prompt::confirm(&question) {
@@ -114,6 +121,7 @@ fn select_run(
         }
         several => format!("{} runs are unfinished: choose one", several.len()),
     };
+
     let hints = runs
         .iter()
         .map(|meta| format!("{}: kopsrun resume {}", meta.line(), meta.id));
@@ -121,7 +129,8 @@ fn select_run(
     Err(failure.hint("to dismiss a run instead: kopsrun runs dismiss RUN"))
 }
 
-/// The last run that has changed anything, if it failed and was undone. An upgrade keeps the nodes that it had completed by then.
+/// Returns the last top-level run that was not refused, if it failed and was rolled back. Such a
+/// run is worth repeating: an upgrade keeps the nodes that it had completed.
 fn find_undone(runs: &[RunSummary]) -> Option<&RunMeta> {
     let last = runs
         .iter()
@@ -129,7 +138,7 @@ fn find_undone(runs: &[RunSummary]) -> Option<&RunMeta> {
     (last.state == RunState::Ended(RunEnd::Unwound)).then_some(&last.meta)
 }
 
-/// Runs that can be resumed. A later run of the same command replaces an earlier one.
+/// Returns the runs that can be resumed. A later run of the same command replaces an earlier one.
 fn list_unfinished(runs: &[RunSummary]) -> Vec<RunMeta> {
     let is_replaced = |index: usize, meta: &RunMeta| {
         runs[index + 1..].iter().any(|later| {
@@ -138,35 +147,39 @@ fn list_unfinished(runs: &[RunSummary]) -> Vec<RunMeta> {
                 && without_consent(&later.meta).eq(without_consent(meta))
         })
     };
+
     let unfinished = runs.iter().enumerate().filter(|(index, run)| {
         let is_resumable =
             run.meta.is_repeated() || OperationRequest::from_record(&run.meta).is_ok();
         run.is_unfinished()
             && is_resumable
             && !is_replaced(*index, &run.meta)
-            // It is resumed with its parent.
+            // A child run is resumed with its parent.
             && run.meta.parent.is_none()
     });
     unfinished.map(|(_, run)| run.meta.clone()).collect()
 }
 
+/// Returns the arguments of a run without those that only confirm it.
 fn without_consent(meta: &RunMeta) -> impl Iterator<Item = &String> {
     meta.arguments.iter().filter(|word| {
         !["--yes", "-y"].contains(&word.as_str()) && !word.starts_with("--shown-plan=")
     })
 }
 
-/// An operation goes on where it began. What the environment names is for new ones.
-fn is_its_cluster(
+/// Refuses an inventory on the command line that differs from the one in the run record.
+/// `KOPSRUN_INVENTORY` applies only to new runs, so it is not refused.
+fn require_same_inventory(
     named: &[PathBuf],
     meta: &RunMeta,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
-    let usual = context.variable("KOPSRUN_INVENTORY").map(PathBuf::from);
-    if !is_another(named, usual.as_slice(), &meta.inventory) {
+    let from_environment = context.variable("KOPSRUN_INVENTORY").map(PathBuf::from);
+    if !is_other_inventory(named, from_environment.as_slice(), &meta.inventory) {
         return Ok(());
     }
-    let own: Vec<String> = meta
+
+    let recorded: Vec<String> = meta
         .inventory
         .iter()
         .map(|path| path.display().to_string())
@@ -176,19 +189,25 @@ fn is_its_cluster(
         format!(
             "the run {} used another inventory: {}",
             meta.id,
-            own.join(", ")
+            recorded.join(", ")
         ),
     )
     .hint(format!("resume it without -i: kopsrun resume {}", meta.id)))
 }
 
-/// One that was begun on another controller has none: each has its own inventory of the cluster.
-fn is_another(named: &[PathBuf], usual: &[PathBuf], own: &[PathBuf]) -> bool {
-    let is_said = !named.is_empty() && named != usual;
-    is_said && !own.is_empty() && run_record::absolute(named) != own
+/// Returns true if the user has named another inventory than the recorded one. A run that was
+/// started on another controller has no recorded inventory, because each controller has its own.
+fn is_other_inventory(
+    named: &[PathBuf],
+    from_environment: &[PathBuf],
+    recorded: &[PathBuf],
+) -> bool {
+    let is_explicit = !named.is_empty() && named != from_environment;
+    is_explicit && !recorded.is_empty() && run_record::absolute(named) != recorded
 }
 
-/// Runs what was typed again, unless it is running or went well.
+/// Runs the recorded command line again. Refuses if the run is still running, has completed, or had
+/// secrets in its command line.
 fn repeat(root: &Path, meta: &RunMeta, context: &CommandContext) -> Result<u8, CliFailure> {
     let typed = format!("kopsrun {} {}", meta.command, meta.arguments.join(" "));
     let runs = journal::list(root)?;
@@ -216,6 +235,7 @@ fn repeat(root: &Path, meta: &RunMeta, context: &CommandContext) -> Result<u8, C
         }
         _ => {}
     }
+
     if meta
         .arguments
         .iter()
@@ -229,6 +249,7 @@ fn repeat(root: &Path, meta: &RunMeta, context: &CommandContext) -> Result<u8, C
             "run it again with the secrets in place of ***: {typed}"
         )));
     }
+
     let directory = meta.options.get("directory").and_then(|dir| dir.as_str());
     let directory = directory.map_or_else(|| context.directory.clone(), PathBuf::from);
     if context.format == OutputFormat::Text {
@@ -237,6 +258,7 @@ fn repeat(root: &Path, meta: &RunMeta, context: &CommandContext) -> Result<u8, C
             directory.display()
         ))?;
     }
+
     let words: Vec<String> = std::iter::once(meta.command.clone())
         .chain(meta.arguments.iter().cloned())
         .collect();
@@ -262,10 +284,13 @@ mod tests {
     #[test]
     fn an_operation_stays_with_its_inventory() {
         let [a, b] = ["/a.yml", "/b.yml"].map(|path| vec![PathBuf::from(path)]);
-        assert!(is_another(&b, &[], &a));
-        assert!(!is_another(&a, &[], &a));
-        assert!(!is_another(&[], &[], &a));
-        assert!(!is_another(&b, &b, &a), "the environment is for new runs");
-        assert!(!is_another(&b, &[], &[]), "taken over");
+        assert!(is_other_inventory(&b, &[], &a));
+        assert!(!is_other_inventory(&a, &[], &a));
+        assert!(!is_other_inventory(&[], &[], &a));
+        assert!(
+            !is_other_inventory(&b, &b, &a),
+            "the environment is for new runs"
+        );
+        assert!(!is_other_inventory(&b, &[], &[]), "taken over");
     }
 }

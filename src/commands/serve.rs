@@ -1,4 +1,4 @@
-//! `kopsrun serve`: the daemon with its page, and tokens for people.
+//! `kopsrun serve`: runs the daemon with its web UI, and creates access tokens.
 
 use super::heal::daemon as heal;
 use crate::cli::block_on;
@@ -23,8 +23,8 @@ Examples:
 
 See docs/serve.md for the settings, the API and how to run several daemons.";
 
-/// Between two tries to begin with healing.
-const AGAIN: Duration = Duration::from_secs(30);
+/// The pause between two attempts to start healing.
+const HEALING_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 /// Serve the web UI and API, and run scheduled jobs
 #[derive(Debug, Args)]
@@ -64,11 +64,13 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
     if let Some(ServeCommand::Token(args)) = &args.verb {
         return token(args, context);
     }
+
     let settings = read(args.config.as_ref(), context)?;
     heal::log(context);
     let site = args.operation.site(context)?;
     let healing = settings.heal.as_ref().map(|path| heal::read(path, context));
     let healing = healing.transpose()?;
+
     let mut meta = RunMeta::new("serve", &context.typed, Vec::new());
     meta.user = run_record::user(context);
     let commands = self_exec::commands(&args.operation, context)?;
@@ -78,7 +80,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
             settings,
             evaluations,
         }),
-        // Any other output ends up in a log, where no secret belongs.
+        // The sign-in link is a secret. Output that does not go to a terminal ends up in a log.
         wants_link: context.terminal,
         site: site.clone(),
         spawn: Arc::new(move |words| {
@@ -92,6 +94,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
             .as_ref()
             .map_or_else(|| "kube-system".to_owned(), |heal| heal.namespace.clone()),
     };
+
     let scheme = if settings.tls.is_some() {
         "https"
     } else {
@@ -101,8 +104,8 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
         let served = server::start(settings, parts, context.cancel.clone()).await;
         let served = served.map_err(|why| CliFailure::new(ExitKind::Broken, why))?;
         tracing::info!("the web UI is at {scheme}://{}", served.address);
-        if let Some(print) = &served.fingerprint {
-            tracing::info!("SHA-256 fingerprint of the TLS certificate: {print}");
+        if let Some(fingerprint) = &served.fingerprint {
+            tracing::info!("SHA-256 fingerprint of the TLS certificate: {fingerprint}");
         }
         if let Some(file) = &served.token {
             tracing::info!("sign in with the token in {}", file.display());
@@ -113,6 +116,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
                 served.address
             ))?;
         }
+
         let heal = async {
             let Some(settings) = healing else { return };
             while let Err(why) = heal::heal_beside(
@@ -128,7 +132,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
                 let why = why.faults.first().map(|fault| fault.message.clone());
                 let why = why.unwrap_or_default();
                 tracing::error!("cannot start healing, will retry: {why}");
-                let pause = tokio::time::sleep(AGAIN);
+                let pause = tokio::time::sleep(HEALING_RETRY_PAUSE);
                 if context.cancel.run_until_cancelled(pause).await.is_none() {
                     return;
                 }
@@ -139,6 +143,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
     })
 }
 
+/// Reads the settings file. Returns the default settings if no file is named.
 fn read(config: Option<&PathBuf>, context: &CommandContext) -> Result<ServerSettings, CliFailure> {
     let Some(path) = config else {
         return Ok(ServerSettings::default());

@@ -10,7 +10,7 @@ use crate::cluster::common_cause::shorten_list;
 use crate::cluster::kube::NodeTaint;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::facts::api_route;
-use crate::operations::facts::etcd::status::EtcdStatus as Etcd;
+use crate::operations::facts::etcd::status::EtcdStatus;
 use crate::operations::reports::cluster_status::{
     self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
 };
@@ -26,7 +26,8 @@ use std::time::Duration;
 
 /// Moves the cursor to the top left corner, and erases all below it.
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
-/// These, with ten problems and ten hints, fit into 60 lines.
+/// The number of nodes that are shown without `--all`. With ten problems and ten hints, the
+/// overview then fits into 60 lines.
 const MOST_NODES: usize = 20;
 
 /// Show an overview of the cluster
@@ -56,6 +57,7 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
             CliFailure::new(ExitKind::Usage, why).hint("to print the status once: kopsrun status")
         );
     }
+
     let site = args.operation.site(context)?;
     block_on(context, async {
         if let Some(seconds) = args.watch {
@@ -63,6 +65,7 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
             let ended = context.cancel.run_until_cancelled(watching).await;
             return ended.unwrap_or(Ok(0));
         }
+
         let (overview, routes) = read_overview(&site, context).await?;
         match context.format {
             OutputFormat::Json => {
@@ -76,11 +79,17 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
                 context.print_report(&report)?;
             }
         }
-        let well = overview.problems.is_empty();
-        Ok(if well { 0 } else { ExitKind::Failed.code() })
+
+        let is_healthy = overview.problems.is_empty();
+        Ok(if is_healthy {
+            0
+        } else {
+            ExitKind::Failed.code()
+        })
     })
 }
 
+/// Reads the state of the cluster, and a summary of the routes to its API servers.
 async fn read_overview(
     site: &ClusterSite,
     context: &CommandContext,
@@ -90,7 +99,8 @@ async fn read_overview(
     slow_hosts::with_notice(site, context, read).await
 }
 
-/// Ends only with an error. The old overview stays on the screen until the new one is complete.
+/// Redraws the overview after each pause, and returns only with an error. The old overview stays on
+/// the screen until the new one is complete.
 async fn watch(
     site: &ClusterSite,
     pause: Duration,
@@ -99,11 +109,14 @@ async fn watch(
 ) -> Result<u8, CliFailure> {
     loop {
         let (overview, routes) = read_overview(site, context).await?;
-        let (mut report, now) = (ReportText::default(), Timestamp::now());
+        let mut report = ReportText::default();
+        let now = Timestamp::now();
         draw(&mut report, &overview, &routes, all, now);
         let time = format!("{} UTC (press Ctrl-C to stop)", now.strftime("%T"));
         report.field("updated", LineTone::Dim, &time);
-        // `print` would escape this. If the terminal is gone, the report below says so.
+
+        // `print` would escape the control sequence. If the terminal is closed, `print_report`
+        // returns the error.
         let _closed = write!(io::stdout(), "{CLEAR_SCREEN}");
         context.print_report(&report)?;
         tokio::time::sleep(pause).await;
@@ -121,11 +134,13 @@ fn draw(
         Some(kubernetes) => draw_nodes(report, kubernetes, all),
         None => report.field("Kubernetes", LineTone::Dim, "unknown"),
     }
+
     let (tone, text) = overview
         .etcd
         .as_ref()
         .map_or_else(|| (LineTone::Dim, "unknown".to_owned()), describe_etcd);
     report.field("etcd", tone, &text);
+
     if let Some(first) = &overview.certificate {
         let (tone, text) = describe_expiry(first, overview.certificates_soon);
         report.field("certificates", tone, &text);
@@ -135,6 +150,7 @@ fn draw(
         let text = format!("those of {workers} were not read; to see them: kopsrun certs list");
         report.field("certificates", LineTone::Dim, &text);
     }
+
     let (tone, text) = if overview.is_unidentified {
         (
             LineTone::Dim,
@@ -144,6 +160,7 @@ fn draw(
         describe_backup(overview.backup.as_ref(), now)
     };
     report.field("backup", tone, &text);
+
     for job in &overview.jobs {
         let tone = job
             .last_error
@@ -151,9 +168,11 @@ fn draw(
             .map_or(LineTone::Plain, |_| LineTone::Bad);
         report.field("schedule", tone, &job.describe());
     }
+
     for route in routes {
         report.field("route", LineTone::Plain, route);
     }
+
     let lock = overview.etcd.as_ref().and_then(|etcd| etcd.lock.as_ref());
     if let Some(holder) = lock {
         report.field("locked", LineTone::ATTENTION, &format!("by {holder}"));
@@ -169,6 +188,7 @@ fn draw(
             report.field("running", LineTone::Plain, &text);
         }
     }
+
     for (name, tone, lines) in [
         ("PROBLEM", LineTone::Bad, &overview.problems),
         ("hint", LineTone::Plain, &overview.advice),
@@ -185,14 +205,15 @@ fn draw(
 }
 
 fn draw_nodes(report: &mut ReportText, kubernetes: &KubernetesOverview, all: bool) {
-    let mut nodes = Vec::from_iter(&kubernetes.nodes);
+    let mut nodes: Vec<_> = kubernetes.nodes.iter().collect();
     if all || nodes.len() <= MOST_NODES {
         draw_table(report, &nodes);
         report.gap();
         draw_counts(report, kubernetes);
         return;
     }
-    // The control plane comes first, or a few dead workers would hide it.
+
+    // Control-plane nodes come first, or a few failed worker nodes would push them off the list.
     let is_server = |node: &NodeLine| {
         let mut roles = node.roles.iter().map(String::as_str);
         roles.any(|role| ["control-plane", "master", "etcd"].contains(&role))
@@ -204,6 +225,7 @@ fn draw_nodes(report: &mut ReportText, kubernetes: &KubernetesOverview, all: boo
             node.cordoned.is_none(),
         )
     });
+
     draw_counts(report, kubernetes);
     report.gap();
     draw_table(report, &nodes[..MOST_NODES]);
@@ -218,10 +240,11 @@ fn draw_nodes(report: &mut ReportText, kubernetes: &KubernetesOverview, all: boo
 fn draw_table(report: &mut ReportText, nodes: &[&NodeLine]) {
     let mut table = TextTable::new(["NODE", "STATE", "ROLES", "VERSION", "ADDRESS", "TAINTS"]);
     for node in nodes {
-        // Kubernetes' own say again what the state says. Those of roles are shortened as the roles are.
-        let own = |taint: &&NodeTaint| !taint.key.starts_with("node.kubernetes.io/");
+        // The taints that Kubernetes sets only repeat the state. The taints of roles are shortened
+        // like the roles.
+        let is_custom = |taint: &&NodeTaint| !taint.key.starts_with("node.kubernetes.io/");
         let shorten = |taint: &NodeTaint| taint.to_string().replace("node-role.kubernetes.io/", "");
-        let taints = node.taints.iter().filter(own).map(shorten);
+        let taints = node.taints.iter().filter(is_custom).map(shorten);
         let (tone, state) = describe_node(node);
         table.row([
             node.name.clone(),
@@ -271,7 +294,7 @@ fn describe_node(node: &NodeLine) -> TextSpan {
     }
 }
 
-fn describe_etcd(etcd: &Etcd) -> TextSpan {
+fn describe_etcd(etcd: &EtcdStatus) -> TextSpan {
     let voters = etcd.view.voters();
     let leader = etcd.view.leader.and_then(|id| etcd.view.by_id(id));
     let version = leader.and_then(|leader| leader.status.as_ref());
@@ -279,6 +302,7 @@ fn describe_etcd(etcd: &Etcd) -> TextSpan {
         || "NO LEADER".to_owned(),
         |leader| format!("leader {}", leader.member.label()),
     );
+
     let text = format!(
         "{}{} of {} healthy, failure tolerance {}, {led}",
         version.map_or_else(String::new, |status| format!("{} ", status.version)),
@@ -292,6 +316,7 @@ fn describe_etcd(etcd: &Etcd) -> TextSpan {
     }
 }
 
+/// Describes the certificate that expires first. `soon` counts those that expire within 30 days.
 fn describe_expiry(first: &ExpiringCertificate, soon: usize) -> TextSpan {
     let ExpiringCertificate { days, place, node } = first;
     let (tone, when) = match (*days, soon) {
@@ -305,6 +330,7 @@ fn describe_expiry(first: &ExpiringCertificate, soon: usize) -> TextSpan {
             format!("expires in {}", count_of(days, "day")),
         ),
     };
+
     let soon = match soon {
         0 => String::new(),
         1 => "1 EXPIRES WITHIN 30 DAYS; ".to_owned(),
@@ -318,8 +344,9 @@ fn describe_backup(backup: Option<&BackupOverview>, now: Timestamp) -> TextSpan 
         let text = "NONE on this controller; create one: kopsrun backup create";
         return (LineTone::Bad, text.to_owned());
     };
+
     let old = if backup.is_old(now) { ", OLD" } else { "" };
-    let proven = match (&backup.verified, backup.verified_taken) {
+    let verified = match (&backup.verified, backup.verified_taken) {
         (Some(set), _) if *set == backup.newest => ", VERIFIED".to_owned(),
         (Some(_), Some(taken)) => format!(", the last VERIFIED one {} ago", ago(taken, now)),
         _ => ", none VERIFIED; verify it: kopsrun backup drill".to_owned(),
@@ -329,13 +356,16 @@ fn describe_backup(backup: Option<&BackupOverview>, now: Timestamp) -> TextSpan 
     } else {
         LineTone::Good
     };
-    let (set, age) = (&backup.newest, ago(backup.taken, now));
+
+    let set = &backup.newest;
+    let age = ago(backup.taken, now);
     let depth = if backup.etcd_only { " (etcd only)" } else { "" };
     let recovery = backup.recovery.map_or_else(String::new, |time| {
-        let (took, age) = (format_duration(time.seconds), ago(time.at, now));
+        let took = format_duration(time.seconds);
+        let age = ago(time.at, now);
         format!(", recovery time {took} (full drill {age} ago)")
     });
-    let text = format!("{set} taken {age} ago{old}{proven}{depth}{recovery}");
+    let text = format!("{set} taken {age} ago{old}{verified}{depth}{recovery}");
     (tone, text)
 }
 
@@ -358,7 +388,11 @@ mod tests {
         let node = |number: usize| NodeLine {
             name: format!("n{number}"),
             ready: if number == 4000 { "False" } else { "True" }.to_owned(),
-            roles: Vec::from_iter((number == 4999).then(|| "etcd".to_owned())),
+            roles: if number == 4999 {
+                vec!["etcd".to_owned()]
+            } else {
+                Vec::new()
+            },
             version: "v1.34.3".to_owned(),
             address: String::new(),
             cordoned: None,
@@ -372,13 +406,15 @@ mod tests {
             stalled: Vec::new(),
             leases_unread: None,
         };
+
         let paint = |all| {
             let mut report = ReportText::default();
             draw_nodes(&mut report, &kubernetes, all);
             report.paint(AnsiPainter { on: false })
         };
+
         let text = paint(false);
-        let lines = Vec::from_iter(text.lines());
+        let lines: Vec<_> = text.lines().collect();
         assert!(lines[0].contains("4999 of 5000 nodes ready"), "{text}");
         assert!(
             lines[3].starts_with("n4999 ") && lines[4].starts_with("n4000 "),

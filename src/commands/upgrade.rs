@@ -1,4 +1,4 @@
-//! `kopsrun upgrade`: Kubernetes to another version, node by node.
+//! `kopsrun upgrade`: upgrades Kubernetes to another version, node by node.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;

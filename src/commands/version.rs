@@ -1,4 +1,4 @@
-//! `kopsrun version`: as `--version`, and also for programs.
+//! `kopsrun version`: prints the version like `--version`, or as JSON for programs.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;

@@ -1,5 +1,5 @@
-//! Draws the results of one task by itself (`kopsrun exec`) as the `ansible` command does: a head with the host, and
-//! below it what the command printed, or the result as JSON.
+//! Draws the results of an ad hoc task (`kopsrun exec`) as the `ansible` command does: a heading
+//! with the host, followed by the output of the command or by the result as JSON.
 
 use super::color::{AnsiPainter, LineTone};
 use super::results::ResultFormat;
@@ -7,10 +7,10 @@ use super::{diff, json};
 use crate::journal::{RunEvent, TaskStatus};
 use serde_json::Value;
 
-/// Modules of which the output matters, not the result.
+/// Modules for which the output is shown instead of the result.
 const COMMANDS: &[&str] = &["command", "shell", "raw", "script"];
 
-/// The lines of one host's result; empty for other events.
+/// Returns the lines for the result of one host. Returns an empty string for other events.
 pub fn draw(event: &RunEvent, module: Option<&str>, paint: AnsiPainter) -> String {
     let RunEvent::HostResult {
         host,
@@ -23,9 +23,11 @@ pub fn draw(event: &RunEvent, module: Option<&str>, paint: AnsiPainter) -> Strin
     else {
         return String::new();
     };
+
     let (word, tone) = word(*status);
-    let ran = COMMANDS.iter().any(|command| module == Some(command));
-    let code = result.get("rc").filter(|_| ran);
+    let is_command = COMMANDS.iter().any(|command| module == Some(command));
+    let code = if is_command { result.get("rc") } else { None };
+
     let mut text = changes
         .as_ref()
         .map(|changes| diff::draw(changes, ResultFormat::default(), paint))
@@ -61,7 +63,7 @@ fn is_bad(status: TaskStatus) -> bool {
     )
 }
 
-/// All that a command wrote, each stream from a line of its own, and what was wrong with it.
+/// Returns the stdout, stderr and error message of a command. Each starts on a new line.
 fn command_output(result: &Value) -> String {
     let mut text = String::new();
     for part in ["stdout", "stderr", "msg"] {
@@ -74,7 +76,8 @@ fn command_output(result: &Value) -> String {
     text
 }
 
-/// A result without what only serves kopsrun, its keys in order.
+/// Returns the result as it is shown: without internal keys, with `message` if it has no `msg`, and
+/// with sorted keys.
 fn display_result(result: &Value, message: Option<&str>) -> Value {
     let mut shown = result.clone();
     let Some(map) = shown.as_object_mut() else {
@@ -83,7 +86,9 @@ fn display_result(result: &Value, message: Option<&str>) -> Value {
     for key in ["diff", "failed"] {
         map.shift_remove(key);
     }
-    if let (Some(message), false) = (message, map.contains_key("msg")) {
+    if let Some(message) = message
+        && !map.contains_key("msg")
+    {
         map.insert("msg".to_owned(), message.into());
     }
     map.sort_keys();
@@ -142,7 +147,7 @@ mod tests {
         let lost = json!({"unreachable": true, "msg": "no route", "changed": false});
         let text = drawn(TaskStatus::Unreachable, "command", lost);
         assert!(text.starts_with("node1 | UNREACHABLE! => {\n"), "{text}");
-        // A command that was never started has no code to show.
+        // A command that was never started has no exit code to show.
         let wrong = json!({"msg": "'foo' is undefined", "changed": false});
         let text = drawn(TaskStatus::Failed, "shell", wrong);
         assert!(text.starts_with("node1 | FAILED! => {\n"), "{text}");

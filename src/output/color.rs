@@ -1,6 +1,6 @@
-//! Colours, and only where a terminal shows them.
+//! ANSI colours, which are used only if a terminal shows them.
 
-/// What a line means; each has the colour that Ansible gives it.
+/// The meaning of a line. Each has the colour that Ansible gives it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LineTone {
     Plain,
@@ -9,7 +9,7 @@ pub enum LineTone {
     Bad,
     Skipped,
     Unreachable,
-    /// What only people who look for mistakes want to know.
+    /// Details that are only useful for debugging.
     Debug,
     Verbose,
     Warning,
@@ -18,18 +18,18 @@ pub enum LineTone {
 }
 
 impl LineTone {
-    /// A state that works now and needs attention: yellow.
+    /// Yellow, for a state that still works but needs attention.
     pub const ATTENTION: Self = Self::Changed;
 }
 
-/// Paints text, or leaves it as it is.
+/// Colours text if `on` is true. Otherwise leaves it unchanged.
 #[derive(Debug, Clone, Copy)]
 pub struct AnsiPainter {
     pub on: bool,
 }
 
 impl AnsiPainter {
-    /// Every line of the text on its own, as Ansible paints it.
+    /// Colours each line of `text` separately, as Ansible does.
     pub fn text(self, tone: LineTone, text: &str) -> String {
         let code = match tone {
             LineTone::Plain => return text.to_owned(),
@@ -44,6 +44,7 @@ impl AnsiPainter {
             LineTone::Strong => "1",
             LineTone::Dim => "2",
         };
+
         if !self.on {
             return text.to_owned();
         }

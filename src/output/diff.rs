@@ -1,4 +1,5 @@
-//! Draws what a module returned as `diff`, as Ansible does: a unified diff, or the text that the module prepared.
+//! Draws the `diff` of a module result as Ansible does: as a unified diff, or as the text that the
+//! module has prepared.
 
 use super::color::{AnsiPainter, LineTone};
 use super::difflib;
@@ -6,10 +7,11 @@ use super::results::ResultFormat;
 use crate::language::template::eval::lines;
 use serde_json::Value;
 
-/// Lines around a change.
+/// The number of unchanged lines that are shown around a change.
 const CONTEXT: usize = 3;
 
-/// A diff or a list of them as text, an empty line behind each; nothing where both sides are equal.
+/// Returns a diff, or a list of diffs, as text with an empty line after each. A diff whose sides
+/// are equal gives no text.
 pub fn draw(diff: &Value, format: ResultFormat, paint: AnsiPainter) -> String {
     match diff {
         Value::Array(diffs) => diffs
@@ -32,6 +34,7 @@ fn format_diff(diff: &Value, format: ResultFormat, paint: AnsiPainter) -> String
             text += &format!("diff skipped: {what} file size is greater than {size}\n");
         }
     }
+
     if let (Some(before), Some(after)) = (diff.get("before"), diff.get("after")) {
         text += &sides(diff, before, after, format, paint);
     }
@@ -41,6 +44,7 @@ fn format_diff(diff: &Value, format: ResultFormat, paint: AnsiPainter) -> String
     text
 }
 
+/// Returns the coloured unified diff of `before` and `after`, with the headers from `diff`.
 fn sides(
     diff: &Value,
     before: &Value,
@@ -59,6 +63,7 @@ fn sides(
         Some(other) => format!("{fallback}: {other}"),
         None => fallback.to_owned(),
     };
+
     let lines = difflib::unified_diff(
         &side(before),
         &side(after),
@@ -69,6 +74,7 @@ fn sides(
     if lines.is_empty() {
         return String::new();
     }
+
     let painted = lines.iter().map(|line| {
         let tone = match line.as_bytes() {
             [b'+', ..] => LineTone::Good,
@@ -81,15 +87,15 @@ fn sides(
     painted.chain(["\n".to_owned()]).collect()
 }
 
-/// Lines with their ends; that the last has none is said.
+/// Splits text into lines that keep their line ends. Adds a note if the last line has none.
 fn lines_with_ends(text: &str) -> Vec<String> {
-    let mut found: Vec<String> = lines(text, true).into_iter().map(str::to_owned).collect();
-    if let Some(last) = found.last_mut()
+    let mut all_lines: Vec<String> = lines(text, true).into_iter().map(str::to_owned).collect();
+    if let Some(last) = all_lines.last_mut()
         && !last.ends_with('\n')
     {
         last.push_str("\n\\ No newline at end of file\n");
     }
-    found
+    all_lines
 }
 
 #[cfg(test)]

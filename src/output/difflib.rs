@@ -1,9 +1,11 @@
-//! Unified diffs as Python's `difflib` makes them, which Ansible prints: the longest common block first, then what is
-//! before and behind it, with the same choice between blocks of the same length.
+//! Makes the same unified diffs as Python's `difflib`, which Ansible uses. The longest common block
+//! is matched first, then the parts before and after it. Ties are broken as in Python.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
-/// From this many lines on, a line that is more than one in a hundred is no anchor.
+/// If the new text has at least this many lines, a line that makes up more than 1% of it cannot
+/// start a match. This is the `autojunk` rule of `difflib`.
 const MANY: usize = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -14,7 +16,7 @@ enum OpcodeKind {
     Insert,
 }
 
-/// What happens to lines `a1..a2` of the old text, which are lines `b1..b2` of the new one.
+/// An edit that turns the lines `a1..a2` of the old text into the lines `b1..b2` of the new text.
 #[derive(Clone, Copy)]
 struct DiffOpcode {
     kind: OpcodeKind,
@@ -24,7 +26,8 @@ struct DiffOpcode {
     b2: usize,
 }
 
-/// The lines of a unified diff with `context` lines around every change, ends included; none when both are equal.
+/// Returns the lines of a unified diff, including line ends, with `context` lines around each
+/// change. Returns no lines if both texts are equal.
 pub fn unified_diff(
     a: &[String],
     b: &[String],
@@ -38,12 +41,14 @@ pub fn unified_diff(
             out.push(format!("--- {from}\n"));
             out.push(format!("+++ {to}\n"));
         }
-        let (first, last) = (group[0], group[group.len() - 1]);
+        let first = group[0];
+        let last = group[group.len() - 1];
         out.push(format!(
             "@@ -{} +{} @@\n",
             range(first.a1, last.a2),
             range(first.b1, last.b2)
         ));
+
         for code in group {
             if code.kind == OpcodeKind::Equal {
                 out.extend(a[code.a1..code.a2].iter().map(|line| format!(" {line}")));
@@ -56,7 +61,7 @@ pub fn unified_diff(
     out
 }
 
-/// Lines of a hunk as its head names them.
+/// Formats a range of lines for the header of a hunk.
 fn range(start: usize, stop: usize) -> String {
     match stop - start {
         1 => format!("{}", start + 1),
@@ -65,7 +70,7 @@ fn range(start: usize, stop: usize) -> String {
     }
 }
 
-/// Changes with their context, near ones together.
+/// Groups changes that are close together into hunks, with `context` equal lines around them.
 fn group_opcodes(mut codes: Vec<DiffOpcode>, context: usize) -> Vec<Vec<DiffOpcode>> {
     if let Some(first) = codes
         .first_mut()
@@ -81,27 +86,32 @@ fn group_opcodes(mut codes: Vec<DiffOpcode>, context: usize) -> Vec<Vec<DiffOpco
         last.a2 = last.a2.min(last.a1 + context);
         last.b2 = last.b2.min(last.b1 + context);
     }
-    let (mut groups, mut group) = (Vec::new(), Vec::new());
+
+    let mut groups = Vec::new();
+    let mut group = Vec::new();
     for mut code in codes {
         if code.kind == OpcodeKind::Equal && code.a2 - code.a1 > 2 * context {
-            let (a2, b2) = (code.a2, code.b2);
             group.push(DiffOpcode {
                 a2: code.a1 + context,
                 b2: code.b1 + context,
                 ..code
             });
             groups.push(std::mem::take(&mut group));
-            (code.a1, code.b1) = (a2 - context, b2 - context);
+            code.a1 = code.a2 - context;
+            code.b1 = code.b2 - context;
         }
         group.push(code);
     }
+
     groups.push(group);
     groups.retain(|group| group.iter().any(|code| code.kind != OpcodeKind::Equal));
     groups
 }
 
+/// Returns the edits that turn `a` into `b`, including the equal parts.
 fn opcodes(a: &[String], b: &[String]) -> Vec<DiffOpcode> {
-    let (mut i, mut j) = (0, 0);
+    let mut i = 0;
+    let mut j = 0;
     let mut codes = Vec::new();
     for (ai, bj, size) in blocks(a, b) {
         let kind = match (i < ai, j < bj) {
@@ -119,7 +129,9 @@ fn opcodes(a: &[String], b: &[String]) -> Vec<DiffOpcode> {
                 b2: bj,
             });
         }
-        (i, j) = (ai + size, bj + size);
+
+        i = ai + size;
+        j = bj + size;
         if size > 0 {
             codes.push(DiffOpcode {
                 kind: OpcodeKind::Equal,
@@ -133,7 +145,8 @@ fn opcodes(a: &[String], b: &[String]) -> Vec<DiffOpcode> {
     codes
 }
 
-/// Common blocks (start in both, length) in order, adjacent ones joined; an empty one marks the end.
+/// Returns the common blocks in order, as (start in `a`, start in `b`, length). Adjacent blocks are
+/// joined, and an empty block marks the end.
 fn blocks(a: &[String], b: &[String]) -> Vec<(usize, usize, usize)> {
     let mut anchors: HashMap<&str, Vec<usize>> = HashMap::new();
     for (at, line) in b.iter().enumerate() {
@@ -143,10 +156,11 @@ fn blocks(a: &[String], b: &[String]) -> Vec<(usize, usize, usize)> {
         let most = b.len() / 100 + 1;
         anchors.retain(|_, places| places.len() <= most);
     }
+
     let mut open = vec![(0, a.len(), 0, b.len())];
     let mut found = Vec::new();
     while let Some((alo, ahi, blo, bhi)) = open.pop() {
-        let (i, j, size) = longest(a, b, &anchors, (alo, ahi, blo, bhi));
+        let (i, j, size) = longest(a, b, &anchors, alo..ahi, blo..bhi);
         if size == 0 {
             continue;
         }
@@ -158,6 +172,7 @@ fn blocks(a: &[String], b: &[String]) -> Vec<(usize, usize, usize)> {
             open.push((i + size, ahi, j + size, bhi));
         }
     }
+
     found.sort_unstable();
     let mut joined: Vec<(usize, usize, usize)> = Vec::new();
     for (i, j, size) in found {
@@ -170,40 +185,58 @@ fn blocks(a: &[String], b: &[String]) -> Vec<(usize, usize, usize)> {
     joined
 }
 
-/// The longest common block of two ranges; of several the one that begins first.
+/// Returns the longest common block within two ranges, as (start in `a`, start in `b`, length). If
+/// there are several, returns the one that starts first.
 fn longest(
     a: &[String],
     b: &[String],
     anchors: &HashMap<&str, Vec<usize>>,
-    (alo, ahi, blo, bhi): (usize, usize, usize, usize),
+    a_range: Range<usize>,
+    b_range: Range<usize>,
 ) -> (usize, usize, usize) {
-    let (mut i, mut j, mut size) = (alo, blo, 0);
-    // Lengths of the blocks that end with the line before, by where they end in `b`.
+    let Range {
+        start: alo,
+        end: ahi,
+    } = a_range;
+    let Range {
+        start: blo,
+        end: bhi,
+    } = b_range;
+    let mut i = alo;
+    let mut j = blo;
+    let mut size = 0;
+
+    // The lengths of the blocks that end at the previous line of `a`, by their last line in `b`.
     let mut before: HashMap<usize, usize> = HashMap::new();
-    for (at, line) in a.iter().enumerate().take(ahi).skip(alo) {
+    for (a_index, line) in a.iter().enumerate().take(ahi).skip(alo) {
         let mut now = HashMap::new();
-        for &there in anchors.get(line.as_str()).into_iter().flatten() {
-            if there < blo {
+        for &b_index in anchors.get(line.as_str()).into_iter().flatten() {
+            if b_index < blo {
                 continue;
             }
-            if there >= bhi {
+            if b_index >= bhi {
                 break;
             }
-            let length = there
+            let length = b_index
                 .checked_sub(1)
                 .and_then(|left| before.get(&left))
                 .unwrap_or(&0)
                 + 1;
-            now.insert(there, length);
+            now.insert(b_index, length);
             if length > size {
-                (i, j, size) = (at + 1 - length, there + 1 - length, length);
+                i = a_index + 1 - length;
+                j = b_index + 1 - length;
+                size = length;
             }
         }
         before = now;
     }
-    // Lines that are no anchors belong to a block beside them.
+
+    // Extend the block over adjacent equal lines, which were too frequent to be in `anchors`.
     while i > alo && j > blo && a[i - 1] == b[j - 1] {
-        (i, j, size) = (i - 1, j - 1, size + 1);
+        i -= 1;
+        j -= 1;
+        size += 1;
     }
     while i + size < ahi && j + size < bhi && a[i + size] == b[j + size] {
         size += 1;

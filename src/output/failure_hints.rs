@@ -1,15 +1,16 @@
-//! What a person needs beside Ansible's own lines when a task failed: its place, and what can be done.
+//! Lines that are added to Ansible's output when a task fails: the task's location, and hints.
 
 use crate::cluster::common_cause::without_addresses;
 use crate::journal::{RunEvent, TaskStatus};
 use std::collections::HashSet;
 
-/// What was said already: of fifty hosts that fail alike at a task, the first one says it for all. Their addresses make no difference.
+/// The lines that were already shown, by task location. If many hosts fail in the same way at a
+/// task, a line is shown only for the first host. Addresses are ignored in the comparison.
 #[derive(Default)]
 pub(super) struct FailureHints(HashSet<(Option<String>, String)>);
 
 impl FailureHints {
-    /// What is new of the place of a task and of its hints, a line each.
+    /// Returns a line for the task's location and for each hint, unless it was shown before.
     pub(super) fn new_lines(&mut self, place: Option<&str>, hints: &[String]) -> Vec<String> {
         let at = place.map(|place| format!("task at {place}"));
         let hints = hints.iter().map(|hint| format!("hint: {hint}"));
@@ -23,7 +24,8 @@ impl FailureHints {
             .collect()
     }
 
-    /// Lines for standard error, where standard output has to be Ansible's to the byte; empty where there is nothing to add.
+    /// Returns the new lines of a failure for standard error. They go there if standard output must
+    /// be identical to Ansible's. Returns an empty string if there is nothing to add.
     pub(super) fn stderr_lines(&mut self, event: &RunEvent) -> String {
         let RunEvent::HostResult {
             host,
@@ -66,6 +68,7 @@ mod tests {
         };
         let mut advice = FailureHints::default();
         let mut aside = |host, status, hint| advice.stderr_lines(&event(host, status, hint));
+
         assert_eq!(aside("node1", TaskStatus::Ignored, "make room"), "");
         assert_eq!(aside("node1", TaskStatus::Ok, "make room"), "");
         assert_eq!(
@@ -73,6 +76,7 @@ mod tests {
             "node1: task at site.yml:3:7\nnode1: hint: make room\n"
         );
         assert_eq!(aside("node2", TaskStatus::Failed, "make room"), "");
+
         assert_eq!(
             aside(
                 "node3",

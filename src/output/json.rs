@@ -1,20 +1,20 @@
-//! JSON as Python prints it, so that results look as Ansible's.
+//! Formats JSON as Python does, so that results look like Ansible's.
 
 use crate::language::template::eval::json::{self, JsonStyle};
 use crate::language::value::Value as Data;
 use serde_json::Value;
 
-/// One line with `", "` and `": "` between the parts, as `json.dumps` puts them.
+/// Formats a value on one line, with the separators `", "` and `": "` of `json.dumps`.
 pub fn one_line(value: &Value) -> String {
     dump(value, None, false, false)
 }
 
-/// Over several lines, four spaces deep.
+/// Formats a value on several lines, indented by four spaces.
 pub fn to_indented(value: &Value) -> String {
     dump(value, Some(4), false, false)
 }
 
-/// Python's `json.dumps`.
+/// Formats a value like Python's `json.dumps`.
 pub(super) fn dump(
     value: &Value,
     indent: Option<usize>,

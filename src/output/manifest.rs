@@ -1,5 +1,5 @@
-//! A Kubernetes object as YAML. Our other writer does as PyYAML, and leaves texts bare that kubectl takes for something else, such as
-//! `y` and `1e3`.
+//! Formats a Kubernetes object as YAML. Our other YAML writer follows PyYAML, and does not quote
+//! strings that kubectl reads as other types, such as `y` and `1e3`.
 
 use serde_json::Value as Json;
 
@@ -11,10 +11,11 @@ fn format_lines(value: &Json) -> Vec<String> {
     let mut all = Vec::new();
     match value {
         Json::Object(fields) if !fields.is_empty() => {
-            let mut fields = Vec::from_iter(fields);
+            let mut fields: Vec<_> = fields.iter().collect();
             fields.sort_by_key(|(name, _)| *name);
             for (name, value) in fields {
-                let (name, lines) = (format_text(name), format_lines(value));
+                let name = format_text(name);
+                let lines = format_lines(value);
                 if (value.is_object() || value.is_array()) && lines != ["{}"] && lines != ["[]"] {
                     all.push(format!("{name}:"));
                     all.extend(lines.iter().map(|line| format!("  {line}")));
@@ -37,6 +38,7 @@ fn format_lines(value: &Json) -> Vec<String> {
     all
 }
 
+/// Returns a string as a YAML scalar. It is quoted unless it is a simple word and not a keyword.
 fn format_text(text: &str) -> String {
     const KEYWORDS: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false", "null"];
     let is_word = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '/')
@@ -46,6 +48,7 @@ fn format_text(text: &str) -> String {
     if is_word && !KEYWORDS.iter().any(|word| word.eq_ignore_ascii_case(text)) {
         return text.to_owned();
     }
+
     let escape = |c: char| {
         if c < '\x7f' || c.is_alphanumeric() {
             c.to_string()

@@ -1,5 +1,7 @@
-//! Draws what happened: events of a run, tables, and failures with their place and hints.
-//! Knows events and faults; never decides, never connects. Writes to what it was given.
+//! Draws the events of a run, tables, and failures with their locations and hints.
+//!
+//! This module only formats events and diagnostics. It makes no decisions, opens no connections,
+//! and writes to the outputs that it is given.
 
 mod adhoc;
 pub mod callback;

@@ -4,14 +4,15 @@ use super::result_text::escape_control;
 use super::terminal::width;
 use crate::journal::{PlannedStep, QuorumTolerance};
 
-/// The longest title (STYLE.md). With it the table is 80 columns wide.
+/// The maximum width of a step title (see STYLE.md). It makes the table 80 columns wide.
 pub(super) const TITLE_COLUMNS: usize = 45;
 const COLUMNS: usize = 80;
-/// The room of a step's number and mark.
+/// Spaces as wide as the number and the mark of a step.
 const MARGIN: &str = "       ";
 const TOLERANCE_HEAD: &str = "VOTERS  HEALTHY  TOLERANCE";
 
-/// Wrapped for a terminal of `columns`. Elsewhere a note stays one line, which can be searched for.
+/// Formats the notes as a list, wrapped for a terminal of `columns`. Without a terminal, each note
+/// stays on one line so that it can be searched for.
 pub(super) fn draw_notes(notes: &[String], columns: Option<usize>) -> String {
     let room = columns.map_or(usize::MAX, |columns| columns.saturating_sub(4));
     let notes = notes.iter().map(|note| wrap_text(note, room));
@@ -20,11 +21,13 @@ pub(super) fn draw_notes(notes: &[String], columns: Option<usize>) -> String {
         .collect()
 }
 
-/// The titles as a table, with `details` each above its sentence. A point of no return is marked with `!`.
+/// Formats the step titles as a table. With `details`, the description of each step follows its
+/// title. A point of no return is marked with `!`.
 pub(super) fn draw_steps(steps: &[PlannedStep], details: bool, columns: Option<usize>) -> String {
     if steps.is_empty() {
         return String::new();
     }
+
     let mut room = columns.unwrap_or(COLUMNS).saturating_sub(MARGIN.len());
     let sentence_room = columns.map_or(usize::MAX, |_| room.saturating_sub(2));
     let mut head = "";
@@ -34,25 +37,29 @@ pub(super) fn draw_steps(steps: &[PlannedStep], details: bool, columns: Option<u
     }
     let longest = steps.iter().map(|step| width(&step.title)).max();
     let room = room.min(longest.unwrap_or(0));
+
     let row = |margin: &str, title: &str, figures: &str| {
         let gap = " ".repeat(room.saturating_sub(width(title)) + 2);
         format!("{margin}{title}{gap}{figures}")
             .trim_end()
             .to_owned()
     };
+
     let mut lines = vec![row("  #    ", "STEP", head)];
     for (number, step) in (1..).zip(steps) {
         let mut margin = format!("{number:>3} {:<2} ", mark(step));
         let mut figures = step.tolerance.map(tolerance_cells).unwrap_or_default();
         for part in wrap_text(&step.title, room) {
             lines.push(row(&margin, &part, &figures));
-            (margin, figures) = (MARGIN.to_owned(), String::new());
+            margin = MARGIN.to_owned();
+            figures = String::new();
         }
         if details {
             let parts = wrap_text(&step.sentence, sentence_room).into_iter();
             lines.extend(parts.map(|part| format!("{MARGIN}  {part}")));
         }
     }
+
     if steps.iter().any(|step| mark(step) == "!") {
         lines.push("    !  point of no return: this step cannot be undone".to_owned());
     }
@@ -79,7 +86,7 @@ fn tolerance_cells(after: QuorumTolerance) -> String {
     format!("{voters:<8}{:<9}{tolerance}", after.healthy)
 }
 
-/// Lines of at most `columns`, broken between words only: what can be copied stays whole.
+/// Wraps text at `columns`, but only between words, so that names and paths can be copied whole.
 fn wrap_text(text: &str, columns: usize) -> Vec<String> {
     super::table::wrap_words(&escape_control(text).replace('\n', " "), columns)
 }

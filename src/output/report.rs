@@ -1,4 +1,5 @@
-//! The answer of a command that reports: lines that fit the terminal, in which each state carries its own tone.
+//! The text output of reporting commands: lines that fit the terminal, in which each state has its
+//! own colour.
 //!
 //! Nothing is ever cut off. For a pipe nothing is wrapped either, so that `grep` finds whole records.
 
@@ -10,7 +11,7 @@ use jiff::Timestamp;
 /// A part of a line.
 pub type TextSpan = (LineTone, String);
 
-/// Width of the names in front of facts, as in `kopsrun status`.
+/// The width of the labels in front of values, as in `kopsrun status`.
 const LABEL: usize = 14;
 
 #[derive(Debug)]
@@ -20,7 +21,7 @@ pub struct ReportText {
 }
 
 impl Default for ReportText {
-    /// For standard output.
+    /// Returns an empty report with the width of standard output.
     fn default() -> Self {
         Self::with_width(table::room())
     }
@@ -38,7 +39,7 @@ impl ReportText {
         self.lines.extend(table.lay_out(self.room));
     }
 
-    /// An empty line between two parts.
+    /// Adds an empty line between two parts, unless there is one already.
     pub fn gap(&mut self) {
         if self.lines.last().is_some_and(|line| !line.is_empty()) {
             self.lines.push(Vec::new());
@@ -49,12 +50,12 @@ impl ReportText {
         self.paragraph(Vec::new(), tone, text);
     }
 
-    /// A fact behind its name.
+    /// Adds a value after its label.
     pub fn field(&mut self, name: &str, tone: LineTone, text: &str) {
         self.paragraph(vec![(tone, format!("{name:<LABEL$}"))], tone, text);
     }
 
-    /// `text` behind `lead`. Its further lines begin below its first.
+    /// Adds `text` after `lead`. Wrapped lines are indented by the width of `lead`.
     pub fn paragraph(&mut self, mut lead: Vec<TextSpan>, tone: LineTone, text: &str) {
         let indent: usize = lead.iter().map(|(_, part)| width(part)).sum();
         for part in wrap_sentence(text, self.room.saturating_sub(indent)) {
@@ -77,7 +78,8 @@ impl ReportText {
     }
 }
 
-/// Breaks between clauses where it can: commands in hints are clauses, and stay whole so that they can be copied.
+/// Wraps text between clauses where possible. A command in a hint is one clause, so it stays whole
+/// and can be copied.
 fn wrap_sentence(text: &str, columns: usize) -> Vec<String> {
     let text = text.trim().replace('\n', " ");
     let mut lines = vec![String::new()];
@@ -105,7 +107,7 @@ fn wrap_sentence(text: &str, columns: usize) -> Vec<String> {
         .collect()
 }
 
-/// For a column, as kubectl writes it: `40s`, `5m`, `30h`, `12d`.
+/// Formats an age for a table column as kubectl does: `40s`, `5m`, `30h`, `12d`.
 pub fn format_age(then: Timestamp, now: Timestamp) -> String {
     match now.duration_since(then).as_secs().max(0) {
         seconds @ ..120 => format!("{seconds}s"),

@@ -1,5 +1,5 @@
-//! Text as a terminal may get it. What hosts say goes to the operator's screen, and a terminal obeys it: a name with control sequences
-//! could rewrite the plan above the question whether to go on.
+//! Makes text safe for a terminal. Output of hosts is shown on the operator's screen, and a name
+//! with control sequences could rewrite the plan above the confirmation prompt.
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,38 +8,41 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const COLOURS: [&str; 14] = [
     "0", "1", "2", "93", "31", "32", "33", "34", "35", "36", "91", "92", "94", "96",
 ];
-/// Grey. Without its weight it is black, which hides text as white and backgrounds do.
+/// The code for grey. It is allowed only in this form: `30` alone is black, which can hide text, as
+/// white and background colours can.
 const GREY: &str = "1;30";
 
-/// A terminal gets what is written.
+/// True if the output goes to a terminal.
 static WATCHED: AtomicBool = AtomicBool::new(false);
 
-/// Set once, by the code that knows the terminal.
+/// Records whether the output goes to a terminal. Called once, by the code that detects it.
 pub fn set_terminal(yes: bool) {
     WATCHED.store(yes, Ordering::Relaxed);
 }
 
-/// The text without what a terminal would obey. Logs are shown on terminals too. They get JSON's escapes, so that JSON keeps its meaning.
+/// Escapes the control characters that a terminal would interpret. Logs are escaped too, because
+/// they are later shown on terminals. They get JSON escapes, so that JSON keeps its meaning.
 pub fn escape_control(text: &str) -> Cow<'_, str> {
     escape(text, !WATCHED.load(Ordering::Relaxed))
 }
 
-/// Control characters become visible; colours, tabs and ends of lines stay.
+/// Makes control characters visible. Colours, tabs and line ends are kept.
 pub(crate) fn escape_for_terminal(text: &str) -> Cow<'_, str> {
     escape(text, false)
 }
 
 fn escape(text: &str, as_json: bool) -> Cow<'_, str> {
-    let acts = |c: char| {
+    let is_unsafe = |c: char| {
         c.is_control() && !matches!(c, '\n' | '\t')
             || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')
     };
-    if !text.contains(acts) {
+    if !text.contains(is_unsafe) {
         return Cow::Borrowed(text);
     }
+
     let mut out = String::with_capacity(text.len() + 16);
     let mut rest = text;
-    while let Some(at) = rest.find(acts) {
+    while let Some(at) = rest.find(is_unsafe) {
         out.push_str(&rest[..at]);
         rest = &rest[at..];
         if let Some(length) = colour(rest) {
@@ -49,7 +52,7 @@ fn escape(text: &str, as_json: bool) -> Cow<'_, str> {
         }
         let c = rest.chars().next().unwrap_or_default();
         if rest.starts_with("\r\n") {
-            // The end of a line that came from Windows.
+            // Drop the `\r` of a Windows line end.
         } else if as_json {
             out.push_str(&format!("\\u{:04x}", u32::from(c)));
         } else {
@@ -61,13 +64,14 @@ fn escape(text: &str, as_json: bool) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// The length of the colour that the text begins with.
+/// Returns the length of the allowed colour sequence at the start of `text`, or `None` if there is
+/// none.
 fn colour(text: &str) -> Option<usize> {
     let codes = text.strip_prefix("\x1b[")?;
     let end = codes.find(|c: char| !c.is_ascii_digit() && c != ';')?;
-    let shows =
+    let is_allowed =
         &codes[..end] == GREY || codes[..end].split(';').all(|code| COLOURS.contains(&code));
-    (codes[end..].starts_with('m') && shows).then_some(end + 3)
+    (codes[end..].starts_with('m') && is_allowed).then_some(end + 3)
 }
 
 #[cfg(test)]
@@ -79,7 +83,7 @@ mod tests {
     fn a_terminal_gets_colours_and_nothing_else_that_it_obeys() {
         let fine = "a\tb\n\x1b[0;32mgreen\x1b[0m größe";
         assert_eq!(escape_for_terminal(fine), fine);
-        for (said, shown) in [
+        for (input, shown) in [
             ("x\x1b[2Ay", "x\\u{1b}[2Ay"),
             ("\x1b]0;title\x07", "\\u{1b}]0;title\\u{7}"),
             ("a\rb", "a\\rb"),
@@ -90,7 +94,7 @@ mod tests {
             ("\u{202e}txt", "\\u{202e}txt"),
             ("\x1b[", "\\u{1b}["),
         ] {
-            assert_eq!(escape_for_terminal(said), shown);
+            assert_eq!(escape_for_terminal(input), shown);
         }
     }
 }

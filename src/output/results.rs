@@ -1,25 +1,27 @@
-//! Results as Ansible's callbacks print them: JSON as Python writes it, or YAML.
+//! Formats results as Ansible's callbacks do: as JSON in Python's style, or as YAML.
 
 use crate::language::template::eval::lines;
 use crate::language::value::Value as Data;
 use crate::language::yaml;
 use serde_json::{Map, Value};
 
-/// How results are laid out: the settings `result_format` and `pretty_results` of callbacks.
+/// The layout of results, from the callback settings `result_format` and `pretty_results`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ResultFormat {
     pub yaml: bool,
-    /// As `community.general.yaml`: what changed in front of the result, and the rest as YAML below.
+    /// Print `changed` and `skipped` first and the rest as YAML below, like
+    /// `community.general.yaml`.
     pub headed: bool,
-    /// As `ansible.posix.debug`: what programs printed in paragraphs of its own below the rest.
+    /// Print the output of programs in separate paragraphs at the end, like `ansible.posix.debug`.
     pub sections: bool,
-    /// Over several lines; None: where it helps.
+    /// Use several lines. With `None`, that depends on the format, the task and the verbosity.
     pub pretty: Option<bool>,
     pub verbosity: u8,
 }
 
 impl ResultFormat {
-    /// The result of a task; `always`: it is what the task is for. `indent`: spaces for each level where it is laid out.
+    /// Formats the result of a task. `always` is true if showing the result is the purpose of the
+    /// task. `indent` is the number of spaces per level if the result takes several lines.
     pub fn result(self, result: &Value, always: bool, indent: Option<usize>) -> String {
         let mut shown = clean_result(result);
         if let Some(map) = shown.as_object_mut() {
@@ -53,7 +55,7 @@ impl ResultFormat {
         self.format_value(&shown, true, indent) + &below
     }
 
-    /// A value that is no result.
+    /// Formats any value, without removing the keys that are hidden in results.
     pub fn format_value(self, shown: &Value, always: bool, indent: Option<usize>) -> String {
         let wide = always
             || self.pretty.is_none() && self.yaml
@@ -73,7 +75,7 @@ impl ResultFormat {
     fn yaml(self, shown: &Value, indent: Option<usize>) -> String {
         let mut shown = shown.clone();
         let lossy = self.pretty != Some(false);
-        if let (true, Some(map)) = (lossy, shown.as_object_mut()) {
+        if lossy && let Some(map) = shown.as_object_mut() {
             for stream in ["stdout", "stderr"] {
                 let lines = format!("{stream}_lines");
                 if map.contains_key(stream) && map.contains_key(&lines) {
@@ -85,7 +87,7 @@ impl ResultFormat {
         format!("\n{}", indent_lines(&text, indent.unwrap_or(4)))
     }
 
-    /// A side of a diff that isn't text.
+    /// Formats a side of a diff that is not text.
     pub(super) fn format_diff_side(self, side: &Value) -> String {
         if self.headed {
             return dump_unfolded_yaml(side, None);
@@ -98,7 +100,7 @@ impl ResultFormat {
     }
 }
 
-/// JSON by Python's `json.dumps` with sorted keys.
+/// Formats JSON like Python's `json.dumps` with sorted keys.
 pub fn dump_json(value: &Value, indent: Option<usize>, ensure_ascii: bool) -> String {
     super::json::dump(value, indent, true, ensure_ascii)
 }
@@ -113,7 +115,7 @@ fn laid_out(value: &Value, indent: Option<usize>, lossy: bool) -> String {
     yaml::dump(&Data::from_json(value), &style).unwrap_or_else(|_| value.to_string())
 }
 
-/// YAML whose lines aren't folded.
+/// Formats YAML without folding long lines.
 fn dump_unfolded_yaml(value: &Value, blocks: Option<bool>) -> String {
     let style = yaml::DumpStyle {
         width: Some(1000),
@@ -124,7 +126,7 @@ fn dump_unfolded_yaml(value: &Value, blocks: Option<bool>) -> String {
     yaml::dump(&Data::from_json(value), &style).unwrap_or_else(|_| value.to_string())
 }
 
-/// A result as `community.general.yaml` shows it.
+/// Formats a result as `community.general.yaml` does.
 fn format_yaml_result(mut shown: Value) -> String {
     let Some(map) = shown.as_object_mut() else {
         return dump_unfolded_yaml(&shown, Some(true));
@@ -132,12 +134,14 @@ fn format_yaml_result(mut shown: Value) -> String {
     if map.contains_key("censored") {
         return dump_json(&shown, None, false);
     }
+
     let mut text = String::new();
     for name in ["changed", "skipped"] {
         if let Some(value) = map.shift_remove(name) {
             text += &format!("{name}={value} ");
         }
     }
+
     for stream in ["stdout", "stderr"] {
         let lines = format!("{stream}_lines");
         if map.contains_key(stream) && map.contains_key(&lines) {
@@ -150,7 +154,7 @@ fn format_yaml_result(mut shown: Value) -> String {
     text.replace('\n', "\n  ").trim_end().to_owned()
 }
 
-/// Lines that aren't empty, moved to the right.
+/// Indents the lines that are not empty by `width` spaces.
 fn indent_lines(text: &str, width: usize) -> String {
     let lines = text.split_inclusive('\n').map(|line| {
         if line.trim().is_empty() {
@@ -162,7 +166,8 @@ fn indent_lines(text: &str, width: usize) -> String {
     lines.collect()
 }
 
-/// A result without what only serves the runner, and with the lines of outputs, which journals leave out.
+/// Returns a result without the runner's internal keys, and with `stdout_lines` and `stderr_lines`,
+/// which the journal leaves out.
 pub fn clean_result(result: &Value) -> Value {
     let mut shown = without_internals(result);
     if let Some(map) = shown.as_object_mut() {
@@ -186,24 +191,26 @@ fn without_internals(value: &Value) -> Value {
     }
 }
 
-/// Results carry the lines of an output beside its text.
+/// Adds `stdout_lines` and `stderr_lines` to the result of a command, if they are missing.
 pub(super) fn with_lines(map: &mut Map<String, Value>) {
     for stream in ["stdout", "stderr"] {
         let name = format!("{stream}_lines");
         if map.contains_key(&name) || !map.contains_key("rc") {
             continue;
         }
-        let found = map.get(stream).and_then(Value::as_str).map(|text| {
-            let found = lines(text, false).into_iter();
-            found.map(Value::from).collect::<Value>()
+        let output_lines = map.get(stream).and_then(Value::as_str).map(|text| {
+            lines(text, false)
+                .into_iter()
+                .map(Value::from)
+                .collect::<Value>()
         });
-        if let Some(found) = found {
-            map.insert(name, found);
+        if let Some(output_lines) = output_lines {
+            map.insert(name, output_lines);
         }
     }
 }
 
-/// What a debug task shows: its message alone, or the variable that it was asked for.
+/// Returns the part of a result that a debug task shows: its message, or the requested variable.
 pub fn of_debug(result: &Value) -> Value {
     let mut shown = result.clone();
     if let Some(map) = shown.as_object_mut() {

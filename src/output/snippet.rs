@@ -1,22 +1,22 @@
-//! Draws a fault where it was written: the line, a mark under the place, and what to do.
+//! Draws a diagnostic with its source line, a mark under the location, and hints.
 
 use crate::language::source_location::Diagnostic;
 use annotate_snippets::renderer::DecorStyle;
 use annotate_snippets::{AnnotationKind, Group, Level, Renderer, Snippet};
 use std::ops::Range;
 
-/// How many lines are shown before and after the line that is meant.
+/// The number of lines that are shown before and after the marked line.
 const CONTEXT: usize = 2;
 
-/// Text of a fault for a person, ending with a line break.
+/// Formats a diagnostic as an error. The text ends with a line break.
 ///
-/// The file is read again here, so that values need not carry their source; a file that is gone by now is named
-/// without its line.
+/// The file is read again here, so that values need not carry their source. If the file no longer
+/// exists, only the location is shown.
 pub fn draw(fault: &Diagnostic, color: bool) -> String {
     render_diagnostic(fault, Level::ERROR, color)
 }
 
-/// The same for what a run goes on with.
+/// Like [`draw`], but formats the diagnostic as a warning, after which the run continues.
 pub fn draw_warning(fault: &Diagnostic, color: bool) -> String {
     render_diagnostic(fault, Level::WARNING, color)
 }
@@ -45,12 +45,14 @@ fn render_diagnostic(fault: &Diagnostic, level: Level<'static>, color: bool) -> 
         }
         (None, None) => {}
     }
+
     if fault.words.is_some() {
         group = group.element(Level::NOTE.message(fault.message.clone()));
     }
     for hint in &fault.hints {
         group = group.element(Level::HELP.message(hint.clone()));
     }
+
     let renderer = if color {
         Renderer::styled()
     } else {
@@ -61,12 +63,14 @@ fn render_diagnostic(fault: &Diagnostic, level: Level<'static>, color: bool) -> 
     text
 }
 
-/// The lines around `line` (from 1), the number of the first of them, and the bytes of the excerpt to mark.
+/// Returns the lines around `line` (counted from 1), the number of the first of them, and the byte
+/// range to mark in the excerpt.
 fn excerpt(text: &str, line: usize, column: usize) -> (String, usize, Range<usize>) {
     let lines: Vec<&str> = text.lines().collect();
     let line = line.clamp(1, lines.len().max(1));
     let first = line.saturating_sub(CONTEXT).max(1);
     let last = (line + CONTEXT).min(lines.len());
+
     let mut excerpt = String::new();
     let mut span = 0..0;
     for number in first..=last {

@@ -1,16 +1,18 @@
-//! Tables for what people compare: columns as wide as their widest cell, two spaces between them. On a terminal that is too
-//! narrow for that, the widest cells are broken into several lines, between words only: what can be copied stays whole.
-//! If that isn't enough, the last columns move below their rows.
+//! Text tables. Each column is as wide as its widest cell, with two spaces between columns.
+//!
+//! If the terminal is too narrow, the widest cells are wrapped, but only between words, so that
+//! names and paths can be copied whole. If that is not enough, the last columns move below their
+//! rows.
 
 use super::color::{AnsiPainter, LineTone};
 use super::report::{ReportText, TextSpan};
 use super::terminal::width;
 use std::sync::OnceLock;
 
-/// Columns of the terminal that tables are printed on; unset, they may be as wide as they are.
+/// The width of the terminal in columns. If it is not set, tables have no width limit.
 static ROOM: OnceLock<usize> = OnceLock::new();
 
-/// Tells all tables how many columns there are. Only the first call counts.
+/// Sets the available width for all tables. Only the first call has an effect.
 pub fn fit_to(columns: usize) {
     ROOM.get_or_init(|| columns);
 }
@@ -20,7 +22,7 @@ pub(super) fn room() -> usize {
 }
 
 const GAP: usize = 2;
-/// A narrower column would have one word in each line.
+/// The minimum width of a wrapped column. A narrower one would have one word in each line.
 const NARROWEST: usize = 16;
 
 /// Rows under a line of headings. Cells are single lines; a short row is filled with empty cells.
@@ -52,7 +54,7 @@ impl TextTable {
         }
     }
 
-    /// Leaves out a column of the rows so far.
+    /// Removes a column from the headings and from the rows that were added so far.
     pub fn remove_column(&mut self, heading: &str) {
         if let Some(at) = self.head.iter().position(|(_, text)| text == heading) {
             let rows = std::iter::once(&mut self.head).chain(&mut self.rows);
@@ -62,7 +64,8 @@ impl TextTable {
         }
     }
 
-    /// The table as text without colours, each line ended by a line break and free of trailing spaces.
+    /// Returns the table as text without colours or trailing spaces. Each line ends with a line
+    /// break.
     pub fn text(&self) -> String {
         self.render_within(room())
     }
@@ -88,7 +91,8 @@ impl TextTable {
         report.lines
     }
 
-    /// Of as many columns as fit into `room`. None becomes narrower than its longest word.
+    /// Returns the widths of as many columns as fit into `room`. No column becomes narrower than
+    /// its longest word.
     fn column_widths(&self, room: usize) -> Vec<usize> {
         let mut widths = vec![0; self.head.len()];
         let mut least = widths.clone();
@@ -99,12 +103,14 @@ impl TextTable {
                 least[at] = least[at].max(word).max(width(cell).min(NARROWEST));
             }
         }
+
         let total = |widths: &[usize]| widths.iter().map(|w| w + GAP).sum::<usize>();
         let room = room.saturating_add(GAP);
         while least.len() > 1 && total(&least) > room {
             least.pop();
         }
         widths.truncate(least.len());
+
         while total(&widths) > room {
             let can_give = (0..widths.len()).filter(|at| widths[*at] > least[*at]);
             match can_give.max_by_key(|at| widths[*at]) {
@@ -136,7 +142,7 @@ fn lay_out_row(row: &[TextSpan], widths: &[usize]) -> Vec<Vec<TextSpan>> {
     lines
 }
 
-/// The text in lines of at most `columns`, broken between words. What fits stays as it is.
+/// Wraps text between words into lines of at most `columns`. Text that fits is not changed.
 pub(super) fn wrap_words(text: &str, columns: usize) -> Vec<String> {
     if width(text) <= columns {
         return vec![text.to_owned()];

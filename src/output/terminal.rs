@@ -1,4 +1,5 @@
-//! Where callbacks write: standard output and standard error, with the colours and the width of the terminal.
+//! The outputs of callbacks: standard output and standard error, with the colours and the width of
+//! the terminal.
 
 use super::color::{AnsiPainter, LineTone};
 use super::result_text::escape_control;
@@ -14,17 +15,17 @@ pub struct TerminalOutput<W> {
 }
 
 impl<W: Write> TerminalOutput<W> {
-    /// Writes text as a line of its own; a line end that it brings is enough.
+    /// Writes text to standard output, and adds a line end unless the text has one.
     pub fn line(&mut self, tone: LineTone, text: &str) -> io::Result<()> {
         write_line(&mut self.out, self.paint, tone, text)
     }
 
-    /// The same on standard error.
+    /// Writes text to standard error, and adds a line end unless the text has one.
     pub fn error(&mut self, tone: LineTone, text: &str) -> io::Result<()> {
         write_line(&mut self.err, self.paint, tone, text)
     }
 
-    /// A title in front of stars, after an empty line.
+    /// Writes an empty line, and then the title followed by stars up to the banner width.
     pub fn banner(&mut self, title: &str) -> io::Result<()> {
         let title = title.trim();
         let stars = self.columns.saturating_sub(width(title)).max(3);
@@ -48,9 +49,10 @@ fn write_line(
     }
 }
 
-/// Columns that a text takes: wide characters of East Asia and pictures take two, marks on others none.
+/// Returns the width of a text in terminal columns. Wide East Asian characters and emoji take two
+/// columns. Combining marks and control characters take none.
 pub(super) fn width(text: &str) -> usize {
-    let one = |c: char| match c as u32 {
+    let char_width = |c: char| match c as u32 {
         0..=0x1f | 0x7f..=0x9f | 0x300..=0x36f | 0x200b..=0x200f | 0xfe00..=0xfe0f => 0,
         0x1100..=0x115f
         | 0x2e80..=0x303e
@@ -65,20 +67,23 @@ pub(super) fn width(text: &str) -> usize {
         | 0x20000..=0x3fffd => 2,
         _ => 1,
     };
-    text.chars().map(one).sum()
+    text.chars().map(char_width).sum()
 }
 
-/// One line of at most `columns`, without anything that a terminal obeys.
+/// Returns the text as one line of at most `columns`, without control characters.
 pub(super) fn truncate_line(text: &str, columns: usize) -> String {
     let mut line = escape_control(&text.replace(char::is_control, " ")).into_owned();
     if width(&line) <= columns {
         return line;
     }
+
     let mut used = 0;
     line.retain(|c| {
         used += width(c.encode_utf8(&mut [0; 4]));
         used < columns
     });
-    line.extend((columns > 0).then_some('…'));
+    if columns > 0 {
+        line.push('…');
+    }
     line
 }

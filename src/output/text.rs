@@ -1,4 +1,5 @@
-//! Draws plays as ansible-playbook prints them, and single tasks as ansible does. Operations are drawn by `operation`.
+//! Draws plays as `ansible-playbook` does, and ad hoc tasks as `ansible` does. Operations are drawn
+//! by the module `operation`.
 
 use super::adhoc;
 use super::callback::{CallbackSet, CallbackSettings};
@@ -9,31 +10,32 @@ use super::terminal::TerminalOutput;
 use crate::journal::{EventRecord, MessageLevel, NO_HOSTS, NO_MORE_HOSTS, RunEnd, RunEvent};
 use std::io::{self, Write};
 
-/// How runs are drawn.
+/// Options for drawing a run.
 #[derive(Debug, Clone)]
 pub struct TextStyle {
     pub color: bool,
-    /// Standard output is a terminal.
+    /// True if standard output is a terminal.
     pub terminal: bool,
-    /// Only what fails is reported, and how the run ends.
+    /// Report only failures and the end of the run.
     pub quiet: bool,
     /// Width of banners.
     pub columns: usize,
-    /// 1: also the results of tasks that went well.
+    /// From 1 on, the results of successful tasks are shown too.
     pub verbosity: u8,
-    /// How plays are drawn.
+    /// The settings for drawing plays.
     pub callbacks: CallbackSettings,
 }
 
-/// Draws one record after the other.
+/// Draws the event records of a run as they arrive.
 pub struct TextRenderer<W> {
     screen: TerminalOutput<W>,
     paint: AnsiPainter,
     style: TextStyle,
     callbacks: CallbackSet,
-    /// The run is a task by itself (`kopsrun exec`): what it printed is what was asked for.
+    /// True if the run is an ad hoc task (`kopsrun exec`), whose output is what the user wants to
+    /// see.
     ad_hoc: bool,
-    /// The run is of plays only.
+    /// True if the run consists only of plays (`kopsrun play`).
     plays: bool,
     advice: FailureHints,
 }
@@ -43,7 +45,8 @@ fn is_about_no_hosts(note: &str) -> bool {
 }
 
 impl<W: Write> TextRenderer<W> {
-    /// Warnings, and failures where the settings of callbacks want it, go to `err`.
+    /// Creates a renderer. Warnings go to `err`, and so do failures if the callback settings say
+    /// so.
     pub fn new(out: W, err: Box<dyn Write + Send>, style: TextStyle) -> Self {
         let paint = AnsiPainter { on: style.color };
         Self {
@@ -65,7 +68,8 @@ impl<W: Write> TextRenderer<W> {
     /// Draws one record. Fails when the output can't be written, as on a closed pipe.
     pub fn draw(&mut self, record: &EventRecord) -> io::Result<()> {
         let drawn = self.lines(record);
-        // On a terminal it stands below the line itself. Who has read enough of the lines may still want it.
+        // On a terminal, the hints are already printed below the result. Otherwise they go to
+        // standard error, even if the reader of standard output has closed the pipe.
         if !self.style.terminal && !self.ad_hoc {
             let aside = self.advice.stderr_lines(&record.event);
             self.screen
@@ -86,6 +90,7 @@ impl<W: Write> TextRenderer<W> {
         if self.style.quiet && is_info {
             return Ok(());
         }
+
         match &record.event {
             RunEvent::RunStarted { id, command, .. } => {
                 self.ad_hoc = command == "exec"
@@ -126,7 +131,7 @@ impl<W: Write> TextRenderer<W> {
                 self.callbacks.draw(record, &mut self.screen)?;
             }
             RunEvent::Note { level, text, host } => self.note(*level, text, host.as_deref())?,
-            // Every other end shows in the recap.
+            // Any other end of a run is visible in the recap.
             RunEvent::RunFinished {
                 end: RunEnd::Interrupted,
                 ..
@@ -161,7 +166,7 @@ impl<W: Write> TextRenderer<W> {
             MessageLevel::Error => ("error: ", LineTone::Bad),
         };
         let host = host.map(|host| format!("{host}: ")).unwrap_or_default();
-        // As Ansible, which keeps its standard output for what plays say.
+        // Like Ansible, keep standard output for the output of plays.
         if level == MessageLevel::Warning && (self.plays || self.ad_hoc) {
             return self.screen.error(tone, &format!("{prefix}{host}{text}"));
         }
@@ -192,10 +197,10 @@ mod tests {
 
     fn drawn(events: Vec<RunEvent>) -> String {
         let mut out = Vec::new();
-        let mut human = TextRenderer::new(&mut out, Box::new(io::sink()), quiet());
+        let mut renderer = TextRenderer::new(&mut out, Box::new(io::sink()), quiet());
         for (seq, event) in events.into_iter().enumerate() {
             let time = "2026-11-20T22:40:00Z".parse().unwrap();
-            human
+            renderer
                 .draw(&EventRecord {
                     seq: seq as u64,
                     time,

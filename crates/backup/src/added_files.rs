@@ -6,8 +6,8 @@ use std::io;
 /// Maps a node's name to the absolute paths and contents of its added files.
 pub type AddedFiles = BTreeMap<String, Vec<(String, Vec<u8>)>>;
 
-/// The tar entries of the files, without the end of an archive. They go before the node's own, because readers take the first entry with a
-/// given name.
+/// Encodes the files as tar entries, without the end-of-archive marker. They go before the node's
+/// own entries, because readers take the first entry with a given name.
 pub(super) fn encode_entries(files: &[(String, Vec<u8>)]) -> io::Result<Vec<u8>> {
     let mut builder = tar::Builder::new(Vec::new());
     for (path, content) in files {

@@ -1,7 +1,8 @@
-//! The flags of a node's API server and every file that they lead to: read from the node for a new set, and from a set for
-//! a drill or a rebuild. The API server need not run.
+//! Reads the flags of a node's API server and every file that they lead to: from the node for a new
+//! backup set, and from a set for a drill or a rebuild. The API server need not run.
 //!
-//! Flags and paths are that node's text. Any node can claim to have an API server: ask only for a control-plane node.
+//! Flags and paths are untrusted text from that node. Any node can claim to have an API server, so
+//! read only those of control-plane nodes.
 
 use super::api_server_references::{clean_path, paths_in_file, paths_of_flag};
 use super::backup_set::BackupSet;
@@ -16,9 +17,9 @@ use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::BTreeSet;
 
-/// An API server with every option set names about 40 files.
+/// The limit on named files. An API server with every option set names about 40.
 const MOST_FILES: usize = 100;
-/// Each file is read by a process on the host.
+/// The number of files that are read concurrently. Each read is a process on the host.
 const AT_ONCE: usize = 8;
 
 /// A file that an API server needs.
@@ -35,18 +36,18 @@ pub struct ApiServerFile {
     pub content: Secret<Vec<u8>>,
 }
 
-/// The API server of one node.
+/// The command and the files of one node's API server.
 #[derive(Debug, Clone, Default)]
 pub struct ApiServerFiles {
     pub command: ComponentConfig,
-    /// A file that several flags name is listed once for each.
+    /// The files that were read. A file that several flags name is listed once for each.
     pub files: Vec<ApiServerFile>,
     /// One sentence for each file that is named and is not among `files`.
     pub problems: Vec<String>,
 }
 
 impl BackupSet {
-    /// The API server of `node` when the set was taken. None: the node had none.
+    /// Reads the API server that `node` had when the set was taken. Returns `None` if it had none.
     ///
     /// # Errors
     /// Its archive is damaged or can't be opened.
@@ -67,6 +68,7 @@ impl ApiServerFiles {
         self.files.iter().find(|file| *file.path == *path)
     }
 
+    /// Reads the API server's command and files. Returns `None` if the node has no API server.
     pub(crate) async fn read(node: &NodeFiles<'_>) -> Option<Self> {
         let mut found = Self::default();
         let machine = match node.read_model().await {
@@ -78,11 +80,12 @@ impl ApiServerFiles {
                 return Some(found);
             }
         };
+
         let mut settings = Vec::new();
         if let Some(server) = machine.component(ComponentKind::ApiServer) {
             found.command = server.config.clone();
             settings.extend(server.files.iter().map(|(path, _)| path.clone()));
-            let texts = Vec::from_iter(server.files.iter().map(|(_, text)| text.as_str()));
+            let texts: Vec<_> = server.files.iter().map(|(_, text)| text.as_str()).collect();
             let named = unit_values(&texts.join("\n"), "EnvironmentFile")
                 .into_iter()
                 .take(16);
@@ -96,6 +99,7 @@ impl ApiServerFiles {
                 .ok()??;
             settings.push(API_SERVER_MANIFEST.to_owned());
         }
+
         for path in &settings {
             match read_file(node, &ComponentConfig::default(), "", path).await {
                 Ok(Some(file)) => found.files.push(file),
@@ -109,13 +113,15 @@ impl ApiServerFiles {
                 settings.first()?
             ));
         }
+
         found.follow_flags(node).await;
         Some(found)
     }
 
     fn add_problem(&mut self, flag: &str, path: &str, why: &str) {
         let shorten = |text: &str| text.chars().take(200).collect::<String>();
-        let (path, why) = (shorten(path), shorten(why));
+        let path = shorten(path);
+        let why = shorten(why);
         self.problems.push(match flag {
             "" => format!("{path} (API server settings) is not in the backup set: {why}"),
             flag => format!(
@@ -125,16 +131,19 @@ impl ApiServerFiles {
         });
     }
 
+    /// Reads the files that the flags name, and the files that those name in turn.
     async fn follow_flags(&mut self, node: &NodeFiles<'_>) {
         let command = self.command.clone();
         let resolve = |directory: &str, path: &str| {
             clean_path(directory, path).unwrap_or_else(|| path.to_owned())
         };
+
         let mut pending: Vec<(&str, String)> = Vec::new();
         for (flag, value) in &command.flags {
             let paths = paths_of_flag(flag, value).into_iter();
             pending.extend(paths.map(|path| (flag.as_str(), resolve(&command.directory, path))));
         }
+
         let mut seen = BTreeSet::new();
         while !pending.is_empty() {
             let mut batch: Vec<_> = pending.drain(..pending.len().min(AT_ONCE)).collect();
@@ -145,6 +154,7 @@ impl ApiServerFiles {
                 );
                 return self.problems.push(problem);
             }
+
             let reads = batch
                 .iter()
                 .map(|(flag, path)| read_file(node, &command, flag, path));

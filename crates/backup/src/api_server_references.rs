@@ -1,9 +1,10 @@
-//! Which flags of an API server name files, and which files those files name.
+//! Finds the file paths in the flags of an API server, and in the files that those flags name.
 
 use kopsrun_cluster::machine::config::parse_yaml;
 use kopsrun_language::yaml::YamlNode;
 
-/// File flags are recognised by these name endings, which new flags follow too. Values would mislead: `--etcd-prefix=/registry` is no file.
+/// The name endings of flags that name a file. New flags follow them too. Values would mislead:
+/// `--etcd-prefix=/registry` is no file.
 const ENDINGS: [&str; 5] = ["file", "config", "-certificate", "-authority", "-key"];
 /// These flags have such an ending, but name no file that the API server reads.
 const EXCEPTIONS: [&str; 2] = ["runtime-config", "log-file"];
@@ -23,10 +24,10 @@ const FILE_KEYS: [&str; 8] = [
 /// Limits the YAML nodes that are visited, because aliases expand a short text into a huge tree.
 const MOST_NODES: usize = 20_000;
 
-/// The paths in the value of a flag.
+/// Returns the file paths in the value of a flag. Empty if the flag names no file.
 pub fn paths_of_flag<'a>(name: &str, value: &'a str) -> Vec<&'a str> {
     let paths = match name {
-        // `a.crt,a.key:example.org`
+        // The value has the form `a.crt,a.key:example.org`.
         "tls-sni-cert-key" => value
             .split(':')
             .take(1)
@@ -42,16 +43,19 @@ pub fn paths_of_flag<'a>(name: &str, value: &'a str) -> Vec<&'a str> {
 /// Returns the paths in a file that `flag` names, as they are written. Only configuration files have any.
 pub(crate) fn paths_in_file(flag: &str, content: &[u8]) -> Vec<String> {
     let is_settings = flag.ends_with("config") || flag.ends_with("config-file");
-    let text = std::str::from_utf8(content).ok().filter(|_| is_settings);
+    if !is_settings {
+        return Vec::new();
+    }
+    let text = std::str::from_utf8(content).ok();
     let Some(document) = text.and_then(parse_yaml) else {
         return Vec::new();
     };
+
     let mut pending: Vec<&YamlNode> = vec![&document];
-    let (mut paths, mut next) = (Vec::new(), 0);
-    while let Some(node) = pending
-        .get(next)
-        .filter(|_| pending.len() < MOST_NODES)
-        .copied()
+    let mut paths = Vec::new();
+    let mut next = 0;
+    while pending.len() < MOST_NODES
+        && let Some(node) = pending.get(next).copied()
     {
         next += 1;
         pending.extend(node.as_seq().unwrap_or_default());

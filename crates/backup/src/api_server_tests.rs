@@ -48,6 +48,7 @@ fn archive_of(dir: &tempfile::TempDir, files: &[(&str, &str)]) -> NodeArchive {
             .expect("taken");
     }
     tar.finish().expect("whole");
+
     NodeArchive {
         roles: None,
         node: "node1".to_owned(),
@@ -62,7 +63,8 @@ fn archive_of(dir: &tempfile::TempDir, files: &[(&str, &str)]) -> NodeArchive {
 
 fn read(files: &[(&str, &str)]) -> Option<ApiServerFiles> {
     let dir = tempfile::tempdir().expect("a directory");
-    let (archive, tar) = (archive_of(&dir, files), dir.path().join("tar"));
+    let archive = archive_of(&dir, files);
+    let tar = dir.path().join("tar");
     futures::executor::block_on(ApiServerFiles::read(&NodeFiles::Archived(&tar, &archive)))
 }
 
@@ -98,6 +100,7 @@ fn pod_files_are_found_through_mounts_and_references() {
         ("/opt/audit.yaml", "rules: [{path: /in/log}]"),
     ])
     .expect("an API server");
+
     let wanted = [
         MANIFEST,
         "/opt/audit.yaml",
@@ -108,15 +111,18 @@ fn pod_files_are_found_through_mounts_and_references() {
         "/srv/api/sub/image.yaml",
     ];
     assert_eq!(host_paths(&found), wanted);
+
     let problems = [
         "/in/gone (--token-auth-file) is not in the backup set: it does not exist",
         "/of/image (--oidc-ca-file) is not in the backup set: the pod has no hostPath volume for it",
     ];
     assert_eq!(found.problems, problems);
+
     let file = found
         .file_of_flag("encryption-provider-config")
         .expect("named");
     assert_eq!(file.content.expose(), ENCRYPTION.as_bytes());
+
     assert!(read(&[("/etc/kubernetes/kubelet.conf", "")]).is_none());
 }
 
@@ -135,6 +141,7 @@ fn unit_files_are_found_through_drop_ins_and_environment_files() {
         ("/work/audit.yaml", ""),
     ])
     .expect("an API server");
+
     assert_eq!(found.problems, [""; 0]);
     assert_eq!(found.files.len(), 7, "{:?}", host_paths(&found));
     assert_eq!(
@@ -159,6 +166,7 @@ fn paths_from_a_host_are_validated_and_limited() {
     }
     assert_eq!(clean_path("/a", "../../~/b").as_deref(), Some("/~/b"));
     assert_eq!(paths_of_flag("etcd-cafile", ""), [""; 0]);
+
     let flags = (0..500)
         .map(|n| format!(" --tls-cert-file=/{n}"))
         .collect::<Vec<_>>()
@@ -173,6 +181,7 @@ fn paths_from_a_host_are_validated_and_limited() {
             .expect("one")
             .contains("more than 100 files")
     );
+
     fuzz_support::feed(
         "API server settings",
         &[POD.as_bytes(), ENCRYPTION.as_bytes()],
@@ -204,6 +213,7 @@ fn file_named_only_by_the_host_is_restored_only_on_request() {
         file: path,
         extra: true,
     });
+
     let count = |only: &[&str]| {
         let only: Vec<String> = only.iter().map(ToString::to_string).collect();
         (
@@ -227,6 +237,7 @@ fn missing_encryption_keys_are_reported_as_gaps() {
         .iter()
         .filter_map(|value| Some((key_of_value(value.as_bytes())?, 3)));
     let used: BTreeMap<_, _> = used.collect();
+
     let gaps = [
         SetGap::Key {
             key: "aescbc:two".to_owned(),

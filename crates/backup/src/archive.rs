@@ -13,7 +13,7 @@ use tar::{Archive, Entry, EntryType};
 /// A file with more bytes than this is not parsed as a certificate.
 const MAX_CERTIFICATE: u64 = 1 << 20;
 
-/// SHA-256 of a whole file, hexadecimal, and its size.
+/// Returns the hexadecimal SHA-256 of a whole file, and its size.
 ///
 /// # Errors
 /// The file can't be read.
@@ -44,7 +44,7 @@ pub fn entries(path: &Path) -> io::Result<Vec<FileEntry>> {
         .collect()
 }
 
-/// The content of one file of the archive, by its absolute path on the node.
+/// Returns the content of one file of the archive, by its absolute path on the node.
 ///
 /// # Errors
 /// The archive can't be read, has an invalid path, or lacks the file ([`io::ErrorKind::NotFound`]).
@@ -64,6 +64,7 @@ pub fn content(archive: &Path, path: &str) -> io::Result<Secret<Vec<u8>>> {
     ))
 }
 
+/// Describes one entry. Returns `None` unless it is a file, a directory or a symbolic link.
 fn read(mut entry: Entry<'_, File>) -> io::Result<Option<FileEntry>> {
     let header = entry.header().clone();
     let kind = match header.entry_type() {
@@ -77,7 +78,9 @@ fn read(mut entry: Entry<'_, File>) -> io::Result<Option<FileEntry>> {
         EntryKind::Link => entry.link_name()?.map(|t| t.to_string_lossy().into_owned()),
         _ => None,
     };
-    let (mut sha256, mut certificate) = (String::new(), None);
+
+    let mut sha256 = String::new();
+    let mut certificate = None;
     if kind == EntryKind::File {
         let mut bytes = Vec::new();
         let mut hasher = Sha256::new();
@@ -91,6 +94,7 @@ fn read(mut entry: Entry<'_, File>) -> io::Result<Option<FileEntry>> {
         io::copy(&mut entry, &mut FileHash(&mut hasher))?;
         sha256 = hex::encode(hasher.finalize());
     }
+
     let name = |name: Option<&[u8]>, id: u64| match name.map(String::from_utf8_lossy) {
         Some(name) if !name.is_empty() => name.into_owned(),
         _ => id.to_string(),

@@ -30,13 +30,13 @@ pub const PATHS: &[&str] = &[
     "/usr/local/share/ca-certificates",
 ];
 
-/// Each archive that is being written is an open file.
+/// The limit on archives that are written concurrently, because each is an open file.
 const ARCHIVES_AT_ONCE: usize = 64;
 
 /// Maps a node's name to its etcd files, and to a message for each configured file that can't be read.
 pub type EtcdFilesOfNodes = BTreeMap<String, (EtcdFileList, Vec<String>)>;
 
-/// What the archives of some nodes are made of.
+/// The sources from which the archives of some nodes are made.
 pub struct NodeSources {
     /// Each node's connection, or the reason why it is unreachable.
     pub nodes: Vec<(String, Result<RemoteHost, RemoteHostError>)>,
@@ -86,8 +86,8 @@ pub(super) fn warn_of_gaps(gaps: &[SetGap], sink: &dyn EventSink) {
     }
 }
 
-/// Archive `paths` of all `nodes` into a new set under `root`. A set appears only when it is complete on the disk; nodes
-/// that couldn't be read are named in it.
+/// Archives `paths` of all `nodes` into a new set under `root`. The set appears only when it is
+/// complete on disk. Its manifest names the nodes that couldn't be read.
 ///
 /// # Errors
 /// No node can be read, or the set can't be written.
@@ -108,6 +108,7 @@ pub async fn take(
         etcd_files: etcd.clone(),
         added: AddedFiles::new(),
     };
+
     let NodeArchives {
         archives, missing, ..
     } = archive_all(&packer, &|_| paths.to_vec(), &sources, roles, sink).await;
@@ -116,6 +117,7 @@ pub async fn take(
     }
     let gaps = find_etcd_gaps(&archives, etcd);
     warn_of_gaps(&gaps, sink);
+
     let manifest = SetManifest {
         version: 1,
         set: made.set.clone(),
@@ -140,9 +142,9 @@ pub(super) async fn archive_all(
     roles: &RolesOfHosts<'_>,
     sink: &dyn EventSink,
 ) -> NodeArchives {
-    let mut each = Vec::new();
+    let mut tasks = Vec::new();
     for (node, remote) in &sources.nodes {
-        each.push(async move {
+        tasks.push(async move {
             let result = match remote {
                 Ok(remote) => {
                     archive_node(packer, remote, paths_of(node), sources, roles(node)).await
@@ -152,37 +154,38 @@ pub(super) async fn archive_all(
             (node, result)
         });
     }
-    let read: Vec<_> = stream::iter(each)
+    let results: Vec<_> = stream::iter(tasks)
         .buffered(ARCHIVES_AT_ONCE)
         .collect()
         .await;
 
-    let mut found = NodeArchives::default();
-    for (node, result) in read {
+    let mut stored = NodeArchives::default();
+    for (node, result) in results {
         match result {
             Ok((archive, content)) => {
-                found.archives.push(archive);
-                found
-                    .contents
-                    .extend(content.map(|tar| (node.clone(), tar)));
+                stored.archives.push(archive);
+                if let Some(tar) = content {
+                    stored.contents.insert(node.clone(), tar);
+                }
             }
             Err(error) => {
                 packer.discard_file(&name_archive(node));
-                found.missing.push(MissingNode {
+                stored.missing.push(MissingNode {
                     node: node.clone(),
                     reason: error.to_string(),
                 });
             }
         }
     }
-    for cause in describe_missing(&found.missing) {
+
+    for cause in describe_missing(&stored.missing) {
         sink.emit(RunEvent::Note {
             level: MessageLevel::Error,
             text: format!("not in the backup: {cause}"),
             host: None,
         });
     }
-    found
+    stored
 }
 
 fn name_archive(node: &str) -> FileName {
@@ -216,7 +219,8 @@ async fn archive_node(
     let added = sources.added.get(&node).map_or(&[][..], Vec::as_slice);
     let tar = receive_archive(packer, &name, remote, &paths, added).await?;
 
-    let (packer, path) = (packer.clone(), packer.locate_file(&name));
+    let packer = packer.clone();
+    let path = packer.locate_file(&name);
     let store = move || {
         let path = packer.locate_file(&name);
         let (sha256, size) = archive::digest(tar.path()).map_err(BackupError::io(&path))?;

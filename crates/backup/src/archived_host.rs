@@ -15,7 +15,7 @@ pub struct ArchivedHost {
     pub node: String,
     /// The node's unpacked tar archive.
     pub tar: PlainFile,
-    /// The files that configured its etcd. Empty in older sets.
+    /// The files that configured the node's etcd. Empty in older sets.
     configuration: Vec<HostPath>,
 }
 

@@ -35,7 +35,7 @@ pub(super) struct IncompleteSet {
 }
 
 impl IncompleteSet {
-    /// `kind` is the prefix of the set's name.
+    /// Starts a new set, named after `kind` and the time `taken`.
     pub(super) fn new(
         directory: &SetDirectory,
         kind: &str,
@@ -43,6 +43,7 @@ impl IncompleteSet {
     ) -> Result<Self, BackupError> {
         private_dir(&directory.path)?;
         let root = prepare_private(directory)?;
+
         let name = format!("{kind}-{}", taken.strftime("%Y%m%d-%H%M%S"));
         let mut count = 1;
         loop {
@@ -96,7 +97,9 @@ impl IncompleteSet {
             path: self.part.join(MANIFEST),
             reason: e.to_string(),
         })?;
-        (self.directory.signer).write_signed(&self.part, MANIFEST, &text)?;
+        self.directory
+            .signer
+            .write_signed(&self.part, MANIFEST, &text)?;
         self.publish(manifest)
     }
 
@@ -107,6 +110,7 @@ impl IncompleteSet {
         if !self.directory.is_private() {
             remove_unlocked(root, ".")?;
         }
+
         File::open(&self.part)
             .and_then(|part| part.sync_all())
             .and_then(|()| match fs::rename(&self.part, &dir) {
@@ -115,6 +119,7 @@ impl IncompleteSet {
             })
             .and_then(|()| File::open(root)?.sync_all())
             .map_err(BackupError::io(&dir))?;
+
         Ok(BackupSet {
             dir,
             manifest,
@@ -122,11 +127,13 @@ impl IncompleteSet {
         })
     }
 
+    /// Copies the set to `dir` on another file system, under a temporary name until it is complete.
     fn copy_to(&self, dir: &Path) -> io::Result<()> {
         let beside = self.directory.path.entry(format!(".{}.part", self.set));
         DirBuilder::new().mode(0o700).create(&beside)?;
         let lock = File::open(&beside)?;
         lock.lock()?;
+
         let copy_all = || {
             for entry in fs::read_dir(&self.part)? {
                 let entry = entry?;
@@ -151,7 +158,7 @@ pub(super) fn prepare_private(directory: &SetDirectory) -> Result<&Path, BackupE
     Ok(private)
 }
 
-/// Removes what killed processes have left: the directories `PREFIX*.part` that nobody holds a lock on.
+/// Removes the leftovers of killed processes: the directories `PREFIX*.part` that nobody has locked.
 pub(super) fn remove_unlocked(root: &Path, prefix: &str) -> Result<(), BackupError> {
     for entry in fs::read_dir(root).map_err(BackupError::io(root))? {
         let path = entry.map_err(BackupError::io(root))?.path();
@@ -202,7 +209,8 @@ impl Drop for IncompleteSet {
     }
 }
 
-/// A private temporary directory. It is removed on drop, or after a kill by the next backup. Secrets belong into a [`crate::PlainFile`].
+/// A private temporary directory. It is removed on drop, or after a kill by the next backup.
+/// Secrets belong in a [`crate::PlainFile`].
 #[derive(Debug)]
 pub struct UnpackDirectory {
     path: PathBuf,
@@ -210,7 +218,7 @@ pub struct UnpackDirectory {
 }
 
 impl UnpackDirectory {
-    /// In the state directory.
+    /// Creates the directory in the state directory.
     ///
     /// # Errors
     /// The directory can't be created or locked.
@@ -292,7 +300,7 @@ pub struct SetListing {
     pub damaged: Vec<(String, BackupError)>,
 }
 
-/// All sets of a directory.
+/// Lists all sets of a directory.
 ///
 /// # Errors
 /// The directory can't be read. A damaged set is no error: it is in [`SetListing::damaged`].
@@ -303,11 +311,12 @@ pub fn list(directory: &SetDirectory) -> Result<SetListing, BackupError> {
 /// Like [`list`], for local copies of a store's manifests. Errors name the store, `origin`.
 pub(super) fn list_as(directory: &SetDirectory, origin: &Path) -> Result<SetListing, BackupError> {
     let root = &directory.path;
-    let mut found = SetListing::default();
+    let mut listing = SetListing::default();
     let entries = match fs::read_dir(root) {
-        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(found),
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(listing),
         entries => entries.map_err(BackupError::io(root))?,
     };
+
     for entry in entries {
         let dir = entry.map_err(BackupError::io(root))?.path();
         let name = dir.file_name().unwrap_or_default().to_string_lossy();
@@ -318,16 +327,17 @@ pub(super) fn list_as(directory: &SetDirectory, origin: &Path) -> Result<SetList
             continue;
         }
         match load_as(directory, &name, origin) {
-            Ok(set) => found.sets.push(set),
-            Err(error) => found.damaged.push((name.into_owned(), error)),
+            Ok(set) => listing.sets.push(set),
+            Err(error) => listing.damaged.push((name.into_owned(), error)),
         }
     }
-    found.sets.sort_by_key(|s| s.manifest.taken);
-    found.damaged.sort_by(|a, b| a.0.cmp(&b.0));
-    Ok(found)
+
+    listing.sets.sort_by_key(|s| s.manifest.taken);
+    listing.damaged.sort_by(|a, b| a.0.cmp(&b.0));
+    Ok(listing)
 }
 
-/// The set of this name.
+/// Loads the set with this name.
 ///
 /// # Errors
 /// Its manifest can't be read, is another set's, or has no trusted signature.
@@ -366,7 +376,9 @@ pub(super) fn parse_manifest(
     };
     let manifest: SetManifest =
         serde_json::from_slice(text).map_err(|error| damaged(MANIFEST, error.to_string()))?;
-    // A signature doesn't cover the directory's name. Without this check, copies of one set would count as several sets.
+
+    // A signature doesn't cover the directory's name. Without this check, copies of one set would
+    // count as several sets.
     if manifest.set != name {
         let reason = format!(
             "it belongs to {}: sets were swapped, copied or renamed",
@@ -374,6 +386,7 @@ pub(super) fn parse_manifest(
         );
         return Err(damaged(MANIFEST, reason));
     }
+
     if let Some(open) = manifest.open_file() {
         let reason = "this file is not encrypted, but the rest of the set is: the set may have been tampered with";
         return Err(damaged(open, reason.to_owned()));
@@ -381,7 +394,7 @@ pub(super) fn parse_manifest(
     Ok(manifest)
 }
 
-/// A file's content, and why it isn't trusted.
+/// A file's content and, if its signature isn't trusted, the reason.
 type SignedFile = (Vec<u8>, Option<SignatureDoubt>);
 
 /// Reads a manifest or a drill's verification, and checks its signature. Returns `None` if the file doesn't exist.
@@ -395,17 +408,20 @@ pub(super) fn read_signed(
         return Ok(None);
     };
     let signature = read_small(&dir.entry(sign::signature_file(file)))?;
-    // Older versions signed only what went to a store.
+    // Older versions of kopsrun signed only the sets that went to a store.
     if signature.is_none() && directory.is_private() {
         return Ok(Some((text, None)));
     }
-    let doubt = (directory.signer).check_signature(set, &text, signature.as_deref())?;
+    let doubt = directory
+        .signer
+        .check_signature(set, &text, signature.as_deref())?;
     Ok(Some((text, doubt)))
 }
 
 /// The largest size of a manifest, in bytes.
 pub(super) const LONGEST: u64 = 256 << 20;
 
+/// Reads at most [`LONGEST`] bytes of a regular file. Returns `None` if it doesn't exist.
 pub(super) fn read_small(path: &Path) -> Result<Option<Vec<u8>>, BackupError> {
     let mut text = Vec::new();
     match open_regular(path)
@@ -446,7 +462,7 @@ impl BackupSet {
     }
 }
 
-/// The newest set that has `node`, or the one that is named.
+/// Returns the newest set that contains `node`, or the set named by `set`.
 ///
 /// A damaged set that may be newer is never skipped silently. The operator has to name an older set.
 ///
@@ -473,11 +489,13 @@ pub fn newest_of(
     let SetListing { mut sets, damaged } = list(root)?;
     sets.retain(wanted);
     let names = sets.iter().map(|set| set.manifest.set.clone()).collect();
+
     let found = sets
         .into_iter()
         .rev()
         .filter(|s| set.is_none_or(|name| s.manifest.set == name))
         .find(|s| s.manifest.node(node).is_some());
+
     let newer = |name: &String| match (&found, set) {
         (_, Some(wanted)) => name == wanted,
         (Some(found), None) => stamp(name) > stamp(&found.manifest.set),
@@ -493,6 +511,7 @@ pub fn newest_of(
                 .collect(),
         });
     }
+
     found.ok_or_else(|| BackupError::NoSet {
         wanted: match set {
             Some(set) => format!(" '{set}' that contains {node}"),

@@ -13,20 +13,20 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 pub struct CertificateInfo {
     pub subject: String,
     pub issuer: String,
-    /// `DNS:node1`, `IP:10.0.0.1`.
+    /// The subject alternative names, such as `DNS:node1` and `IP:10.0.0.1`.
     #[serde(default)]
     pub sans: Vec<String>,
     pub not_after: Timestamp,
-    /// The certificate is a CA.
+    /// True if the certificate is a CA.
     #[serde(default)]
     pub ca: bool,
-    /// SHA-256 of the public key with its algorithm (SubjectPublicKeyInfo), hexadecimal. The same for a renewed
-    /// certificate of the same key.
+    /// The hexadecimal SHA-256 of the public key with its algorithm (SubjectPublicKeyInfo). It
+    /// stays the same if the certificate is renewed with the same key.
     pub spki_sha256: String,
 }
 
 impl CertificateInfo {
-    /// Read PEM text; `None` when it holds no certificate (a key, for example).
+    /// Parses PEM text. Returns `None` if it holds no certificate, but only a key, for example.
     pub fn read(pem: &[u8]) -> Option<Self> {
         let block = Pem::iter_from_buffer(pem)
             .filter_map(Result::ok)
@@ -39,7 +39,7 @@ impl CertificateInfo {
         Self::from_x509(&X509Certificate::from_der(der).ok()?.1)
     }
 
-    /// All certificates of PEM text, each with the bits of its public key.
+    /// Returns all certificates in PEM text, each with the bits of its public key.
     pub(super) fn all(pem: &[u8]) -> Vec<(Self, Vec<u8>)> {
         Pem::iter_from_buffer(pem)
             .filter_map(Result::ok)
@@ -99,7 +99,7 @@ fn sans(certificate: &X509Certificate<'_>) -> Vec<String> {
 fn address(bytes: &[u8]) -> Option<IpAddr> {
     match bytes.len() {
         4 => <[u8; 4]>::try_from(bytes).ok().map(IpAddr::from),
-        // Go takes `::ffff:10.0.0.1` for `10.0.0.1`.
+        // Go treats `::ffff:10.0.0.1` as `10.0.0.1`.
         16 => <[u8; 16]>::try_from(bytes)
             .ok()
             .map(|v6| IpAddr::from(v6).to_canonical()),
@@ -121,6 +121,7 @@ mod tests {
             .push(SanType::IpAddress("10.0.0.3".parse().expect("an address")));
         params.not_after = rcgen::date_time_ymd(2036, 1, 2);
         let pem = params.self_signed(&key).expect("signed").pem();
+
         // A key before the certificate doesn't hide it.
         let both = format!("{}{pem}", key.serialize_pem());
         let info = CertificateInfo::read(both.as_bytes()).expect("a certificate");

@@ -1,4 +1,5 @@
 //! Compresses a set's files with zstd, optionally encrypts them with age, and reverses both. All of it is streamed.
+
 use super::encryption::{decrypting_reader, encryptor};
 use crate::PublicKey;
 use age::{Recipient, x25519};
@@ -7,7 +8,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-/// zstd's own default: most of what higher levels give, at the speed of a disk.
+/// zstd's default level. It compresses almost as well as higher levels, at the speed of a disk.
 const LEVEL: i32 = 3;
 
 /// The hash and length of a stream.
@@ -34,11 +35,11 @@ impl<W> HashingWriter<W> {
     }
 
     fn finish(self) -> (W, StreamDigest) {
-        let passed = StreamDigest {
+        let digest = StreamDigest {
             sha256: hex::encode(self.sum.finalize()),
             size: self.size,
         };
-        (self.inner, passed)
+        (self.inner, digest)
     }
 }
 
@@ -69,9 +70,9 @@ pub(super) fn pack(
             compress(plain, encryptor(&lock)?.wrap_output(into)?)?.finish()?
         }
     };
-    let (file, passed) = into.finish();
+    let (file, digest) = into.finish();
     file.sync_all()?;
-    Ok(passed)
+    Ok(digest)
 }
 
 fn compress<W: Write>(plain: impl Read, into: W) -> io::Result<W> {
@@ -110,7 +111,7 @@ fn decompress(from: impl Read, into: &mut impl Write) -> io::Result<()> {
     copy_in_blocks(zstd::Decoder::new(from)?, into)
 }
 
-/// In blocks of zstd's size. `io::copy` alone makes a system call for each 8 KiB.
+/// Copies in blocks of zstd's size. `io::copy` alone makes a system call for each 8 KiB.
 fn copy_in_blocks(from: impl Read, into: &mut impl Write) -> io::Result<()> {
     io::copy(&mut io::BufReader::with_capacity(128 << 10, from), into).map(drop)
 }
@@ -127,10 +128,9 @@ mod tests {
             .flat_map(|n| (n / 7).to_le_bytes())
             .collect();
         std::fs::write(&plain, &content).expect("written");
-        let (key, other) = (
-            crate::encryption::generate_identity(),
-            crate::encryption::generate_identity(),
-        );
+        let key = crate::encryption::generate_identity();
+        let other = crate::encryption::generate_identity();
+
         for recipients in [vec![], vec![key.to_public(), other.to_public()]] {
             let path = dir.path().join("packed");
             let mut from = File::open(&plain).expect("there");
@@ -138,12 +138,14 @@ mod tests {
             let passed = pack(&mut from, into, &recipients).expect("packed");
             assert_eq!(on_disk(&path).expect("read"), passed);
             assert!(passed.size < content.len() as u64);
+
             let keys = [key.clone()];
             let keys = (!recipients.is_empty()).then_some(&keys[..]);
             let mut back = Vec::new();
             let seen = unpack(&path, keys, &mut back).expect("unpacked");
             assert!(back == content);
             assert_eq!(seen.sha256, hex::encode(Sha256::digest(&content)));
+
             if keys.is_some() {
                 let stranger = [crate::encryption::generate_identity()];
                 let error = unpack(&path, Some(&stranger), io::sink()).expect_err("locked");

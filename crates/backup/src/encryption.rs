@@ -1,4 +1,4 @@
-//! Encryption of backup sets by age: for public keys, or with a passphrase.
+//! Encrypts backup sets with age, for public keys or with a passphrase.
 //!
 //! A passphrase encrypts one key for the whole set, because deriving a key takes a second and a set has a file for each node. The program
 //! `age` can read everything too: `age -d key.age`, then `age -d -i`.
@@ -31,7 +31,7 @@ pub(crate) fn generate_identity() -> x25519::Identity {
     x25519::Identity::generate()
 }
 
-/// How a new set is encrypted.
+/// The encryption of a new set.
 #[derive(Debug, Clone)]
 pub enum SetEncryption {
     Open,
@@ -64,7 +64,7 @@ impl std::fmt::Debug for DecryptionKeys {
     }
 }
 
-/// Public keys from text: one a line, comments begin with `#`.
+/// Parses public keys, one per line. Comments begin with `#`.
 ///
 /// # Errors
 /// A line is not an age public key. The message has its number.
@@ -78,7 +78,7 @@ pub fn recipients(text: &str) -> Result<Vec<PublicKey>, String> {
         .collect()
 }
 
-/// Secret keys from the text of an identity file: `AGE-SECRET-KEY-1…`, comments begin with `#`.
+/// Parses the secret keys (`AGE-SECRET-KEY-1…`) of an identity file. Comments begin with `#`.
 ///
 /// # Errors
 /// The text has no key, or a line is not an age secret key. The message has the line's number, never its text.
@@ -97,6 +97,7 @@ pub fn identities(text: &str) -> Result<Vec<x25519::Identity>, String> {
     }
 }
 
+/// Returns the lines that are neither empty nor comments, each with its number, counted from 1.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.lines()
         .enumerate()
@@ -170,7 +171,7 @@ pub(super) fn encryptor(recipients: &[&dyn Recipient]) -> io::Result<Encryptor> 
     Encryptor::with_recipients(recipients.iter().copied()).map_err(io::Error::other)
 }
 
-/// The content of an encrypted file.
+/// Returns a reader of the decrypted content.
 pub(super) fn decrypting_reader<R: Read>(
     reader: R,
     keys: &[x25519::Identity],
@@ -194,7 +195,7 @@ fn decrypt_error(error: age::DecryptError) -> io::Error {
 }
 
 impl DecryptionKeys {
-    /// Only the controller's own key.
+    /// Returns keys that consist only of the controller's own key.
     pub fn of_controller(own: KeyDirectory) -> Self {
         Self {
             own: Some(own),
@@ -207,15 +208,20 @@ impl DecryptionKeys {
         self.identities.is_empty() && self.passphrase.is_none()
     }
 
-    /// The secret keys that may open the set in `dir`: the one that a passphrase opens, or else all that are known.
+    /// Returns the secret keys that may decrypt the set in `dir`: the one that the given passphrase
+    /// decrypts, or else all known keys.
     pub(super) fn identities_for_set(&self, dir: &Path) -> io::Result<Vec<x25519::Identity>> {
         let path = dir.join(KEY_FILE);
-        if let Some(passphrase) = self.passphrase.as_ref().filter(|_| path.exists()) {
+        if let Some(passphrase) = &self.passphrase
+            && path.exists()
+        {
             return self.open_key_file(&path, passphrase);
         }
+
         let own = self.own.as_ref().map(|own| {
             if path.exists() {
-                // The set may have another passphrase, and the key inside may have been given.
+                // A failure to decrypt is no error: the set may have another passphrase, and the
+                // operator may have given the key that is inside the key file.
                 Ok(own
                     .read_passphrase()?
                     .and_then(|known| self.open_key_file(&path, &known).ok())
@@ -241,6 +247,7 @@ impl DecryptionKeys {
         if let Some(known) = opened.get(&sealed) {
             return Ok(known.clone());
         }
+
         let mut key = scrypt::Identity::new(SecretString::from(passphrase.expose().clone()));
         key.set_max_work_factor(MOST_WORK);
         let decryptor = Decryptor::new(&sealed[..]).map_err(decrypt_error)?;
@@ -252,6 +259,7 @@ impl DecryptionKeys {
                 }
                 other => decrypt_error(other),
             })?;
+
         let mut text = String::new();
         reader.read_to_string(&mut text)?;
         let text = Secret::new(text);

@@ -15,7 +15,8 @@ pub enum BackupError {
     /// Nothing was archived: no node could be read.
     #[error("no node could be backed up: {}", describe_missing(.0).join("; "))]
     Nothing(Vec<MissingNode>),
-    /// No set matches. `wanted` describes the search, and `sets` are the names of the existing sets.
+    /// No backup set matches. `wanted` describes the search, and `sets` are the names of the
+    /// existing sets.
     #[error("there is no backup set{wanted}")]
     NoSet { wanted: String, sets: Vec<String> },
     /// The request is refused, because it would do harm.
@@ -26,7 +27,7 @@ pub enum BackupError {
     Store {
         store: String,
         reason: String,
-        /// The store rejected the credentials.
+        /// True if the store rejected the credentials.
         denied: bool,
     },
     #[error(transparent)]
@@ -39,6 +40,7 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    /// Returns a function for `map_err` that adds `path` to an I/O error.
     pub(super) fn io(path: &Path) -> impl FnOnce(io::Error) -> Self + '_ {
         move |source| Self::Io {
             path: path.to_owned(),
@@ -46,6 +48,7 @@ impl BackupError {
         }
     }
 
+    /// Returns a function for `map_err` that turns an I/O error into an error of this store.
     pub(super) fn store(store: &dyn BackupStore) -> impl Fn(io::Error) -> Self + use<> {
         let store = store.name().to_owned();
         move |error| Self::Store {

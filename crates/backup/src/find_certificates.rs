@@ -1,4 +1,5 @@
-//! Finds the certificates and their keys in a node's tar archive, in PEM files and in kubeconfigs. It all happens in memory.
+//! Finds the certificates and their keys in a node's tar archive, in PEM files and in kubeconfigs.
+//! Nothing is written to disk.
 
 use super::api_server_references::clean_path;
 use super::certificate::CertificateInfo;
@@ -13,10 +14,10 @@ use std::io::{self, Read};
 use tar::{Archive, EntryType};
 use x509_parser::pem::Pem;
 
-/// A file with more bytes than this is no certificate, key or kubeconfig.
+/// The size limit in bytes. A larger file is not a certificate, a key or a kubeconfig.
 const LONGEST: u64 = 1 << 20;
 
-/// Whether the private key that belongs to a certificate was found.
+/// The result of the search for a certificate's private key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyState {
@@ -26,7 +27,7 @@ pub enum KeyState {
     Mismatch,
     /// The key exists, but has a format that kopsrun can't read.
     Unread,
-    /// There is no key, as is usual for an external CA.
+    /// No key was found, as is usual for an external CA.
     None,
 }
 
@@ -56,7 +57,7 @@ pub struct HostFile {
     pub bytes: Secret<Vec<u8>>,
 }
 
-/// Mode, owner and group, as modules take them.
+/// A file's octal mode, owner and group, in the form that modules take as arguments.
 pub type FileRights = [String; 3];
 
 impl HostFile {
@@ -76,6 +77,7 @@ pub fn files(tar: &[u8]) -> io::Result<BTreeMap<String, HostFile>> {
         Some(name) if !name.is_empty() => name.into_owned(),
         _ => id.to_string(),
     };
+
     for entry in Archive::new(tar).entries()? {
         let mut entry = entry?;
         let header = entry.header().clone();
@@ -87,10 +89,11 @@ pub fn files(tar: &[u8]) -> io::Result<BTreeMap<String, HostFile>> {
         if path.contains(BEFORE) || HostPath::new(&path).is_none() {
             continue;
         }
+
         let mut bytes = Vec::new();
         entry.read_to_end(&mut bytes)?;
         let content = HostFile {
-            // With the setuid bit, a file of settings could be a way to root on the next node.
+            // Drop the setuid bit, which could give root access on the next node.
             mode: header.mode()? & 0o777,
             owner: name(header.username_bytes(), header.uid()?),
             group: name(header.groupname_bytes(), header.gid()?),
@@ -101,7 +104,7 @@ pub fn files(tar: &[u8]) -> io::Result<BTreeMap<String, HostFile>> {
     Ok(files)
 }
 
-/// The links in the tar, each with the absolute path of its target.
+/// Maps the path of each symbolic link in the tar to the absolute path of its target.
 ///
 /// # Errors
 /// The tar is malformed.
@@ -110,11 +113,15 @@ pub fn links(tar: &[u8]) -> io::Result<BTreeMap<String, String>> {
     for entry in Archive::new(tar).entries()? {
         let entry = entry?;
         let is_link = entry.header().entry_type() == EntryType::Symlink;
-        if let Some(target) = entry.link_name()?.filter(|_| is_link) {
+        if let Some(target) = entry.link_name()?
+            && is_link
+        {
             let path = format!("/{}", entry.path()?.display());
             let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
             let target = clean_path(directory, &target.to_string_lossy());
-            links.extend(target.map(|target| (path, target)));
+            if let Some(target) = target {
+                links.insert(path, target);
+            }
         }
     }
     Ok(links)
@@ -124,15 +131,19 @@ pub fn links(tar: &[u8]) -> io::Result<BTreeMap<String, String>> {
 #[derive(Debug, Clone)]
 pub struct AuthorityWithKey {
     pub issued: IssuedCertificate,
+    /// The path of the file with the certificate.
     pub path: String,
+    /// The path of the file with the private key.
     pub key: String,
 }
 
-/// Returns the CAs in `files` that have their key there. A CA may be anywhere in a bundle or chain, and its key may have any name.
+/// Returns the CAs in `files` whose private key is also in `files`. A CA may be anywhere in a
+/// bundle or chain, and its key file may have any name.
 pub fn find_authorities(files: &BTreeMap<String, HostFile>) -> Vec<AuthorityWithKey> {
     let keys = list_keys(files);
-    let mut proven: Vec<AuthorityWithKey> = Vec::new();
+    let mut matched: Vec<AuthorityWithKey> = Vec::new();
     let mut guessed: Vec<AuthorityWithKey> = Vec::new();
+
     for (path, file) in files {
         let all = IssuedCertificate::read_all(file.bytes.expose());
         let with_key = |issued: &IssuedCertificate, key: String| AuthorityWithKey {
@@ -140,25 +151,33 @@ pub fn find_authorities(files: &BTreeMap<String, HostFile>) -> Vec<AuthorityWith
             path: path.clone(),
             key,
         };
-        let known = proven.len();
+
+        let matched_before = matched.len();
         for ca in all.iter().filter(|issued| issued.ca) {
-            proven.extend(match_key(path, ca.pem().as_bytes(), &keys).map(|key| with_key(ca, key)));
+            if let Some(key) = match_key(path, ca.pem().as_bytes(), &keys) {
+                matched.push(with_key(ca, key));
+            }
         }
-        // openssl may read a key that kopsrun can't, and it explains what is wrong with an unusable key.
-        if proven.len() == known && all.iter().all(|issued| issued.ca) {
+
+        // No key matches, so guess it by its file name. openssl may read a key that kopsrun can't,
+        // and it explains what is wrong with an unusable key.
+        if matched.len() == matched_before && all.iter().all(|issued| issued.ca) {
             let key = key_names(path)
                 .into_iter()
                 .find(|key| files.contains_key(key));
             guessed.extend(all.last().zip(key).map(|(ca, key)| with_key(ca, key)));
         }
     }
-    // A CA's own file says more about its use than a chain that repeats it.
-    proven.sort_by_key(|ca| !key_names(&ca.path).contains(&ca.key));
-    proven.extend(guessed);
-    proven
+
+    // Prefer a CA's own file: it says more about the CA's use than a chain that repeats the CA.
+    matched.sort_by_key(|ca| !key_names(&ca.path).contains(&ca.key));
+    matched.extend(guessed);
+    matched
 }
 
-/// The file with the key of the first certificate in `path`: by its usual name, else by its content. It may be `path` itself.
+/// Returns the path of the file with the key of the first certificate in `path`, or `None` if there
+/// is no such file. It looks for the usual name first, then for matching content. The result may be
+/// `path` itself.
 pub fn find_key(path: &str, files: &BTreeMap<String, HostFile>) -> Option<String> {
     let named = key_names(path)
         .into_iter()
@@ -166,7 +185,7 @@ pub fn find_key(path: &str, files: &BTreeMap<String, HostFile>) -> Option<String
     named.or_else(|| match_key(path, files.get(path)?.bytes.expose(), &list_keys(files)))
 }
 
-/// The files with a private key, each with the bits of its public key.
+/// Returns the path of each file with a private key, and the bits of its public key.
 fn list_keys(files: &BTreeMap<String, HostFile>) -> Vec<(&String, Vec<u8>)> {
     let keys = files.iter().filter_map(|(path, file)| {
         let block = private_key_block(file.bytes.expose())?;
@@ -176,6 +195,8 @@ fn list_keys(files: &BTreeMap<String, HostFile>) -> Vec<(&String, Vec<u8>)> {
     keys.collect()
 }
 
+/// Returns the path of the key that matches the first certificate in the PEM text `certificate`, or
+/// `None` if no key matches. A key with the usual name for `path` is preferred.
 fn match_key(path: &str, certificate: &[u8], keys: &[(&String, Vec<u8>)]) -> Option<String> {
     let (_, bits) = CertificateInfo::all(certificate).into_iter().next()?;
     let matching = keys.iter().filter(|(_, key)| *key == bits);
@@ -204,7 +225,7 @@ pub fn damaged_files(files: &BTreeMap<String, HostFile>) -> impl Iterator<Item =
     damaged.map(|(path, _)| path)
 }
 
-/// All certificates in the tar, ordered by path.
+/// Returns all certificates in the tar, ordered by path.
 ///
 /// # Errors
 /// The tar is malformed.
@@ -212,12 +233,13 @@ pub fn certificates(tar: &[u8]) -> io::Result<Vec<FoundCertificate>> {
     let files = files(tar)?;
     let mut found = Vec::new();
     for (path, content) in &files {
-        of_file(path, content, &files, &mut found);
+        collect_from_file(path, content, &files, &mut found);
     }
     Ok(found)
 }
 
-fn of_file(
+/// Adds the certificates of one PEM file or kubeconfig to `found`.
+fn collect_from_file(
     path: &str,
     content: &HostFile,
     files: &BTreeMap<String, HostFile>,
@@ -228,25 +250,32 @@ fn of_file(
         || path.ends_with("/.kube/config")
         || text.contains("client-certificate-data:")
     {
-        kubeconfig(path, content.mode, &text, found);
+        collect_from_kubeconfig(path, content.mode, &text, found);
         return;
     }
     if !text.contains("-----BEGIN CERTIFICATE-----") {
         return;
     }
-    let beside = key_names(path)
+
+    let key_file = key_names(path)
         .into_iter()
         .find_map(|name| files.get(&name))
         .unwrap_or(content);
     let all = CertificateInfo::all(content.bytes.expose());
     // In a chain the key belongs to the first certificate. In a CA bundle it may belong to any.
     let is_bundle = all.len() > 1 && all.iter().all(|(certificate, _)| certificate.ca);
-    let fits =
-        |(_, bits): &(_, Vec<u8>)| compare_key(beside.bytes.expose(), bits, 0).0 == KeyState::Match;
-    let owner = is_bundle.then(|| all.iter().position(fits)).flatten();
+    let fits = |(_, bits): &(_, Vec<u8>)| {
+        compare_key(key_file.bytes.expose(), bits, 0).0 == KeyState::Match
+    };
+    let key_owner = if is_bundle {
+        all.iter().position(fits).unwrap_or(0)
+    } else {
+        0
+    };
+
     for (index, (certificate, bits)) in all.into_iter().enumerate() {
-        let (key, mode) = if index == owner.unwrap_or(0) {
-            compare_key(beside.bytes.expose(), &bits, beside.mode)
+        let (key, mode) = if index == key_owner {
+            compare_key(key_file.bytes.expose(), &bits, key_file.mode)
         } else {
             (KeyState::None, None)
         };
@@ -259,7 +288,8 @@ fn of_file(
     }
 }
 
-/// `x.pem` → `x-key.pem`, `x.crt` → `x.key`, as kubespray and kubeadm name them.
+/// Returns the usual paths of a certificate's key: `x-key.pem` for `x.pem` (kubespray), and `x.key`
+/// for `x.crt` (kubeadm).
 pub fn key_names(path: &str) -> Vec<String> {
     [(".pem", "-key.pem"), (".crt", ".key")]
         .iter()
@@ -267,12 +297,14 @@ pub fn key_names(path: &str) -> Vec<String> {
         .collect()
 }
 
-/// Whether the key in the second PEM text is that of the certificate in the first.
+/// Checks whether `key` belongs to the first certificate in `certificate`. Both are PEM texts.
 pub fn key_of(certificate: &[u8], key: &[u8]) -> KeyState {
     let first = CertificateInfo::all(certificate).into_iter().next();
     first.map_or(KeyState::None, |(_, bits)| compare_key(key, &bits, 0).0)
 }
 
+/// Compares the private key in `pem` with the public key `bits`. If `pem` has a private key, `mode`
+/// is also returned, in octal.
 fn compare_key(pem: &[u8], bits: &[u8], mode: u32) -> (KeyState, Option<String>) {
     let Some(block) = private_key_block(pem) else {
         return (KeyState::None, None);
@@ -287,7 +319,7 @@ fn compare_key(pem: &[u8], bits: &[u8], mode: u32) -> (KeyState, Option<String>)
 }
 
 /// Collects the certificates embedded in a kubeconfig. Files that it refers to are found separately.
-fn kubeconfig(path: &str, mode: u32, text: &str, found: &mut Vec<FoundCertificate>) {
+fn collect_from_kubeconfig(path: &str, mode: u32, text: &str, found: &mut Vec<FoundCertificate>) {
     let values = |name: &str| -> Vec<Secret<Vec<u8>>> {
         text.lines()
             .filter_map(|line| {
@@ -299,6 +331,7 @@ fn kubeconfig(path: &str, mode: u32, text: &str, found: &mut Vec<FoundCertificat
             })
             .collect()
     };
+
     let keys = values("client-key-data");
     for (name, of_client) in [
         ("certificate-authority-data", false),
@@ -309,8 +342,8 @@ fn kubeconfig(path: &str, mode: u32, text: &str, found: &mut Vec<FoundCertificat
             let Some((certificate, bits)) = all.into_iter().next() else {
                 continue;
             };
-            let own = keys.get(index).filter(|_| of_client);
-            let (key, key_mode) = own.map_or((KeyState::None, None), |key| {
+            let client_key = if of_client { keys.get(index) } else { None };
+            let (key, key_mode) = client_key.map_or((KeyState::None, None), |key| {
                 compare_key(key.expose(), &bits, mode)
             });
             found.push(FoundCertificate {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The values that distinguish one cluster from another.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterFingerprint {
-    /// etcd's id of the cluster in hexadecimal. A restore gives a new one.
+    /// The etcd cluster id in hexadecimal. A restore creates a new id.
     pub etcd_cluster_id: String,
     /// Maps the path of each CA certificate to the SHA-256 of its public key.
     #[serde(default)]
@@ -19,12 +19,13 @@ pub struct ClusterFingerprint {
     /// The UID of the namespace kube-system, which is the usual identifier of a Kubernetes cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kube_system_uid: Option<String>,
-    /// The keys of all CAs that rotations have replaced or brought, as in `authorities`. Only hosts know them, not backup sets.
+    /// The key hashes, as in `authorities`, of all CAs that rotations have replaced or introduced.
+    /// They are read from hosts. Backup sets don't have them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub ca_history: BTreeSet<String>,
 }
 
-/// Whether two fingerprints are of one cluster.
+/// The result of comparing two fingerprints.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FingerprintMatch {
     Same,
@@ -42,12 +43,13 @@ pub const AUTHORITIES: &[&str] = &[
     concat!(KUBEADM_PKI, "/ca.crt"),
 ];
 
-/// The file beside a CA in which `certs rotate` notes the keys that this CA had, one on each line.
+/// Returns the path of the file beside a CA certificate in which `certs rotate` records the key
+/// hashes that this CA has had, one on each line.
 pub fn history_path(authority: &str) -> String {
     format!("{authority}.history")
 }
 
-/// The keys in a file of [`history_path`].
+/// Returns the key hashes in a file at [`history_path`]. Other lines are ignored.
 pub fn parse_history(content: &[u8]) -> BTreeSet<String> {
     let is_key =
         |line: &&str| line.len() == 64 && line.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -59,11 +61,12 @@ pub fn parse_history(content: &[u8]) -> BTreeSet<String> {
 }
 
 impl ClusterFingerprint {
-    /// They are the same key, or a rotation has led from one to the other.
-    fn is_same_ca(&self, other: &Self, [one, another]: [&String; 2]) -> bool {
+    /// Returns true if the two key hashes are equal, or if the CA history of one fingerprint has
+    /// both, which means that a rotation replaced one key with the other.
+    fn is_same_ca(&self, other: &Self, key: &str, other_key: &str) -> bool {
         let has_both =
-            |print: &Self| print.ca_history.contains(one) && print.ca_history.contains(another);
-        one == another || has_both(self) || has_both(other)
+            |print: &Self| print.ca_history.contains(key) && print.ca_history.contains(other_key);
+        key == other_key || has_both(self) || has_both(other)
     }
 
     /// Returns true if the fingerprints have different CAs at the same path.
@@ -72,24 +75,27 @@ impl ClusterFingerprint {
             other
                 .authorities
                 .get(path)
-                .is_some_and(|theirs| !self.is_same_ca(other, [theirs, key]))
+                .is_some_and(|theirs| !self.is_same_ca(other, theirs, key))
         })
     }
 
-    /// Compares with the target cluster, `meant`. `earlier` are the etcd cluster ids that it had before restores.
+    /// Compares this fingerprint with that of the `target` cluster. `earlier` are the etcd cluster
+    /// ids that the target had before restores.
     ///
-    /// A different kube-system UID or a different CA means another cluster. Otherwise the UID or the etcd cluster id must be equal.
-    pub fn compare(&self, meant: &Self, earlier: &BTreeSet<String>) -> FingerprintMatch {
-        if let (Some(ours), Some(theirs)) = (&self.kube_system_uid, &meant.kube_system_uid)
+    /// A different kube-system UID or a different CA means another cluster. Otherwise the UID or
+    /// the etcd cluster id must be equal.
+    pub fn compare(&self, target: &Self, earlier: &BTreeSet<String>) -> FingerprintMatch {
+        if let (Some(ours), Some(theirs)) = (&self.kube_system_uid, &target.kube_system_uid)
             && ours != theirs
         {
             return FingerprintMatch::Other(format!(
                 "its kube-system namespace has the UID {ours}, but this cluster has {theirs}"
             ));
         }
+
         for (path, ours) in &self.authorities {
-            if let Some(theirs) = meant.authorities.get(path)
-                && !self.is_same_ca(meant, [ours, theirs])
+            if let Some(theirs) = target.authorities.get(path)
+                && !self.is_same_ca(target, ours, theirs)
             {
                 return FingerprintMatch::Other(format!(
                     "its CA {path} has the key {}, but this cluster has {}",
@@ -98,15 +104,17 @@ impl ClusterFingerprint {
                 ));
             }
         }
-        let named = self.kube_system_uid.is_some() && self.kube_system_uid == meant.kube_system_uid;
-        let known = self.etcd_cluster_id == meant.etcd_cluster_id
+
+        let same_uid =
+            self.kube_system_uid.is_some() && self.kube_system_uid == target.kube_system_uid;
+        let known_id = self.etcd_cluster_id == target.etcd_cluster_id
             || earlier.contains(&self.etcd_cluster_id);
-        if named || known {
+        if same_uid || known_id {
             FingerprintMatch::Same
         } else {
             FingerprintMatch::Other(format!(
                 "its etcd cluster id is {}, but this cluster has {}",
-                self.etcd_cluster_id, meant.etcd_cluster_id
+                self.etcd_cluster_id, target.etcd_cluster_id
             ))
         }
     }
@@ -118,7 +126,7 @@ impl ClusterFingerprint {
 /// Two nodes have different CAs at the same path.
 pub fn authorities(nodes: &[NodeArchive]) -> Result<BTreeMap<String, String>, String> {
     let mut found: BTreeMap<String, (String, String)> = BTreeMap::new();
-    // Workers count only in a set that has no other nodes.
+    // The archives of worker nodes are used only if the set has no other nodes.
     let has_others = nodes.iter().any(|node| !node.is_of_worker());
     for node in nodes
         .iter()
@@ -139,6 +147,7 @@ pub fn authorities(nodes: &[NodeArchive]) -> Result<BTreeMap<String, String>, St
             }
         }
     }
+
     Ok(found
         .into_iter()
         .map(|(path, (key, _))| (path, key))

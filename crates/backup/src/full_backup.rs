@@ -1,4 +1,5 @@
-//! Complete sets: the snapshot, certificates and settings of all nodes, compressed, encrypted, read back.
+//! Takes a complete backup set: the etcd snapshot, and the certificates and settings of all nodes.
+//! The files are compressed, encrypted and read back.
 
 use super::archive;
 use super::archive_certs::{NodeArchives, NodeSources, archive_all, find_etcd_gaps, warn_of_gaps};
@@ -9,7 +10,7 @@ use super::fingerprint::{ClusterFingerprint, authorities};
 use super::manifest::{EntryKind, NodeArchive, SetManifest, SnapshotManifest};
 use super::plain_data::PlainFile;
 use super::seal::{SetPacker, run_blocking};
-use super::set_gaps::{find_file_gaps, find_key_gaps, list_named_files};
+use super::set_gaps::{NamedFiles, find_file_gaps, find_key_gaps, list_named_files};
 use super::snapshot::{SnapshotMember, receive_snapshot};
 use crate::{ControlPlaneArchive, RolesOfHosts, SetDirectory};
 use futures::future::LocalBoxFuture;
@@ -22,10 +23,11 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// A checked snapshot waits so long for the workers. Then it is stored without them.
+/// The time for which a checked snapshot waits for the archives of the worker nodes. After that it
+/// is stored as a set of its own.
 const WORKERS_GRACE: Duration = Duration::from_secs(2);
 
-/// Where the snapshot of a set comes from.
+/// The source of a backup set's snapshot.
 pub enum SnapshotSource<'a> {
     /// A running etcd member.
     Member {
@@ -42,20 +44,24 @@ pub enum SnapshotSource<'a> {
 /// The inputs of a complete backup set.
 pub struct FullBackup<'a> {
     pub origin: SnapshotSource<'a>,
+    /// The files and directories to archive.
     pub paths: &'a [String],
-    /// The part of `paths` that a worker is asked for.
+    /// The subset of `paths` that is archived from worker nodes.
     pub worker_paths: &'a [String],
     pub roles: &'a RolesOfHosts<'a>,
     /// The hosts of the control plane and of etcd.
     pub servers: NodeSources,
-    /// All other hosts. The snapshot is taken meanwhile.
+    /// All other hosts. The snapshot does not wait for this future.
     pub workers: LocalBoxFuture<'a, NodeSources>,
     pub kube_system_uid: Option<String>,
     pub seal: &'a SetEncryption,
 }
 
-/// Takes a complete set under `root`. The set appears only after all files were read back and compared. Its manifest names the nodes that
-/// couldn't be read. While slow workers are waited for, the snapshot is a set of its own, which stays if this fails or is given up.
+/// Takes a complete backup set under `root`. The set appears only after all files were read back
+/// and compared. Its manifest names the nodes that couldn't be read.
+///
+/// If worker nodes are slow, the snapshot is first stored as a set of its own. That set remains if
+/// this function fails or is cancelled.
 ///
 /// # Errors
 /// No node can be read, the snapshot fails or is invalid, or the set can't be written and read back.
@@ -67,18 +73,12 @@ pub async fn take(
     let taken = Timestamp::now();
     let made = IncompleteSet::new(root, "cluster", taken)?;
     let packer = SetPacker::new(&made, what.seal).always_compressed();
+
     let api_servers = list_named_files(&what.servers.nodes, what.roles, what.paths).await;
-    let paths_of = |node: &str| {
-        let named = api_servers
-            .get(node)
-            .into_iter()
-            .flat_map(|named| &named.entries);
-        let extra = named
-            .filter(|named| named.extra)
-            .map(|named| named.file.to_string());
-        what.paths.iter().cloned().chain(extra).collect()
-    };
-    let (workers_end, mut early_set) = (Notify::new(), None);
+    let paths_of = |node: &str| list_server_paths(what.paths, api_servers.get(node));
+    let workers_end = Notify::new();
+    let mut early_set = None;
+
     // The servers are archived first, so that the snapshot is at least as new as their files.
     let of_servers = async {
         let archived = archive_all(&packer, &paths_of, &what.servers, what.roles, sink).await;
@@ -107,6 +107,7 @@ pub async fn take(
         };
         Ok::<_, BackupError>((archived, snapshot))
     };
+
     let worker_paths = what.worker_paths;
     let of_workers = async {
         let workers = what.workers.await;
@@ -115,6 +116,7 @@ pub async fn take(
         workers_end.notify_one();
         Ok((archived, workers.etcd_files))
     };
+
     let ((servers, (snapshot, snapshot_content)), (workers, mut etcd_files)) =
         tokio::try_join!(of_servers, of_workers)?;
 
@@ -126,22 +128,12 @@ pub async fn take(
     nodes.extend(workers.archives);
     missing.extend(workers.missing);
     etcd_files.extend(what.servers.etcd_files);
-    for node in &mut nodes {
-        if let Some(named) = api_servers.get(&node.node) {
-            node.named_files.clone_from(&named.entries);
-        }
-    }
+    record_named_files(&mut nodes, &api_servers);
     if nodes.is_empty() {
         return Err(BackupError::Nothing(missing));
     }
-    let authorities = authorities(&nodes).unwrap_or_else(|why| {
-        sink.emit(RunEvent::Note {
-            level: MessageLevel::Warning,
-            text: format!("{why}, so CAs can't be used to identify the cluster of this backup set"),
-            host: None,
-        });
-        Default::default()
-    });
+
+    let authorities = collect_authorities(&nodes, sink);
     let mut manifest = SetManifest {
         version: 1,
         set: made.set.clone(),
@@ -160,6 +152,7 @@ pub async fn take(
         stored: Vec::new(),
         gaps: Vec::new(),
     };
+
     let compare = move || find_key_gaps(&snapshot_content, contents.values());
     manifest.gaps = run_blocking(&made.part, compare)
         .await?
@@ -171,6 +164,7 @@ pub async fn take(
         .gaps
         .extend(find_etcd_gaps(&manifest.nodes, &etcd_files));
     warn_of_gaps(&manifest.gaps, sink);
+
     let complete = packer.publish(made, manifest).await?;
     if let Some(Err(why)) = early_set.map(|set| set.remove()) {
         sink.warn(None, format!("a second copy of the snapshot stays: {why}"));
@@ -178,7 +172,41 @@ pub async fn take(
     Ok(complete)
 }
 
-/// A failure is only a warning, because the complete set may still succeed.
+/// Returns the paths to archive from a control-plane node or an etcd host: `paths`, and the files
+/// outside them that the node's API server names.
+fn list_server_paths(paths: &[String], named_files: Option<&NamedFiles>) -> Vec<String> {
+    let extra = named_files
+        .into_iter()
+        .flat_map(|named| &named.entries)
+        .filter(|named| named.extra)
+        .map(|named| named.file.to_string());
+    paths.iter().cloned().chain(extra).collect()
+}
+
+/// Records in each node's archive entry which files its API server names.
+fn record_named_files(nodes: &mut [NodeArchive], api_servers: &BTreeMap<String, NamedFiles>) {
+    for node in nodes {
+        if let Some(named) = api_servers.get(&node.node) {
+            node.named_files.clone_from(&named.entries);
+        }
+    }
+}
+
+/// Returns the CAs that identify the cluster. If the nodes have different CAs, it warns and returns
+/// an empty map.
+fn collect_authorities(nodes: &[NodeArchive], sink: &dyn EventSink) -> BTreeMap<String, String> {
+    authorities(nodes).unwrap_or_else(|why| {
+        sink.emit(RunEvent::Note {
+            level: MessageLevel::Warning,
+            text: format!("{why}, so CAs can't be used to identify the cluster of this backup set"),
+            host: None,
+        });
+        Default::default()
+    })
+}
+
+/// Stores the snapshot as a set of its own. If that fails, it only warns and returns `None`,
+/// because the complete set may still succeed.
 async fn store_snapshot(
     root: &SetDirectory,
     packer: &SetPacker,
@@ -198,6 +226,7 @@ async fn store_snapshot(
         );
     };
     let set = store.await.map_err(warn).ok()?;
+
     let name = &set.manifest.set;
     sink.inform(
         None,

@@ -1,4 +1,5 @@
-//! The controller's own key for backup sets: chosen once, then used to encrypt and to open sets without any option.
+//! The controller's own key for backup sets. It is chosen once, and then encrypts and decrypts sets
+//! without a command-line option.
 
 use super::backup_set::private_dir;
 use super::encryption::{self, PublicKey, SetEncryption};
@@ -16,19 +17,21 @@ const IDENTITY: &str = "identity.txt";
 const PASSPHRASE: &str = "passphrase.txt";
 const RECIPIENTS: &str = "recipients.txt";
 
-/// The directory of the controller's backup key. Its files are read on each use, because a key may be made while a daemon runs.
+/// The directory of the controller's backup key. Its files are read on each use, because a key may
+/// be created while a daemon runs.
 #[derive(Debug, Clone)]
 pub struct KeyDirectory {
     dir: PathBuf,
     signer: SetSigner,
 }
 
+/// Returns the path of the age identity file in the state directory `state`.
 pub(super) fn identity_in_state(state: &Path) -> PathBuf {
     state.join(DIRECTORY).join(IDENTITY)
 }
 
 impl KeyDirectory {
-    /// `state` is private to the operator.
+    /// Returns the key directory in the state directory `state`, which is private to the operator.
     pub fn in_state(state: &Path) -> Self {
         Self {
             dir: state.join(DIRECTORY),
@@ -40,13 +43,14 @@ impl KeyDirectory {
         self.dir.entry(IDENTITY)
     }
 
-    /// The file that decides how new sets are encrypted. None: nothing was chosen yet.
+    /// Returns the file that decides how new sets are encrypted, or `None` if no key was chosen
+    /// yet.
     pub fn active_file(&self) -> Option<PathBuf> {
         let files = [PASSPHRASE, RECIPIENTS, IDENTITY].map(|name| self.dir.entry(name));
         files.into_iter().find(|file| file.exists())
     }
 
-    /// How new sets are encrypted. None: nothing was chosen yet.
+    /// Returns the encryption for new sets, or `None` if no key was chosen yet.
     ///
     /// # Errors
     /// A key file exists, but can't be read or parsed.
@@ -62,6 +66,8 @@ impl KeyDirectory {
         Ok((!identities.is_empty()).then(|| SetEncryption::for_identities(identities, Vec::new())))
     }
 
+    /// Returns the stored passphrase, or `None` if there is no passphrase file.
+    ///
     /// # Errors
     /// The passphrase file exists, but can't be read or has an empty first line.
     pub fn read_passphrase(&self) -> Result<Option<Secret<String>>, BackupError> {
@@ -71,6 +77,8 @@ impl KeyDirectory {
         })
     }
 
+    /// Returns the stored public keys. The list is empty if there is no recipients file.
+    ///
     /// # Errors
     /// The recipients file exists, but can't be read or parsed, or has no key.
     pub fn read_recipients(&self) -> Result<Vec<PublicKey>, BackupError> {
@@ -81,6 +89,8 @@ impl KeyDirectory {
         Ok(found?.unwrap_or_default())
     }
 
+    /// Returns the stored age identities. The list is empty if there is no identity file.
+    ///
     /// # Errors
     /// The identity file exists, but can't be read or parsed, or has no key.
     pub fn read_identities(&self) -> Result<Vec<Identity>, BackupError> {
@@ -89,7 +99,8 @@ impl KeyDirectory {
             .unwrap_or_default())
     }
 
-    /// A file that can't be read is an error, so that it is never replaced.
+    /// Reads and parses the key file `name`. Returns `None` if it doesn't exist. A file that can't
+    /// be read is an error, so that it is never replaced.
     fn read<T>(
         &self,
         name: &str,
@@ -101,7 +112,8 @@ impl KeyDirectory {
             Err(error) => Err(error.to_string()),
             Ok(text) => parse(text.expose()),
         };
-        // Not `Damaged`: a set whose key can't be read must keep its verification.
+        // The error is not `Damaged`, because a set whose key can't be read must keep its
+        // verification.
         parsed.map(Some).map_err(|why| BackupError::Refused {
             message: format!("the backup key {} can't be used: {why}", path.display()),
             hints: vec![
@@ -110,7 +122,7 @@ impl KeyDirectory {
         })
     }
 
-    /// Makes an identity unless there is one.
+    /// Creates an age identity unless one exists. Returns the identities in the identity file.
     ///
     /// # Errors
     /// The signing key or the identity file can't be written or read.
@@ -126,19 +138,24 @@ impl KeyDirectory {
         self.read_identities()
     }
 
+    /// Stores the passphrase for new sets, unless one is already stored.
+    ///
     /// # Errors
-    /// The file can't be written. An existing passphrase is kept, and is no error.
+    /// The file can't be written.
     pub fn remember_passphrase(&self, passphrase: &Secret<String>) -> Result<(), BackupError> {
         self.write_once(PASSPHRASE, passphrase.expose())
     }
 
+    /// Stores the public key for new sets, unless a recipients file already exists.
+    ///
     /// # Errors
-    /// The file can't be written. Existing recipients are kept, and are no error.
+    /// The file can't be written.
     pub fn remember_recipient(&self, recipient: &PublicKey) -> Result<(), BackupError> {
         self.write_once(RECIPIENTS, &format!("{recipient}\n"))
     }
 
-    /// Never replaces a key. If two processes write at once, both use the file of the first.
+    /// Writes the key file `name` unless it exists, so that a key is never replaced. If two
+    /// processes write at once, both use the file of the first.
     fn write_once(&self, name: &str, text: &str) -> Result<(), BackupError> {
         private_dir(&self.dir)?;
         let path = self.dir.entry(name);
@@ -146,11 +163,12 @@ impl KeyDirectory {
             .dir
             .entry(format!(".{name}.{:x}", rand::random::<u64>()));
         host::files::put(&part, text.as_bytes(), 0o600).map_err(BackupError::io(&part))?;
+
         let linked = fs::hard_link(&part, &path);
         fs::remove_file(&part).map_err(BackupError::io(&part))?;
         match linked {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-            // The key is on the disk before a set that needs it.
+            // The key must be on disk before any set that needs it.
             _ => fs::File::open(&self.dir).and_then(|dir| dir.sync_all()),
         }
         .map_err(BackupError::io(&path))

@@ -1,4 +1,5 @@
-//! The last known state of each cluster, kept in the state directory. After a disaster, it is all that a backup can be compared with.
+//! The last known state of each cluster, kept in the state directory. After a disaster, a backup
+//! can be compared only with this record.
 
 use super::backup_set::private_dir;
 use super::error::BackupError;
@@ -17,12 +18,12 @@ const FILE: &str = ".seen.json";
 pub struct KnownCluster {
     pub at: Timestamp,
     pub fingerprint: ClusterFingerprint,
-    /// The etcd cluster ids that it had before restores.
+    /// The etcd cluster ids that the cluster had before restores.
     #[serde(default)]
     pub earlier: BTreeSet<String>,
     pub revision: i64,
     pub raft_index: u64,
-    /// Empty: not known.
+    /// The version of etcd, or empty if it is unknown.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub etcd_version: String,
 }
@@ -44,6 +45,8 @@ impl KnownCluster {
 pub struct KnownClusters(pub BTreeMap<String, KnownCluster>);
 
 impl KnownClusters {
+    /// Reads the records from the state directory. Returns no records if the file doesn't exist.
+    ///
     /// # Errors
     /// The file exists, but can't be read or parsed.
     pub fn read(directory: &SetDirectory) -> Result<Self, BackupError> {
@@ -61,7 +64,8 @@ impl KnownClusters {
     /// Merges `now` with the earlier records of the same cluster, from any inventory.
     pub fn with_history(&self, mut now: KnownCluster) -> KnownCluster {
         for before in self.0.values() {
-            // A copy that was restored elsewhere is no part of the history of its origin.
+            // Skip other clusters. A cluster that was restored elsewhere from a backup is not part
+            // of the history of the original cluster.
             if !before.matches_fingerprint(&now.fingerprint)
                 || before.earlier.contains(&now.fingerprint.etcd_cluster_id)
             {
@@ -84,6 +88,8 @@ impl KnownClusters {
         self.0.insert(inventory.to_owned(), self.with_history(now));
     }
 
+    /// Writes the records to the state directory.
+    ///
     /// # Errors
     /// The file can't be written.
     pub fn write(&self, directory: &SetDirectory) -> Result<(), BackupError> {

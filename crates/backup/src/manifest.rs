@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// `manifest.json` of one set.
+/// The content of a backup set's `manifest.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SetManifest {
     /// The version of the manifest format, which is 1.
@@ -18,7 +18,7 @@ pub struct SetManifest {
     #[serde(deserialize_with = "foreign::plain_name")]
     pub set: String,
     pub taken: Timestamp,
-    /// Files and directories that were asked for.
+    /// The files and directories that were requested from the nodes.
     pub paths: Vec<String>,
     pub nodes: Vec<NodeArchive>,
     /// The nodes that are missing from the set, with reasons. If there are any, the set is partial.
@@ -27,7 +27,7 @@ pub struct SetManifest {
     /// The etcd snapshot, if the set has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotManifest>,
-    /// Identifies the cluster. It is `None` in a set with only certificates or only a snapshot.
+    /// The identity of the cluster, or `None` in a set with only certificates or only a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterFingerprint>,
     /// The version of the API servers, if their static pod manifests have it.
@@ -36,7 +36,7 @@ pub struct SetManifest {
     /// The files that are compressed or encrypted. All other files are stored unchanged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stored: Vec<StoredFile>,
-    /// What the API servers need and the set doesn't have.
+    /// The files and keys that the API servers need and the set lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<SetGap>,
 }
@@ -45,13 +45,14 @@ pub struct SetManifest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum SetGap {
-    /// The snapshot has Kubernetes, and no archive is of a control-plane node with an API server.
+    /// The snapshot has Kubernetes objects, but the set has no archive of a control-plane node with
+    /// an API server.
     ControlPlane,
-    /// A file that a node's API server or etcd names.
+    /// A file that the settings of a node's API server or etcd refer to.
     File { node: String, problem: String },
     /// A key with which objects in the snapshot are encrypted, as `PROVIDER:NAME`.
     Key { key: String, objects: u64 },
-    /// Keys that an external service holds.
+    /// The keys that an external key management service (KMS) holds.
     Kms { provider: String },
 }
 
@@ -83,7 +84,8 @@ pub struct NamedFileEntry {
     pub path: HostPath,
     /// The path in the archive, with links resolved.
     pub file: HostPath,
-    /// The file is outside the set's `paths`. It was archived only because the node named it.
+    /// True if the file is outside the set's `paths`, and was archived only because the node's API
+    /// server names it.
     pub extra: bool,
 }
 
@@ -101,7 +103,7 @@ pub struct StoredFile {
     pub encryption: Option<SetRecipients>,
 }
 
-/// For whom a set is encrypted (age-encryption.org/v1).
+/// The kind of key for which a set is encrypted with age (age-encryption.org/v1).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SetRecipients {
@@ -120,7 +122,7 @@ pub struct SnapshotManifest {
     pub sha256: String,
     /// The etcd cluster id in hexadecimal, as etcdctl prints it.
     pub cluster_id: String,
-    /// Id and name of the member that it was taken from.
+    /// The id of the etcd member that the snapshot was taken from. `member` is its name.
     pub member_id: String,
     pub member: String,
     pub etcd_version: String,
@@ -128,9 +130,9 @@ pub struct SnapshotManifest {
     pub revision_before: i64,
     /// The highest raft index of all members at that time. A restored cluster has to start above it.
     pub raft_index: u64,
-    /// The cluster had no quorum, so its last accepted writes may be missing.
+    /// True if the cluster had no quorum, so that its last accepted writes may be missing.
     pub without_majority: bool,
-    /// The figures that were read back from the file.
+    /// The statistics that were read back from the snapshot file.
     pub summary: SnapshotSummary,
     /// The etcd members at the time of the snapshot.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -138,7 +140,7 @@ pub struct SnapshotManifest {
     /// The member's hash of its keys after the snapshot. A restored etcd is compared with it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hash_kv: Option<HashKv>,
-    /// It is `None` if the snapshot's member was not compared with another.
+    /// The comparison of the members' data, or `None` if the snapshot's member was not compared.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub comparison: Option<MemberComparison>,
 }
@@ -162,7 +164,7 @@ impl fmt::Display for MemberComparison {
     }
 }
 
-/// A member when the snapshot was taken.
+/// An etcd member at the time of the snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberThen {
     pub name: String,
@@ -185,15 +187,19 @@ pub struct HashKv {
     pub hash: u32,
 }
 
+/// A node that could not be archived.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingNode {
     pub node: String,
     pub reason: String,
 }
 
-/// A line for each reason, with its nodes.
+/// Returns one line for each distinct reason, with the nodes that it applies to.
 pub fn describe_missing(missing: &[MissingNode]) -> Vec<String> {
-    let failures = Vec::from_iter(missing.iter().map(|one| (one.node.clone(), &one.reason)));
+    let failures: Vec<_> = missing
+        .iter()
+        .map(|node| (node.node.clone(), &node.reason))
+        .collect();
     kopsrun_cluster::common_cause::describe_causes(&failures)
 }
 
@@ -201,7 +207,7 @@ pub fn describe_missing(missing: &[MissingNode]) -> Vec<String> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeArchive {
     pub node: String,
-    /// The node's roles. Older sets have none.
+    /// The node's roles, or `None` in an older set, which doesn't record them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roles: Option<HostRoles>,
     /// Name of the tar file beside the manifest.
@@ -234,7 +240,7 @@ impl EtcdFileList {
     }
 
     pub fn contains(&self, path: &str) -> bool {
-        self.paths().any(|own| own == path)
+        self.paths().any(|listed| listed == path)
     }
 
     fn is_empty(&self) -> bool {
@@ -252,12 +258,12 @@ pub struct FileEntry {
     /// The hash of the content. It is empty for a directory or link.
     #[serde(default)]
     pub sha256: String,
-    /// Octal, four digits: `0600`.
+    /// The permissions as four octal digits, such as `0600`.
     pub mode: String,
     /// The owner's name, or the numeric id if the node has no name for it.
     pub owner: String,
     pub group: String,
-    /// Where a link points.
+    /// The target, if the entry is a link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -273,7 +279,7 @@ pub enum EntryKind {
 }
 
 impl SetManifest {
-    /// Of a set that has only this snapshot, not yet packed.
+    /// Returns the manifest of a set that has only this snapshot. It lists no packed files yet.
     pub(crate) fn from_snapshot(set: &str, taken: Timestamp, snapshot: SnapshotManifest) -> Self {
         Self {
             version: 1,
@@ -315,13 +321,13 @@ impl SetManifest {
         files.find(open).map(FileName::as_str)
     }
 
-    /// The snapshot has objects of Kubernetes, under its usual prefix.
+    /// Returns true if the snapshot has Kubernetes objects under the usual key prefix.
     pub fn has_kubernetes(&self) -> bool {
         let snapshot = self.snapshot.as_ref();
         snapshot.is_some_and(|snapshot| snapshot.summary.resources.contains_key("namespaces"))
     }
 
-    /// The snapshot has objects that nothing in the set decrypts.
+    /// Returns true if the snapshot has encrypted objects whose key is not in the set.
     pub fn lacks_keys(&self) -> bool {
         self.gaps
             .iter()
@@ -344,7 +350,7 @@ impl NodeArchive {
         self.files.iter().find(|f| *f.path == *path)
     }
 
-    /// The file is in the archive only because the node's API server names it.
+    /// Returns true if the file is in the archive only because the node's API server names it.
     pub fn is_extra(&self, path: &str) -> bool {
         self.named_files
             .iter()

@@ -1,4 +1,4 @@
-//! Small files of one node, from the node itself or from its archive.
+//! Reads small files of one node, from the node itself or from its archive.
 
 use super::api_server_references::clean_path;
 use super::archive;
@@ -16,19 +16,21 @@ use std::path::Path;
 /// The size limit in bytes. Settings and certificate bundles are far smaller.
 pub(crate) const LARGEST_FILE: u64 = 2 << 20;
 
+/// The source from which a node's files are read.
 pub(crate) enum NodeFiles<'a> {
     Live(&'a RemoteHost),
+    /// The path of the node's tar file, and its entry in the manifest.
     Archived(&'a Path, &'a NodeArchive),
 }
 
-/// A regular file, and where it is after all links were followed.
+/// A regular file, with its path after all links were resolved.
 pub(crate) struct ResolvedFile {
     pub(crate) path: HostPath,
     pub(crate) content: Secret<Vec<u8>>,
 }
 
 impl NodeFiles<'_> {
-    /// Reads the machine model. From an archive, it has only the API server.
+    /// Reads the machine model. A model that is read from an archive has only the API server.
     pub(crate) async fn read_model(&self) -> io::Result<MachineModel> {
         match self {
             Self::Live(remote) => MachineModel::read(*remote).await,
@@ -38,7 +40,8 @@ impl NodeFiles<'_> {
         }
     }
 
-    /// Returns `None` if the file doesn't exist. An error says why it can't be read.
+    /// Reads a file. Returns `None` if it doesn't exist, and the reason as an error if it can't be
+    /// read.
     pub(crate) async fn read(&self, path: &HostPath) -> Result<Option<ResolvedFile>, String> {
         match self {
             Self::Live(remote) => read_live(remote, path).await,
@@ -62,6 +65,7 @@ impl NodeFiles<'_> {
     }
 }
 
+/// Presents a node's archive as a host whose only configuration is that of the API server.
 struct ArchivedApiServer<'a>(&'a Path, &'a NodeArchive);
 
 impl HostAccess for ArchivedApiServer<'_> {
@@ -85,11 +89,12 @@ impl HostAccess for ArchivedApiServer<'_> {
             .named_files
             .iter()
             .filter(|named| named.flag.is_empty());
-        let listed = Vec::from_iter(settings.map(|named| named.path.to_string()));
+        let listed: Vec<_> = settings.map(|named| named.path.to_string()).collect();
         if !listed.is_empty() {
             return listed;
         }
-        // Older sets have no list.
+
+        // Older sets don't list the named files, so search by file name.
         let paths = self.1.files.iter().map(|file| file.path.to_string());
         paths
             .filter(|path| path.contains("/kube-apiserver."))
@@ -105,7 +110,8 @@ fn too_large() -> String {
     format!("it is larger than {} MiB", LARGEST_FILE >> 20)
 }
 
-/// An archive holds a link and not its target, so the link is followed here.
+/// Reads a file from the node. Returns `None` if it doesn't exist. Links are resolved first,
+/// because an archive would hold only the link and not its target.
 async fn read_live(remote: &RemoteHost, path: &HostPath) -> Result<Option<ResolvedFile>, String> {
     let script = format!(
         "p=$(readlink -f {}) && [ -e \"$p\" ] || exit 0; [ -f \"$p\" ] && echo $(wc -c <\"$p\") \"$p\" || echo special",
@@ -115,10 +121,12 @@ async fn read_live(remote: &RemoteHost, path: &HostPath) -> Result<Option<Resolv
     if answer.is_empty() {
         return Ok(None);
     }
+
     let (size, target) = answer.split_once(' ').ok_or("it is not a regular file")?;
     if size.parse::<u64>().map_err(|_| "its size is unknown")? > LARGEST_FILE {
         return Err(too_large());
     }
+
     let path = clean_path("/", target).and_then(|target| HostPath::new(&target));
     let path = path.ok_or("it is a link to a path that is not valid in a backup")?;
     match remote.read(&path).await.map_err(|why| why.to_string())? {

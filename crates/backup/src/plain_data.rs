@@ -1,4 +1,5 @@
-//! Where unencrypted snapshots and keys lie on the controller while they are used. Nothing of them outlives the process, also after a kill.
+//! Temporary storage on the controller for unencrypted snapshots and keys. The data is removed when
+//! the process ends, even if it is killed.
 
 use super::backup_set::{UnpackDirectory, private_dir, private_file, remove_unlocked};
 use super::error::BackupError;
@@ -14,19 +15,21 @@ use std::process::{Child, Command, Stdio};
 
 const SHARED_MEMORY: &str = "/dev/shm";
 const PREFIX: &str = ".kopsrun-etcd-";
-/// Bytes for etcd's write-ahead log, and for what an API server writes when it starts.
+/// The extra bytes for etcd's write-ahead log, and for what an API server writes when it starts.
 const LOG: u64 = 512 << 20;
 
-/// Waits for the end of its input, which comes when this process ends in any way. Then it kills the processes that work in the directory
-/// `$1`, and removes it. This is shell because it has to outlive this process.
+/// A script that waits until its input is closed, which happens however this process ends. It then
+/// kills the processes whose working directory is `$1`, and removes that directory. It is a shell
+/// script because it has to outlive this process.
 const WATCHDOG: &str = r#"trap '' HUP INT TERM; read -r _
 for p in /proc/[0-9]*; do [ ! "$p/cwd" -ef "$1" ] || kill -KILL "${p#/proc/}"; done
 rm -rf "$1" || { sleep 1; rm -rf "$1"; }"#;
 
 /// The unencrypted content of a snapshot or an archive.
 ///
-/// A file from [`Self::create`] has no name in any directory, so the kernel frees it when it is dropped or the process ends. macOS can't
-/// open such a file again. There it lies in a private directory, which the next backup removes after a kill.
+/// A file from [`Self::create`] has no name in any directory, so the kernel frees it when it is
+/// dropped or the process ends. macOS can't reopen such a file, so there it is kept in a private
+/// directory. If the process is killed, the next backup removes that directory.
 #[derive(Debug)]
 pub struct PlainFile {
     path: PathBuf,
@@ -35,7 +38,8 @@ pub struct PlainFile {
 }
 
 impl PlainFile {
-    /// An empty file on the file system of the state directory, and the handle that writes it.
+    /// Creates an empty file on the file system of the state directory. Returns it with a handle
+    /// for writing.
     ///
     /// # Errors
     /// The state directory can't be written.
@@ -70,7 +74,8 @@ impl PlainFile {
         Ok((plain, writer))
     }
 
-    /// A file of a set that the operator wants unencrypted. It stays.
+    /// Refers to a file of a set that the operator wants unencrypted. The file is not removed on
+    /// drop.
     pub(crate) fn in_set(path: PathBuf) -> Self {
         Self {
             path,
@@ -79,13 +84,14 @@ impl PlainFile {
         }
     }
 
-    /// Valid only in this process, and only while `self` lives. It is no name for a message.
+    /// Returns a path that is valid only in this process, and only while `self` lives. Don't show
+    /// it in messages.
     pub fn path(&self) -> &Path {
         &self.path
     }
 }
 
-/// The private directory of a temporary etcd on the controller, which needs files with names.
+/// The private directory of a temporary etcd on the controller. etcd can't use nameless files.
 ///
 /// It is in memory if there is room, and else in the state directory. A watchdog process removes it when this process is killed.
 #[derive(Debug)]
@@ -95,7 +101,8 @@ pub struct EtcdWorkDirectory {
 }
 
 impl EtcdWorkDirectory {
-    /// `size` is that of the snapshot or of the member's data, in bytes.
+    /// Creates the directory and starts its watchdog. `size` is the size of the snapshot or of the
+    /// member's data, in bytes.
     ///
     /// # Errors
     /// The directory can't be created, or `/bin/sh` doesn't start.
@@ -112,7 +119,7 @@ impl EtcdWorkDirectory {
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            // A signal to this process's group must not reach it.
+            // A signal to the process group of kopsrun must not reach the watchdog.
             .process_group(0)
             .spawn()
             .map_err(BackupError::io(Path::new("/bin/sh")))?;
@@ -133,15 +140,18 @@ impl EtcdWorkDirectory {
 
 impl Drop for EtcdWorkDirectory {
     fn drop(&mut self) {
-        // Waiting closes the watchdog's input first, so it cleans up as it would after a kill.
+        // `wait` closes the watchdog's input first, so the watchdog cleans up as it would after a
+        // kill.
         let _removed_by_the_field_too = self.watchdog.wait();
     }
 }
 
-/// None: the data would not fit, or would leave too little memory for etcd and an API server.
+/// Creates a directory in shared memory. Returns `None` if that fails, if the data would not fit,
+/// or if it would leave too little memory for etcd and an API server.
 fn create_in_memory(size: u64) -> Option<UnpackDirectory> {
     let root = Path::new(SHARED_MEMORY);
-    // Another user's directory of that name can't be removed, and must not send the data to the disk.
+    // Another user's directory with this prefix can't be removed. Ignore that error, or the data
+    // would be written to disk.
     let _best_effort = remove_unlocked(root, PREFIX);
 
     let needed = size.saturating_mul(2).saturating_add(LOG);
@@ -187,7 +197,7 @@ mod tests {
             .spawn()
             .expect("started");
 
-        // All that a kill does to the watchdog is to close its input.
+        // For the watchdog, a kill of this process only closes its input, as `wait` does.
         work.watchdog.wait().expect("it ends");
 
         assert!(!work.path().exists());

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 /// The interval between two reports.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Counts the bytes of one transfer, and emits progress events at a limited rate.
 pub struct ProgressMeter<'a> {
     sink: &'a dyn EventSink,
-    /// The text before the figures, which names the transfer.
+    /// The name of the transfer, which is shown before the numbers.
     what: String,
     begin: Instant,
     /// The time of the last report, and the number of bytes transferred.
@@ -37,6 +38,7 @@ impl<'a> ProgressMeter<'a> {
         self.report_progress(done, total);
     }
 
+    /// Emits a progress event, unless the last one is too recent and the transfer is not finished.
     pub(super) fn report_progress(&self, done: u64, total: u64) {
         {
             let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
@@ -50,7 +52,7 @@ impl<'a> ProgressMeter<'a> {
             text: format!(
                 "{}{}",
                 self.what,
-                figures(done, total, self.begin.elapsed())
+                format_progress(done, total, self.begin.elapsed())
             ),
             done: (total > 0).then_some(done),
             total: (total > 0).then_some(total),
@@ -58,12 +60,13 @@ impl<'a> ProgressMeter<'a> {
     }
 }
 
-fn figures(done: u64, total: u64, took: Duration) -> String {
+fn format_progress(done: u64, total: u64, took: Duration) -> String {
     let mib = |bytes: f64| bytes / 1_048_576.0;
     let rate = done as f64 / took.as_secs_f64().max(0.001);
     if total == 0 {
         return format!("{:.1} MiB, {:.1} MiB/s", mib(done as f64), mib(rate));
     }
+
     let left = total.saturating_sub(done) as f64 / rate.max(1.0);
     let left = match left.round() as u64 {
         0 => String::new(),
@@ -85,7 +88,8 @@ mod tests {
     #[test]
     fn progress_shows_rate_and_remaining_time() {
         let mib = 1 << 20;
-        let describe = |done, total, seconds| figures(done, total, Duration::from_secs(seconds));
+        let describe =
+            |done, total, seconds| format_progress(done, total, Duration::from_secs(seconds));
         assert_eq!(
             describe(20 * mib, 60 * mib, 2),
             "20.0 of 60.0 MiB, 10.0 MiB/s, 4 s left"

@@ -8,7 +8,8 @@ use ring::signature::{
     KeyPair, RsaKeyPair,
 };
 
-/// Returns the public key's bits as a certificate has them, or `None` for an unsupported format or algorithm.
+/// Returns the public key's bits as they appear in a certificate, or `None` for an unsupported
+/// format or algorithm. `label` is the label of the private key's PEM block.
 pub fn public_key(label: &str, der: &[u8]) -> Option<Vec<u8>> {
     match label {
         "RSA PRIVATE KEY" => rsa(RsaKeyPair::from_der(der)),
@@ -40,7 +41,8 @@ fn pkcs8(der: &[u8]) -> Option<Vec<u8>> {
         })
 }
 
-/// ECPrivateKey ::= SEQUENCE { version, privateKey, parameters [0], publicKey [1] BIT STRING }
+/// Reads the public key that is embedded in a SEC 1 private key:
+/// `ECPrivateKey ::= SEQUENCE { version, privateKey, parameters [0], publicKey [1] BIT STRING }`.
 fn sec1(der: &[u8]) -> Option<Vec<u8>> {
     let (fields, _) = Vec::<AnyRef<'_>>::from_der_partial(der).ok()?;
     let tag = TagNumber(1).context_specific(true);

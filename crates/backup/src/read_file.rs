@@ -13,7 +13,7 @@ use std::io;
 use std::path::Path;
 
 impl BackupSet {
-    /// A file of the manifest as it was before it was packed.
+    /// Returns the original content of a file of the manifest, decrypted and decompressed.
     ///
     /// A packed file is compared with the manifest here. For an unpacked file the caller compares, because it can describe a damaged
     /// snapshot better than a hash can.
@@ -23,10 +23,11 @@ impl BackupSet {
     pub fn open(&self, name: &str, keys: &DecryptionKeys) -> Result<PlainFile, BackupError> {
         let Some(stored) = self.manifest.stored_file(name) else {
             let path = self.dir.entry(name);
-            self.unpack_to(&path)?;
+            self.read_file_size(&path)?;
             if self.directory.is_private() {
                 return Ok(PlainFile::in_set(path));
             }
+
             if !keys.identities.is_empty() || keys.passphrase.is_some() {
                 return Err(BackupError::Refused {
                     message: format!(
@@ -38,19 +39,22 @@ impl BackupSet {
                     ],
                 });
             }
-            // Others could change it between the comparison and its use.
+
+            // Use a private copy: others could change the file between the comparison and its use.
             let (copy, mut into) = PlainFile::create(&self.directory)?;
-            (open_regular(&path).and_then(|mut from| io::copy(&mut from, &mut into)))
+            open_regular(&path)
+                .and_then(|mut from| io::copy(&mut from, &mut into))
                 .map_err(BackupError::io(&path))?;
             return Ok(copy);
         };
+
         self.verify_stored(stored)?;
         let (plain, into) = PlainFile::create(&self.directory)?;
         self.unpack(stored, keys, into)?;
         Ok(plain)
     }
 
-    /// Write the content of a packed file to `into`.
+    /// Writes the original content of a packed file to `into`, and returns its digest.
     pub(super) fn unpack(
         &self,
         stored: &StoredFile,
@@ -68,12 +72,14 @@ impl BackupSet {
             ],
         }
         };
+
         let identities = stored
             .encryption
             .map(|_| keys.identities_for_set(&self.dir));
         let identities = identities
             .transpose()
             .map_err(|error| locked(error.to_string()))?;
+
         compress::unpack(&path, identities.as_deref(), into).map_err(|error| match error.kind() {
             io::ErrorKind::PermissionDenied if keys.is_empty() && identities.is_some() => locked(
                 "the set is encrypted and no key was given (the controller has none that opens it)"
@@ -84,7 +90,8 @@ impl BackupSet {
         })
     }
 
-    fn unpack_to(&self, path: &Path) -> Result<u64, BackupError> {
+    /// Returns the size of a file of the set. Fails if it is missing or is not a regular file.
+    fn read_file_size(&self, path: &Path) -> Result<u64, BackupError> {
         match fs::symlink_metadata(path) {
             Ok(meta) if meta.is_file() => Ok(meta.len()),
             Ok(_) => Err(BackupError::Damaged {
@@ -102,7 +109,7 @@ impl BackupSet {
     /// Checks that the file on disk has the hash in the manifest.
     pub(super) fn verify_stored(&self, stored: &StoredFile) -> Result<(), BackupError> {
         let path = self.dir.entry(&stored.file);
-        let size = self.unpack_to(&path)?;
+        let size = self.read_file_size(&path)?;
         let found = compress::on_disk(&path).map_err(BackupError::io(&path))?;
         if found.sha256 == stored.sha256 {
             return Ok(());
@@ -137,6 +144,7 @@ impl BackupSet {
             path: path.clone(),
             reason,
         };
+
         let (sha256, size) = archive::digest(opened.path()).map_err(BackupError::io(&path))?;
         if sha256 != archive.sha256 {
             let why = self
@@ -144,6 +152,7 @@ impl BackupSet {
                 .difference(&sha256, &archive.sha256, size, archive.size);
             return Err(damaged(why));
         }
+
         let files = archive::entries(opened.path()).map_err(BackupError::io(&path))?;
         if files != archive.files {
             return Err(damaged("its files don't match the manifest".to_owned()));
@@ -166,6 +175,7 @@ impl SetManifest {
         if let Some((name, _)) = packed.chain(plain).find(|(_, sum)| *sum == found) {
             return format!("it has the content of {name}: files were swapped");
         }
+
         match size.cmp(&expected_size) {
             std::cmp::Ordering::Less => {
                 format!("it is truncated: {size} of {expected_size} bytes")

@@ -14,14 +14,15 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// What a restore is asked to do.
+/// Options for restoring a node's files.
 #[derive(Debug, Clone, Default)]
 pub struct RestoreOptions {
     /// Report what would change and change nothing.
     pub check: bool,
     /// Restores only files at or below these paths. An empty list means all files.
     pub only: Vec<String>,
-    /// The operator typed `only`: it also selects files that the set has because the node's API server names them.
+    /// Lets `only` also select the files that are in the set only because the node's API server
+    /// names them. It is set if the operator typed the paths.
     pub api_server_files: bool,
     /// Restores even if the backup's CA differs from the cluster's.
     pub force_ca: bool,
@@ -60,14 +61,15 @@ pub fn same_authorities(
     Ok(())
 }
 
-/// These settings are only for a node's replacement. An operator who restores certificates doesn't expect the runtime's old settings back.
+/// Returns true for settings that are archived only for a node's replacement. An operator who
+/// restores certificates doesn't expect the old settings of the container runtime to return.
 fn is_for_successor(path: &str) -> bool {
     let is_below = |known: &&str| Path::new(path).starts_with(known);
     MACHINE_SETTINGS.iter().any(is_below)
         && ![MANIFESTS, KUBEADM_KUBELET_CONFIG].iter().any(is_below)
 }
 
-/// The entries that a restore would write, in the order in which they have to be written.
+/// Returns the entries that a restore would write, in the order in which they have to be written.
 pub fn select_entries<'a>(archive: &'a NodeArchive, only: &[String]) -> Vec<&'a FileEntry> {
     let mut chosen: Vec<&FileEntry> = archive
         .files
@@ -80,8 +82,8 @@ pub fn select_entries<'a>(archive: &'a NodeArchive, only: &[String]) -> Vec<&'a 
     chosen
 }
 
-/// Files that the archive has only because the node's API server names them. A host can name any path, so these are chosen only
-/// by `only`, never by default.
+/// Returns the files at or below `only` that are archived only because the node's API server names
+/// them. A host can name any path, so these files are never selected by default.
 pub(crate) fn select_extra_files<'a>(
     archive: &'a NodeArchive,
     only: &[String],
@@ -95,7 +97,8 @@ pub(crate) fn select_extra_files<'a>(
         .collect()
 }
 
-/// Why a restore ended early, and what it had written by then. Every file is either as it was or as in the backup.
+/// The error that stopped a restore, and the paths that were written until then. Every file is
+/// either unchanged or the same as in the backup.
 #[derive(Debug, thiserror::Error)]
 #[error("{error}")]
 pub struct PartialRestore {
@@ -124,6 +127,8 @@ pub async fn restore(
     }
 }
 
+/// Checks the archive and writes the selected entries. Adds each changed path to `changed`, so that
+/// the caller knows them even after an error.
 async fn write(
     set: &BackupSet,
     remote: &RemoteHost,
@@ -137,11 +142,13 @@ async fn write(
     if !options.force_ca {
         same_authorities(archive, live)?;
     }
+
     let mut chosen = select_entries(archive, &options.only);
     if options.api_server_files {
         chosen.extend(select_extra_files(archive, &options.only));
     }
-    // A host that was asked for its certificates may have sent anything.
+
+    // Don't trust the archive: the host may have sent files that were not requested.
     let asked = |path: &str| {
         let asked = &set.manifest.paths;
         archive.is_extra(path)
@@ -163,12 +170,13 @@ async fn write(
             hints: vec!["that host may have been tampered with; use an older backup set, or restore only selected files: --only PATH".to_owned()],
         });
     }
+
     for parent in parents(&chosen) {
         ensure_parent_directory(remote, parent, options.check).await?;
     }
     for entry in chosen {
         if put(remote, path, entry, options.check).await? {
-            let did = if options.check {
+            let verb = if options.check {
                 "would write"
             } else {
                 "wrote"
@@ -176,7 +184,7 @@ async fn write(
             sink.emit(RunEvent::Note {
                 level: MessageLevel::Info,
                 text: format!(
-                    "{did} {} ({} {}:{})",
+                    "{verb} {} ({} {}:{})",
                     entry.path, entry.mode, entry.owner, entry.group
                 ),
                 host: Some(remote.name.clone()),
@@ -187,7 +195,8 @@ async fn write(
     Ok(())
 }
 
-/// Finds an entry below a link of the same archive, which could write anywhere. An honest host follows no link while it archives.
+/// Finds an entry below a link of the same archive, and returns the paths of both. Such an entry
+/// could be written anywhere. A host that is not compromised follows no link while it archives.
 fn below_a_link<'a>(chosen: &[&'a FileEntry]) -> Option<(&'a str, &'a str)> {
     let mut links = chosen.iter().filter(|entry| entry.kind == EntryKind::Link);
     links.find_map(|link| {
@@ -197,7 +206,7 @@ fn below_a_link<'a>(chosen: &[&'a FileEntry]) -> Option<(&'a str, &'a str)> {
     })
 }
 
-/// Returns the parent directories that the archive lacks. A new machine has none of them.
+/// Returns the parent directories that are not among `chosen`. They may not exist on a new machine.
 fn parents<'a>(chosen: &[&'a FileEntry]) -> BTreeSet<&'a Path> {
     let held: BTreeSet<&Path> = chosen.iter().map(|entry| Path::new(&*entry.path)).collect();
     chosen
@@ -207,7 +216,8 @@ fn parents<'a>(chosen: &[&'a FileEntry]) -> BTreeSet<&'a Path> {
         .collect()
 }
 
-/// Creates a missing directory with mode 0755, which is usual above certificates. An existing directory is not changed.
+/// Creates a missing directory with mode 0755, which is usual for the parents of certificate
+/// directories. An existing directory is not changed.
 async fn ensure_parent_directory(
     remote: &RemoteHost,
     path: &Path,
@@ -224,6 +234,7 @@ async fn ensure_parent_directory(
     Ok(())
 }
 
+/// Restores one file, directory or link. Returns true if it changed, or would change with `check`.
 async fn put(
     remote: &RemoteHost,
     archive: &Path,
@@ -256,6 +267,7 @@ async fn put(
             "owner": entry.owner, "group": entry.group, "follow": false,
         }),
     };
+
     let mut task = remote.task("file", state);
     task.check = check;
     let outcome = remote.run(task, IndexMap::new()).await?;

@@ -1,12 +1,13 @@
-//! Which sets are kept: the last ones, then fewer and fewer of older ones. Pure.
+//! Decides which backup sets are kept: the newest sets, and fewer of the older ones. This module
+//! does no I/O.
 
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use std::collections::BTreeSet;
 
-/// How many sets are kept for which reason. Periods without a set aren't counted; they begin at midnight UTC and on
-/// Mondays.
+/// The number of sets to keep for each reason. Periods without a set aren't counted. Days begin at
+/// midnight UTC, and weeks on Monday.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RetentionPolicy {
     pub last: usize,
@@ -14,7 +15,8 @@ pub struct RetentionPolicy {
     pub daily: usize,
     pub weekly: usize,
     pub monthly: usize,
-    /// This many of the newest verified sets are always kept. If there are fewer, no set is removed.
+    /// The number of newest verified sets that are always kept. If there are fewer, no set is
+    /// removed.
     pub verified: usize,
 }
 
@@ -23,16 +25,16 @@ pub struct RetentionPolicy {
 pub struct PruneCandidate {
     pub taken: Timestamp,
     pub verified: bool,
-    /// The set also has the control plane's files and keys.
+    /// True if the set also has the control plane's files and keys.
     pub complete: bool,
-    /// The set belongs to the cluster that is being pruned.
+    /// True if the set belongs to the cluster whose sets are being pruned.
     pub ours: bool,
 }
 
-/// Whether a set is kept or removed.
+/// The decision to keep or remove a set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RetentionDecision {
-    /// Kept, for these reasons.
+    /// The set is kept, for these reasons.
     Keep(Vec<&'static str>),
     Remove,
     /// The set belongs to another or an unknown cluster, so it is kept.
@@ -60,6 +62,7 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
             }
         })
         .collect();
+
     let mut newest: Vec<usize> = (0..sets.len()).filter(|&i| sets[i].ours).collect();
     newest.sort_by_key(|&i| std::cmp::Reverse(sets[i].taken));
     let mut keep = |index: usize, why| {
@@ -67,9 +70,11 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
             reasons.push(why);
         }
     };
+
     for &index in newest.iter().take(policy.last) {
         keep(index, "last");
     }
+
     let periods: [PeriodRule; 4] = [
         (policy.hourly, "hourly", |t| (t.date(), t.hour())),
         (policy.daily, "daily", |t| (t.date(), 0)),
@@ -87,6 +92,7 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
             }
         }
     }
+
     let verified: Vec<usize> = newest
         .iter()
         .copied()
@@ -95,17 +101,20 @@ pub fn plan(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<RetentionD
     for &index in verified.iter().take(policy.verified) {
         keep(index, VERIFIED);
     }
+
     // A snapshot alone can't rebuild a cluster, so it never displaces the newest complete set.
     let complete = verified.iter().position(|&index| sets[index].complete);
     if let Some(at) = complete.filter(|at| (1..=*at).contains(&policy.verified)) {
         keep(verified[at], VERIFIED);
         keep(verified[at], "complete");
     }
+
     if verified.len() < policy.verified {
         for &index in &newest {
             keep(index, "too few are verified");
         }
     }
+
     for decision in &mut decisions {
         if matches!(decision, RetentionDecision::Keep(reasons) if reasons.is_empty()) {
             *decision = RetentionDecision::Remove;
@@ -119,6 +128,7 @@ type RetentionPeriod = (Date, i8);
 /// The number of periods to keep, their name, and a function that gives the period of a time.
 type PeriodRule = (usize, &'static str, fn(DateTime) -> RetentionPeriod);
 
+/// Returns the Monday of the week of `date`.
 fn monday(date: Date) -> Date {
     let days = i64::from(date.weekday().to_monday_zero_offset());
     date.saturating_sub(jiff::Span::new().days(days))
@@ -173,7 +183,8 @@ mod tests {
     #[test]
     fn newest_complete_set_outlives_newer_incomplete_sets() {
         let mut sets = [1, 2, 3, 4].map(|day| set(&format!("2026-11-0{day}T10:00:00Z"), true));
-        (sets[2].complete, sets[3].complete) = (false, false);
+        sets[2].complete = false;
+        sets[3].complete = false;
         let policy = RetentionPolicy {
             last: 1,
             verified: 1,
@@ -183,14 +194,14 @@ mod tests {
     }
 
     fn candidates() -> impl Strategy<Value = Vec<PruneCandidate>> {
-        let one = (0i64..200 * 86_400, any::<bool>(), prop::bool::weighted(0.8));
-        let one = one.prop_map(|(seconds, verified, ours)| PruneCandidate {
+        let fields = (0i64..200 * 86_400, any::<bool>(), prop::bool::weighted(0.8));
+        let candidate = fields.prop_map(|(seconds, verified, ours)| PruneCandidate {
             taken: Timestamp::from_second(1_790_000_000 + seconds).expect("a time"),
             verified,
             complete: true,
             ours,
         });
-        prop::collection::vec(one, 0..60)
+        prop::collection::vec(candidate, 0..60)
     }
 
     fn policies() -> impl Strategy<Value = RetentionPolicy> {
@@ -214,6 +225,7 @@ mod tests {
             )
     }
 
+    /// Returns the sets that remain after pruning.
     fn left(sets: &[PruneCandidate], policy: &RetentionPolicy) -> Vec<PruneCandidate> {
         let decisions = plan(sets, policy);
         let kept = sets
@@ -223,7 +235,9 @@ mod tests {
         kept.map(|(set, _)| set.clone()).collect()
     }
 
-    /// Finds the periods by formatting the time, independently of the code under test.
+    /// Returns the time of the newest set in each of the last `count` periods. A period is the
+    /// first `letters` characters of the formatted time, which is independent of the code under
+    /// test.
     fn newest_of_each(sets: &[PruneCandidate], letters: usize, count: usize) -> Vec<Timestamp> {
         let mut ours: Vec<Timestamp> = sets.iter().filter(|s| s.ours).map(|s| s.taken).collect();
         ours.sort_by(|a, b| b.cmp(a));
@@ -265,7 +279,8 @@ mod tests {
         #[test]
         fn larger_policy_keeps_all_sets_of_a_smaller_one(sets in candidates(), policy in policies(), more in 0usize..4) {
             let larger = RetentionPolicy { last: policy.last + more, weekly: policy.weekly + more, ..policy };
-            let (few, many) = (left(&sets, &policy), left(&sets, &larger));
+            let few = left(&sets, &policy);
+            let many = left(&sets, &larger);
             prop_assert!(few.iter().all(|set| many.contains(set)));
         }
 

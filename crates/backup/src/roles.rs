@@ -4,7 +4,7 @@ use super::manifest::{NodeArchive, SetManifest};
 use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 
-/// The inventory's groups of one host, as far as they give it rights over the cluster.
+/// The inventory groups of one host that give it rights over the cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostRoles {
     pub control_plane: bool,
@@ -12,13 +12,14 @@ pub struct HostRoles {
 }
 
 impl HostRoles {
-    /// A worker's files are trusted only for that worker, never for the cluster.
+    /// Returns true if the host has neither role. A worker's files are trusted only for that
+    /// worker, never for the cluster.
     pub fn is_worker(self) -> bool {
         !self.control_plane && !self.etcd
     }
 }
 
-/// From a host's name to its roles in the inventory.
+/// A function that returns the roles in the inventory for a host name.
 pub type RolesOfHosts<'a> = dyn Fn(&str) -> HostRoles + Sync + 'a;
 
 /// The archive of a control-plane node: the only source of CAs, flags and files for a whole cluster.
@@ -43,17 +44,19 @@ impl Deref for ControlPlaneArchive<'_> {
 }
 
 impl NodeArchive {
-    /// Returns false in an older set, which records no roles.
+    /// Returns true if this is the archive of a worker node. It is always false in an older set,
+    /// which records no roles.
     pub fn is_of_worker(&self) -> bool {
         self.roles.is_some_and(HostRoles::is_worker)
     }
 }
 
 impl SetManifest {
-    /// The archives of the control-plane nodes.
+    /// Returns the archives of the control-plane nodes.
     ///
-    /// An older set records no roles. Then the names decide, which no node can choose. A node counts if it is in `inventory_control_plane`
-    /// or is an etcd member. Nodes that are both are preferred.
+    /// An older set records no roles, so the host names decide, because a node can't choose its
+    /// name. A node counts if it is in `inventory_control_plane` or is an etcd member. Nodes that
+    /// are both are preferred.
     pub fn control_planes(
         &self,
         inventory_control_plane: &[String],
@@ -61,7 +64,12 @@ impl SetManifest {
         if self.nodes.iter().any(|node| node.roles.is_some()) {
             return ControlPlaneArchive::select(&self.nodes);
         }
-        let members = Vec::from_iter(self.snapshot.iter().flat_map(|taken| &taken.members));
+
+        let members: Vec<_> = self
+            .snapshot
+            .iter()
+            .flat_map(|snapshot| &snapshot.members)
+            .collect();
         let rank = |node: &NodeArchive| {
             let is_member = members.iter().any(|member| member.name == node.node);
             (inventory_control_plane.contains(&node.node), is_member)

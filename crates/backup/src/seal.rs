@@ -1,4 +1,4 @@
-//! The files of a new set are compressed and encrypted as they arrive, and read back at the end.
+//! Compresses and encrypts the files of a new set as they arrive, and reads them back at the end.
 
 use super::backup_set::{BackupSet, IncompleteSet, private_file};
 use super::compress;
@@ -21,19 +21,21 @@ pub(crate) struct SetPacker {
     part: PathBuf,
     directory: SetDirectory,
     seal: SetEncryption,
-    /// False: the files stay as they arrive, so that other programs can read them.
+    /// True if the files are compressed. Otherwise they stay unchanged, so other programs can read
+    /// them.
     is_compressed: bool,
     packed: Arc<Mutex<PackedFiles>>,
 }
 
 #[derive(Default)]
 struct PackedFiles {
-    /// Known from the first file on: for a passphrase, the set gets a key of its own then.
+    /// The public keys to encrypt for, or `None` until the first file is packed. With a passphrase,
+    /// the set's own key is created at that time.
     recipients: Option<Vec<PublicKey>>,
     stored: BTreeMap<FileName, StoredFile>,
 }
 
-/// Runs `work` on a blocking thread. `path` is named if the thread fails.
+/// Runs `work` on a blocking thread. If the thread fails, the error names `path`.
 pub(crate) async fn run_blocking<T: Send + 'static>(
     path: &Path,
     work: impl FnOnce() -> T + Send + 'static,
@@ -45,7 +47,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 }
 
 impl SetPacker {
-    /// It compresses only what it encrypts.
+    /// Creates a packer that compresses the files only if it also encrypts them.
     pub(crate) fn new(made: &IncompleteSet, seal: &SetEncryption) -> Self {
         Self {
             part: made.part.clone(),
@@ -67,12 +69,13 @@ impl SetPacker {
         self.is_compressed
     }
 
-    /// The path of the set's file `name`, for messages.
+    /// Returns the path of the set's file `name`, for messages.
     pub(crate) fn locate_file(&self, name: &FileName) -> PathBuf {
         self.part.entry(name)
     }
 
-    /// The file into which the content of `name` is received. It has a name only in a set that stays plain.
+    /// Creates the file that receives the content of `name`. It is a named file in the set only if
+    /// the set is neither compressed nor encrypted.
     pub(crate) fn create_file(&self, name: &FileName) -> Result<(PlainFile, File), BackupError> {
         if self.is_compressed {
             return PlainFile::create(&self.directory);
@@ -82,14 +85,15 @@ impl SetPacker {
         Ok((PlainFile::in_set(path), writer))
     }
 
-    /// Removes what has arrived of a file that will not be in the set.
+    /// Removes the partly received data of a file that will not be in the set.
     pub(crate) fn discard_file(&self, name: &FileName) {
         for name in [name.to_string(), self.name_packed(name)] {
             let _may_not_exist = fs::remove_file(self.part.entry(name));
         }
     }
 
-    /// Makes a complete file of [`Self::create_file`] a durable part of the set.
+    /// Packs a completely written file from [`Self::create_file`] into the set, or syncs it to
+    /// disk.
     pub(crate) fn store_file(&self, name: &FileName, plain: &PlainFile) -> Result<(), BackupError> {
         let path = self.locate_file(name);
         let content = File::open(plain.path()).map_err(BackupError::io(&path))?;
@@ -129,7 +133,8 @@ impl SetPacker {
         Ok(())
     }
 
-    /// A second set with the files of `manifest`, which are packed already. They are hard links, so they take no space.
+    /// Publishes a second set with the files of `manifest`, which are already packed. They are hard
+    /// links, so they take no space.
     pub(crate) async fn publish_linked(
         &self,
         made: IncompleteSet,
@@ -137,7 +142,7 @@ impl SetPacker {
     ) -> Result<BackupSet, BackupError> {
         let key = matches!(self.seal, SetEncryption::Passphrase(_)).then_some(KEY_FILE);
         let stored = self.list_stored(&manifest);
-        for name in stored.iter().map(|one| &*one.file).chain(key) {
+        for name in stored.iter().map(|packed| &*packed.file).chain(key) {
             let link = made.part.entry(name);
             fs::hard_link(self.part.entry(name), &link).map_err(BackupError::io(&link))?;
         }
@@ -150,14 +155,16 @@ impl SetPacker {
         made: IncompleteSet,
         manifest: SetManifest,
     ) -> Result<BackupSet, BackupError> {
-        let (packer, part) = (self.clone(), made.part.clone());
-        // The set is published here and not on that thread, which goes on when this future is given up.
+        let packer = self.clone();
+        let part = made.part.clone();
+        // Publish the set here and not on the blocking thread, which keeps running if this future
+        // is cancelled.
         let checked =
             run_blocking(&self.part, move || packer.complete_manifest(part, manifest)).await??;
         made.finish(checked)
     }
 
-    /// Enters the packed files into the manifest, and reads them back from the directory `part`.
+    /// Adds the packed files to the manifest, and reads them back from the directory `part`.
     pub(crate) fn complete_manifest(
         &self,
         part: PathBuf,
@@ -193,7 +200,7 @@ impl SetPacker {
     }
 }
 
-/// The name and SHA-256 of each plain file.
+/// Returns the name and SHA-256 of each file of the set, before it was packed.
 fn list_files(manifest: &SetManifest) -> impl Iterator<Item = (&FileName, &String)> {
     let snapshot = manifest.snapshot.iter().map(|s| (&s.file, &s.sha256));
     snapshot.chain(manifest.nodes.iter().map(|n| (&n.archive, &n.sha256)))

@@ -1,4 +1,4 @@
-//! Whether a set has the keys with which the API servers encrypted objects in its snapshot.
+//! Checks that a set has the keys with which the API servers encrypted the objects in its snapshot.
 
 use super::manifest::SetGap;
 use super::node_files::LARGEST_FILE;
@@ -14,16 +14,18 @@ const KMS: &str = "kms";
 /// A provider such as `aescbc`, and the name of one of its keys.
 pub type ProviderKey = (String, String);
 
-/// An encrypted value begins with `k8s:enc:PROVIDER:VERSION:NAME:`.
+/// Returns the key with which an etcd value is encrypted, or `None` if it is not encrypted. An
+/// encrypted value begins with `k8s:enc:PROVIDER:VERSION:NAME:`.
 pub fn key_of_value(value: &[u8]) -> Option<ProviderKey> {
     let rest = value.strip_prefix(b"k8s:enc:")?;
     let mut parts = rest[..rest.len().min(300)].split(|byte| *byte == b':');
-    let (provider, name) = (parts.next()?, parts.nth(1)?);
+    let provider = parts.next()?;
+    let name = parts.nth(1)?;
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     Some((text(provider), text(name)))
 }
 
-/// The keys of every encryption configuration in a node's archive, however it came there.
+/// Returns the keys of every encryption configuration in a node's archive, at any path.
 pub(crate) fn keys_in_archive(tar: &Path) -> io::Result<BTreeSet<ProviderKey>> {
     let mut keys = BTreeSet::new();
     for entry in tar::Archive::new(File::open(tar)?).entries()? {
@@ -40,26 +42,28 @@ pub(crate) fn keys_in_archive(tar: &Path) -> io::Result<BTreeSet<ProviderKey>> {
     Ok(keys)
 }
 
+/// Returns the keys in an `EncryptionConfiguration`. The result is empty for any other content.
 pub(crate) fn keys_in_file(content: &str) -> BTreeSet<ProviderKey> {
     let mut keys = BTreeSet::new();
-    let Some(Some(settings)) = content
-        .contains("EncryptionConfig")
-        .then(|| parse_yaml(content))
-    else {
+    if !content.contains("EncryptionConfig") {
+        return keys;
+    }
+    let Some(settings) = parse_yaml(content) else {
         return keys;
     };
+
     let providers = items(&settings, "resources")
         .iter()
         .flat_map(|resource| items(resource, "providers"));
     for (provider, options) in providers
-        .flat_map(|one| one.as_map().unwrap_or_default())
+        .flat_map(|provider| provider.as_map().unwrap_or_default())
         .take(512)
     {
         let provider = provider.as_str().unwrap_or_default();
-        // A KMS provider has a name itself, the others have a name for each key.
+        // A KMS provider has one name. The other providers have a name for each key.
         let names = items(options, "keys").iter().chain([options]);
         for name in names.filter_map(|key| text(key, "name")) {
-            // A colon ends the name in a value too.
+            // Cut the name at a colon, as `key_of_value` does.
             let name = name.chars().take_while(|c| *c != ':').take(253).collect();
             keys.insert((provider.chars().take(32).collect(), name));
         }
@@ -67,7 +71,8 @@ pub(crate) fn keys_in_file(content: &str) -> BTreeSet<ProviderKey> {
     keys
 }
 
-/// `used` counts the objects in the snapshot by their key; `held` are the keys in the set.
+/// Returns a gap for each key that the set lacks and for each KMS provider, at most 16 of each.
+/// `used` counts the objects in the snapshot by their key, and `held` are the keys in the set.
 pub(crate) fn find_gaps(
     used: &BTreeMap<ProviderKey, u64>,
     held: &BTreeSet<ProviderKey>,

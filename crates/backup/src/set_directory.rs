@@ -12,7 +12,7 @@ pub struct SetDirectory {
     /// The private directory that is used if `default` is a link or a mount point.
     spare: PathBuf,
     pub signer: SetSigner,
-    /// The directory has only the manifests of a store. The other files are in the store.
+    /// True if the directory has only the manifests of a store. The other files are in the store.
     pub(crate) has_only_manifests: bool,
 }
 
@@ -28,7 +28,7 @@ impl SetDirectory {
         }
     }
 
-    /// Another directory of the same controller.
+    /// Returns another directory of sets at `path`, with the same state directory and signer.
     #[must_use]
     pub fn at(&self, path: PathBuf) -> Self {
         Self {
@@ -41,13 +41,13 @@ impl SetDirectory {
     /// could lead to a share.
     pub(crate) fn private(&self) -> &Path {
         use std::os::unix::fs::MetadataExt;
-        let is_plain_directory = |own: std::fs::Metadata| {
+        let is_plain_directory = |metadata: std::fs::Metadata| {
             let state = self
                 .default
                 .parent()
                 .and_then(|state| state.metadata().ok());
-            own.is_dir()
-                && state.is_some_and(|state| state.dev() == own.dev())
+            metadata.is_dir()
+                && state.is_some_and(|state| state.dev() == metadata.dev())
                 && !is_mount_point(&self.default)
         };
         match self.default.symlink_metadata().map(is_plain_directory) {
@@ -63,7 +63,8 @@ impl SetDirectory {
     }
 }
 
-/// Asks Linux (5.8 and later), because a bind mount may have the same device as its parent.
+/// Returns true if `path` is a mount point. It asks the kernel (Linux 5.8 and later), because a
+/// bind mount may have the same device as its parent.
 #[cfg(target_os = "linux")]
 fn is_mount_point(path: &Path) -> bool {
     use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};

@@ -13,13 +13,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
-/// The files that one node's API server names.
+/// The files that the settings of one node's API server refer to.
 pub(crate) struct NamedFiles {
     pub(crate) entries: Vec<NamedFileEntry>,
     problems: Vec<String>,
 }
 
-/// Returns the named files of each control-plane node. A path is read only from the node that named it. `paths` are archived anyway.
+/// Returns the files that each control-plane node's API server names. A path is read only from the
+/// node that named it. A file outside `paths`, which are always archived, is marked as `extra`.
 pub(crate) async fn list_named_files(
     nodes: &[(String, Result<RemoteHost, RemoteHostError>)],
     roles: &RolesOfHosts<'_>,
@@ -36,13 +37,15 @@ pub(crate) async fn list_named_files(
             path: file.host_path,
             file: file.archive_path,
         });
-        let (entries, problems) = (entries.collect(), found.problems);
+        let entries = entries.collect();
+        let problems = found.problems;
         Some((node.clone(), NamedFiles { entries, problems }))
     });
     join_all(found).await.into_iter().flatten().collect()
 }
 
-/// The keys that Secrets in the snapshot are encrypted with, and that none of the control-plane nodes' archives has.
+/// Returns a gap for each key that encrypts Secrets in the snapshot but is in none of `tars`, the
+/// archives of the control-plane nodes, and for each KMS provider.
 pub(crate) fn find_key_gaps<'a>(
     snapshot: &PlainFile,
     tars: impl Iterator<Item = &'a PlainFile>,
@@ -55,6 +58,8 @@ pub(crate) fn find_key_gaps<'a>(
     Ok(secrets_at_rest::find_gaps(&used, &held))
 }
 
+/// Returns a gap for each file that an API server names and the set lacks, and one if the set has
+/// Kubernetes objects but no API server.
 pub(crate) fn find_file_gaps(
     manifest: &SetManifest,
     api_servers: &BTreeMap<String, NamedFiles>,
@@ -64,11 +69,15 @@ pub(crate) fn find_file_gaps(
         .nodes
         .iter()
         .any(|archive| api_servers.contains_key(&archive.node));
-    gaps.extend((manifest.has_kubernetes() && !has_api_server).then_some(SetGap::ControlPlane));
+    if manifest.has_kubernetes() && !has_api_server {
+        gaps.push(SetGap::ControlPlane);
+    }
+
     for archive in &manifest.nodes {
         let Some(named) = api_servers.get(&archive.node) else {
             continue;
         };
+
         let is_there = |path: &str| {
             archive
                 .file(path)
@@ -81,17 +90,11 @@ pub(crate) fn find_file_gaps(
                 named.path
             )
         });
-        gaps.extend(
-            named
-                .problems
-                .iter()
-                .cloned()
-                .chain(gone)
-                .map(|problem| SetGap::File {
-                    node: archive.node.clone(),
-                    problem,
-                }),
-        );
+        let problems = named.problems.iter().cloned().chain(gone);
+        gaps.extend(problems.map(|problem| SetGap::File {
+            node: archive.node.clone(),
+            problem,
+        }));
     }
     gaps
 }

@@ -1,7 +1,8 @@
 //! Signs backup sets, and reads only those that a trusted controller has signed. Otherwise anyone with write access to a store or share
 //! could plant a set with any file for any node.
 //!
-//! Signatures are OpenSSH's, so `ssh-keygen -Y verify -n kopsrun-backup` reads them too.
+//! The signatures have OpenSSH's format, so `ssh-keygen -Y verify -n kopsrun-backup` reads them
+//! too.
 
 use super::error::BackupError;
 use kopsrun_safe_types::foreign::JoinName;
@@ -28,12 +29,13 @@ pub(super) const SIGNED_BY: &str = "# sets are signed by: ";
 #[derive(Debug, Clone)]
 pub struct SetSigner {
     dir: PathBuf,
-    /// Backup keys of the operator. The controllers that they name are trusted, so a set and its key are enough on a new controller.
+    /// The operator's backup key files. The controllers that they name are trusted, so a new
+    /// controller needs only a set and its key.
     pub key_files: Vec<PathBuf>,
 }
 
 impl SetSigner {
-    /// `state` is private to the operator.
+    /// Returns the signer of the state directory `state`, which is private to the operator.
     pub fn in_state(state: &Path) -> Self {
         Self {
             dir: state.join("signing"),
@@ -48,7 +50,7 @@ impl SetSigner {
         Some(key)
     }
 
-    /// The file of the private key, which is made if there is none.
+    /// Returns the path of the private key, and creates the key if there is none.
     ///
     /// # Errors
     /// The key can't be created, read or parsed.
@@ -56,10 +58,10 @@ impl SetSigner {
         self.key().map(|_| self.dir.join(KEY))
     }
 
-    /// The controllers that backup keys name: each fingerprint, and the file that has it.
+    /// Returns the fingerprint of each controller that a backup key file names, with that file.
     pub fn list_named_by_keys(&self) -> Vec<(String, &Path)> {
         let mut named = Vec::new();
-        // A pipe can be read only once, and that read is needed for the decryption key.
+        // Skip pipes: they can be read only once, and that read is needed for the decryption key.
         for file in self.key_files.iter().filter(|file| file.is_file()) {
             let text = Secret::new(fs::read_to_string(file).unwrap_or_default());
             let keys = text
@@ -79,6 +81,7 @@ impl SetSigner {
         Ok(self.key()?.fingerprint(HashAlg::Sha256).to_string())
     }
 
+    /// Reads the signing key, and creates it if there is none.
     fn key(&self) -> Result<PrivateKey, BackupError> {
         let path = self.dir.join(KEY);
         match fs::read_to_string(&path) {
@@ -91,11 +94,13 @@ impl SetSigner {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(BackupError::io(&path)(error)),
         }
+
         let pair = Ed25519Keypair::from_seed(&rand::rng().random());
         let made = PrivateKey::new(KeypairData::Ed25519(pair), "kopsrun backups")
             .and_then(|key| key.to_openssh(LineEnding::LF));
         let text = made.map_err(|error| BackupError::io(&path)(io::Error::other(error)))?;
         super::backup_set::private_dir(&self.dir)?;
+
         // If two processes create a key at once, both use the key of the first.
         let part = self.dir.entry(format!(".{KEY}.{}", std::process::id()));
         host::files::put(&part, text.as_bytes(), 0o600).map_err(BackupError::io(&part))?;
@@ -109,9 +114,9 @@ impl SetSigner {
         }
     }
 
-    /// The signature of these bytes.
-    pub(super) fn sign(&self, what: &[u8]) -> Result<String, BackupError> {
-        let signed = self.key()?.sign(NAMESPACE, HashAlg::Sha256, what);
+    /// Returns the signature of `content` in PEM format.
+    pub(super) fn sign(&self, content: &[u8]) -> Result<String, BackupError> {
+        let signed = self.key()?.sign(NAMESPACE, HashAlg::Sha256, content);
         signed
             .and_then(|signature| signature.to_pem(LineEnding::LF))
             .map_err(|error| BackupError::io(&self.dir)(io::Error::other(error)))
@@ -132,6 +137,7 @@ impl SetSigner {
         {
             return Ok(None);
         }
+
         let Some(signature) = signature else {
             return Ok(Some(SignatureDoubt::Unsigned));
         };
@@ -142,15 +148,19 @@ impl SetSigner {
         if key.verify(NAMESPACE, manifest, &signature).is_err() {
             return Ok(Some(SignatureDoubt::Wrong));
         }
-        let by = key.fingerprint(HashAlg::Sha256).to_string();
-        let is_own = self.dir.join(KEY).exists() && self.fingerprint()? == by;
+
+        let signer = key.fingerprint(HashAlg::Sha256).to_string();
+        let is_own = self.dir.join(KEY).exists() && self.fingerprint()? == signer;
         let known = is_own
-            || trusted.contains(&by)
-            || self.list_named_by_keys().iter().any(|(key, _)| *key == by);
-        Ok((!known).then_some(SignatureDoubt::Stranger(by)))
+            || trusted.contains(&signer)
+            || self
+                .list_named_by_keys()
+                .iter()
+                .any(|(key, _)| *key == signer);
+        Ok((!known).then_some(SignatureDoubt::Stranger(signer)))
     }
 
-    /// Writes a small file of a set, and before it its signature.
+    /// Writes a small file of a set and its signature. The signature is written first.
     pub(super) fn write_signed(
         &self,
         dir: &Path,
@@ -162,7 +172,8 @@ impl SetSigner {
         super::backup_set::write_private(dir, file, text)
     }
 
-    /// The other controllers and the sets that are trusted, a line each.
+    /// Returns the lines of the trust list: a fingerprint for each other trusted controller, and
+    /// `set NAME SHA256` for each trusted set.
     ///
     /// # Errors
     /// The list exists, but can't be read.
@@ -186,7 +197,7 @@ impl SetSigner {
         self.add(fingerprint)
     }
 
-    /// Trust one set as it is now.
+    /// Trusts one set, as long as its manifest doesn't change.
     ///
     /// # Errors
     /// The list of trusted signers can't be read or written.
@@ -219,13 +230,16 @@ impl SetSigner {
 
     fn write_trusted(&self, lines: &[String]) -> Result<(), BackupError> {
         super::backup_set::private_dir(&self.dir)?;
-        let text = String::from_iter(lines.iter().flat_map(|line| [line, "\n"]));
+        let text: String = lines
+            .iter()
+            .flat_map(|line| [line.as_str(), "\n"])
+            .collect();
         let path = self.dir.join(TRUSTED);
         host::files::put(&path, text.as_bytes(), 0o600).map_err(BackupError::io(&path))
     }
 }
 
-/// Why a set is not trusted.
+/// The reason why a set is not trusted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SignatureDoubt {
     Unsigned,
@@ -258,13 +272,13 @@ impl SignatureDoubt {
     }
 }
 
-/// Whether a text can be the fingerprint of a key.
+/// Returns true if `text` has the form of a key fingerprint (`SHA256:…`).
 pub fn is_fingerprint(text: &str) -> bool {
     text.strip_prefix("SHA256:")
         .is_some_and(|sum| sum.len() == 43 && !sum.contains(char::is_whitespace))
 }
 
-/// The signature's name beside the file.
+/// Returns the name of the signature file for `file`.
 pub(super) fn signature_file(file: &str) -> String {
     format!("{file}{ENDING}")
 }
@@ -276,16 +290,15 @@ mod tests {
     #[test]
     fn only_trusted_keys_and_named_sets_are_accepted() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (old, new) = (
-            SetSigner::in_state(&dir.path().join("old")),
-            SetSigner::in_state(&dir.path().join("new")),
-        );
+        let old = SetSigner::in_state(&dir.path().join("old"));
+        let new = SetSigner::in_state(&dir.path().join("new"));
         let signature = old.sign(b"manifest").expect("signed");
         let of = |signer: &SetSigner, what: &[u8], signature: Option<&str>| {
             signer
                 .check_signature("a", what, signature.map(str::as_bytes))
                 .expect("judged")
         };
+
         assert_eq!(of(&old, b"manifest", Some(&signature)), None);
         assert_eq!(
             of(&old, b"other", Some(&signature)),
@@ -295,6 +308,7 @@ mod tests {
             of(&old, b"manifest", Some("nonsense")),
             Some(SignatureDoubt::Wrong)
         );
+
         let key = old.fingerprint().expect("a key");
         assert!(is_fingerprint(&key));
         assert_eq!(
@@ -303,10 +317,12 @@ mod tests {
         );
         new.trust_key(&key).expect("written");
         assert_eq!(of(&new, b"manifest", Some(&signature)), None);
+
         assert_eq!(of(&new, b"unsigned", None), Some(SignatureDoubt::Unsigned));
         new.trust_set("a", b"unsigned").expect("written");
         assert_eq!(of(&new, b"unsigned", None), None);
         assert_eq!(of(&new, b"changed", None), Some(SignatureDoubt::Unsigned));
+
         for whom in [key.as_str(), "a"] {
             assert!(new.withdraw(whom).expect("written"));
             assert!(!new.withdraw(whom).expect("written"));

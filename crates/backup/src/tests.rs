@@ -36,10 +36,11 @@ fn directory(root: &Path) -> SetDirectory {
     directory
 }
 
-/// A set with the archive of node3, as `take` leaves it.
+/// Creates a set with the archive of node3, as `take` would write it.
 fn set(root: &Path, ca: &str) -> BackupSet {
     let dir = root.join("certs-1");
     fs::create_dir_all(&dir).expect("a directory");
+
     let path = dir.join("node3.tar");
     let mut tar = Builder::new(fs::File::create(&path).expect("a file"));
     let mut add = |kind, mode, name: &str, content: &[u8]| {
@@ -61,6 +62,7 @@ fn set(root: &Path, ca: &str) -> BackupSet {
     );
     tar.finish().expect("finished");
     drop(tar);
+
     let (sha256, size) = super::archive::digest(&path).expect("hashed");
     let manifest = SetManifest {
         version: 1,
@@ -84,6 +86,7 @@ fn set(root: &Path, ca: &str) -> BackupSet {
         stored: Vec::new(),
         gaps: Vec::new(),
     };
+
     fs::write(
         dir.join("manifest.json"),
         serde_json::to_vec(&manifest).expect("json"),
@@ -105,6 +108,7 @@ fn archive_entries_are_listed_exactly() {
         .read_verified_archive("node3", &DecryptionKeys::default())
         .expect("whole");
     let path = opened.path();
+
     let dir = archive.file("/etc/ssl/etcd/ssl").expect("the directory");
     assert_eq!(
         (
@@ -115,6 +119,7 @@ fn archive_entries_are_listed_exactly() {
         ),
         (EntryKind::Directory, "0750", "etcd", "0")
     );
+
     let key = archive
         .file("/etc/ssl/etcd/ssl/member-node3-key.pem")
         .expect("the key");
@@ -124,10 +129,12 @@ fn archive_entries_are_listed_exactly() {
     );
     let content = super::archive::content(path, &key.path).expect("read");
     assert_eq!(content.expose(), b"secret");
+
     assert_eq!(
         archive.authorities().into_keys().collect::<Vec<_>>(),
         ["/etc/ssl/etcd/ssl/ca.pem"]
     );
+
     let order: Vec<&str> = select_entries(archive, &["/etc/ssl/etcd/ssl".to_owned()])
         .iter()
         .map(|f| f.path.as_str())
@@ -165,7 +172,8 @@ fn a_changed_archive_is_refused() {
 #[test]
 fn archive_with_another_ca_is_refused() {
     let root = tempfile::tempdir().expect("a directory");
-    let (ours, other) = (authority(), authority());
+    let ours = authority();
+    let other = authority();
     let set = set(root.path(), &ours);
     let archive = set.manifest.node("node3").expect("there");
     let live = |pem: &str| {
@@ -210,7 +218,7 @@ fn known_cluster_matches_its_earlier_ids() {
     assert!(seen.had_cluster_id(0xa1) && seen.had_cluster_id(0xb2) && !seen.had_cluster_id(0xc3));
 }
 
-/// Another cluster has a node3 too: its sets are neither taken nor proposed.
+/// Another cluster may also have a node3. Its sets are neither selected nor suggested.
 #[test]
 fn unwanted_sets_are_skipped() {
     let root = tempfile::tempdir().expect("a directory");
@@ -232,6 +240,7 @@ fn damaged_set_is_reported_and_hides_no_other() {
         fs::create_dir(&dir).expect("made");
         fs::write(dir.join("manifest.json"), "{").expect("written");
     };
+
     damaged("certs-0");
     let found = list(&directory(root.path())).expect("listed");
     assert_eq!((found.sets.len(), found.damaged.len()), (1, 1));
@@ -239,6 +248,7 @@ fn damaged_set_is_reported_and_hides_no_other() {
         newest(&directory(root.path()), "node3", None).is_ok(),
         "an older one"
     );
+
     damaged("certs-2");
     let error = newest(&directory(root.path()), "node3", None).expect_err("refused");
     let BackupError::Refused { message, hints } = error else {
@@ -252,16 +262,15 @@ fn damaged_set_is_reported_and_hides_no_other() {
 #[tokio::test]
 async fn killed_backup_is_cleaned_up_and_running_one_is_kept() {
     let root = tempfile::tempdir().expect("a directory");
-    let (dead, live) = (
-        root.path().join(".certs-1.part"),
-        root.path().join(".certs-2.part"),
-    );
+    let dead = root.path().join(".certs-1.part");
+    let live = root.path().join(".certs-2.part");
     for dir in [&dead, &live] {
         fs::create_dir(dir).expect("made");
         fs::write(dir.join("node1.tar.part"), "key").expect("written");
     }
     let lock = fs::File::open(&live).expect("opened");
     lock.lock().expect("locked");
+
     let error = take(
         &directory(root.path()),
         &[],
@@ -272,6 +281,7 @@ async fn killed_backup_is_cleaned_up_and_running_one_is_kept() {
         &NoEvents,
     )
     .await;
+
     assert!(matches!(error, Err(BackupError::Nothing(_))));
     assert!(!dead.exists() && live.exists());
     let left: Vec<_> = fs::read_dir(root.path()).expect("read").collect();
@@ -321,13 +331,13 @@ fn only_control_plane_archives_supply_cluster_files() {
     };
     let mut manifest = set(root.path(), &authority()).manifest;
     let control_plane_nodes = |manifest: &SetManifest, inventory: &str| {
-        let control_plane_nodes = manifest.control_planes(&[inventory.to_owned()]);
-        Vec::from_iter(
-            control_plane_nodes
-                .iter()
-                .map(|archive| archive.node.clone()),
-        )
+        let archives = manifest.control_planes(&[inventory.to_owned()]);
+        archives
+            .iter()
+            .map(|archive| archive.node.clone())
+            .collect::<Vec<_>>()
     };
+
     manifest.nodes = vec![
         archive("app", Some((false, false))),
         archive("cp", Some((true, true))),
@@ -341,7 +351,8 @@ fn only_control_plane_archives_supply_cluster_files() {
         Ok(authorities),
         fingerprint::authorities(&manifest.nodes[1..])
     );
-    // A set from before roles were recorded.
+
+    // Older sets record no roles.
     manifest.nodes = vec![archive("app", None), archive("cp", None)];
     assert_eq!(control_plane_nodes(&manifest, "cp"), ["cp"]);
     assert!(control_plane_nodes(&manifest, "new").is_empty());

@@ -11,7 +11,8 @@ use std::io;
 
 pub(super) const FILE: &str = "verified.json";
 
-/// The record of a successful drill. It names the manifest by its hash, and so covers every file of the set.
+/// The record of a successful restore drill. It identifies the manifest by its hash, and so covers
+/// every file of the set.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct DrillVerification {
     pub at: Timestamp,
@@ -20,31 +21,33 @@ pub struct DrillVerification {
     pub etcd_version: String,
     pub revision: i64,
     pub keys: u64,
-    /// etcd's hash of all keys was compared with the one of the member that the snapshot came from.
+    /// True if the restored etcd's hash of all keys was compared with that of the member from which
+    /// the snapshot was taken.
     pub hash_compared: bool,
     /// The seconds from opening the set to the first read.
     pub seconds: f64,
-    /// It is `None` if the drill checked only etcd.
+    /// The result of the check with an API server, or `None` if the drill checked only etcd.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api_server: Option<ApiServerReads>,
-    /// It is `None` until a full drill has succeeded with this set.
+    /// The measured recovery time, or `None` until a full drill has succeeded with this set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryTime>,
 }
 
-/// What an API server read from the restored etcd.
+/// The numbers of objects that an API server read from the restored etcd.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiServerReads {
     pub version: String,
     pub secrets: u64,
     pub custom_resources: u64,
     pub webhooks: u64,
-    /// Custom resources that need their conversion webhook, or of which no version is served.
+    /// The kinds of custom resources that were not read, because they need their conversion webhook
+    /// or have no served version.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unread_kinds: Vec<String>,
 }
 
-/// How long a full drill took, from empty machines to a running cluster.
+/// The duration of a full drill, from empty machines to a running cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct RecoveryTime {
     pub at: Timestamp,
@@ -89,10 +92,14 @@ impl BackupSet {
         Ok(hex::encode(Sha256::digest(text)))
     }
 
+    /// Signs the verification and writes it into the set's directory.
+    ///
     /// # Errors
     /// The verification can't be signed or written.
     pub fn set_mark(&self, mark: &DrillVerification) -> Result<(), BackupError> {
-        (self.directory.signer).write_signed(&self.dir, FILE, &mark.text())
+        self.directory
+            .signer
+            .write_signed(&self.dir, FILE, &mark.text())
     }
 
     /// Removes the verification, because the set has failed a check.

@@ -3,7 +3,7 @@
 use indexmap::{IndexMap, IndexSet};
 use std::fmt;
 
-/// More hosts than these are counted, and only a few are named.
+/// The most hosts that are listed by name. A longer list shows a count and a few samples.
 pub const NAMED: usize = 10;
 const SAMPLES: usize = 3;
 
@@ -16,11 +16,14 @@ pub struct CommonCause {
 
 impl fmt::Display for CommonCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (hosts, reason) = (&self.hosts, &self.reason);
+        let hosts = &self.hosts;
+        let reason = &self.reason;
         if hosts.len() <= NAMED {
             return write!(f, "{}: {reason}", hosts.join(", "));
         }
-        let (all, first) = (hosts.len(), hosts[..SAMPLES].join(", "));
+
+        let all = hosts.len();
+        let first = hosts[..SAMPLES].join(", ");
         write!(
             f,
             "{all} hosts: {reason}: {first} and {} more",
@@ -29,7 +32,8 @@ impl fmt::Display for CommonCause {
     }
 }
 
-/// Groups pairs of host and reason, in the order of their first appearance. Each host's own address makes no difference.
+/// Groups pairs of host and reason by reason, in the order of first appearance. Reasons that differ
+/// only in an address count as equal.
 pub fn group_by_cause<'a>(
     failures: impl IntoIterator<Item = (&'a str, &'a str)>,
 ) -> Vec<CommonCause> {
@@ -52,14 +56,14 @@ pub fn group_by_cause<'a>(
     causes.into_values().collect()
 }
 
-/// A line for each cause, `node1, node2: reason`, as far as [`shorten_list`] leaves them.
+/// Returns one line for each cause, such as `node1, node2: reason`, cut by [`shorten_list`].
 pub fn describe_causes(failures: &[(String, impl AsRef<str>)]) -> Vec<String> {
     let failures = failures.iter().map(|(host, why)| (&**host, why.as_ref()));
     let causes = group_by_cause(failures);
     shorten_list(causes.iter().map(ToString::to_string).collect()).collect()
 }
 
-/// The first ten lines, then `and 7 more`.
+/// Returns the first ten lines, then a line such as `and 7 more` if any were left out.
 pub fn shorten_list(mut lines: Vec<String>) -> impl Iterator<Item = String> {
     let more = lines.len().saturating_sub(NAMED);
     lines.truncate(NAMED);
@@ -68,14 +72,15 @@ pub fn shorten_list(mut lines: Vec<String>) -> impl Iterator<Item = String> {
         .chain((more > 0).then(|| format!("and {more} more")))
 }
 
-/// Each hint once, also those that differ only in an address.
+/// Removes duplicate hints, including those that differ only in an address.
 pub fn merge_hints<'a>(hints: impl IntoIterator<Item = &'a String>) -> Vec<String> {
     let hints: IndexSet<&String> = hints.into_iter().collect();
     let causes = group_by_cause(hints.into_iter().map(|hint| ("", hint.as_str())));
     causes.into_iter().map(|cause| cause.reason).collect()
 }
 
-/// Replaces `10.0.0.1:22` and `node1.example:22`. URLs, lines of files and fingerprints stay.
+/// Replaces addresses such as `10.0.0.1:22` and `node1.example:22` with "the address". Keeps URLs,
+/// file paths with line numbers, and fingerprints.
 pub fn without_addresses(text: &str) -> String {
     let generalize = |word: &str| {
         let bare = word.trim_end_matches([':', ',']);
@@ -98,7 +103,9 @@ mod tests {
 
     #[test]
     fn many_hosts_are_counted() {
-        let failures = Vec::from_iter((1..=1994).map(|n| (format!("w{n}"), "connection refused")));
+        let failures: Vec<_> = (1..=1994)
+            .map(|n| (format!("w{n}"), "connection refused"))
+            .collect();
         assert_eq!(
             describe_causes(&failures),
             ["1994 hosts: connection refused: w1, w2, w3 and 1991 more"]

@@ -13,7 +13,7 @@ pub enum EtcdError {
     NoWayIn {
         closed: Vec<(String, RemoteHostError)>,
     },
-    /// No connection to a member; the text says to which address.
+    /// A member is unreachable. The text names the address.
     #[error("{0}")]
     Unreachable(String),
     #[error("failed to {what} within {} s", .limit.as_secs())]
@@ -63,7 +63,7 @@ impl EtcdError {
         }
     }
 
-    /// An error with all its causes: transports hide the reason in the last one.
+    /// Formats an error with all its causes: a transport error has the reason only in the last one.
     pub(crate) fn chain(error: &dyn Error) -> String {
         let mut text = error.to_string();
         let mut cause = error.source();
@@ -77,7 +77,8 @@ impl EtcdError {
         text
     }
 
-    /// Returns true if etcd refused the request itself, so that another member would give the same answer.
+    /// Returns true if etcd refused the request itself, so that another member would give the same
+    /// answer.
     pub fn is_final(&self) -> bool {
         match self {
             _ if self.is_denied() => true,
@@ -94,7 +95,8 @@ impl EtcdError {
         }
     }
 
-    /// Returns whether etcd's access control refused the call. It checks the text, because the codes differ by release and call.
+    /// Returns true if etcd's access control refused the call. Checks the text, because the status
+    /// codes differ by release and call.
     pub(crate) fn is_denied(&self) -> bool {
         let answers = [
             "permission denied",
@@ -102,12 +104,12 @@ impl EtcdError {
             "user name not found",
             "user not found",
         ];
-        let said = |words| {
+        let has_answer = |words| {
             ["etcdserver", "auth"]
                 .iter()
                 .any(|part| self.message_contains(&format!("{part}: {words}")))
         };
-        matches!(self, Self::Denied(_)) || answers.into_iter().any(said)
+        matches!(self, Self::Denied(_)) || answers.into_iter().any(has_answer)
     }
 
     pub(crate) fn message_contains(&self, words: &str) -> bool {

@@ -10,19 +10,21 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 const CONNECT: Duration = Duration::from_secs(4);
-/// For a host to say where its API server listens. A request has 15 s in all.
+/// The timeout for reading where a host's API server listens. A whole request may take 15 s.
 const READ: Duration = Duration::from_secs(8);
 
 type ListenAddress = (String, u16);
 
-/// The hosts, an address as they see it, and the host that worked last. Clones share the current host.
+/// Opens connections to one address, as the hosts see it, and remembers the host that worked last.
+/// Clones share the current host.
 #[derive(Clone)]
 pub struct FailoverDialer {
     accesses: Arc<[Arc<dyn HostAccess>]>,
     address: Arc<str>,
     port: u16,
     now: Arc<AtomicUsize>,
-    /// For each host, where its own API server listens, read at the first connection. Empty for any other target.
+    /// The listen address of each host's own API server, read at the first connection. Empty if the
+    /// target is not the API server.
     api_servers: Arc<[OnceCell<Option<ListenAddress>>]>,
 }
 
@@ -37,7 +39,8 @@ impl FailoverDialer {
         }
     }
 
-    /// Connects to the API server of each host where that one listens. `default_port` is for a host whose API server isn't recognised.
+    /// Returns a dialer that connects to each host's own API server, at its listen address.
+    /// `default_port` is used for a host whose API server isn't recognised.
     pub fn to_api_servers(accesses: Vec<Arc<dyn HostAccess>>, default_port: u16) -> Self {
         Self {
             api_servers: accesses.iter().map(|_| OnceCell::new()).collect(),
@@ -78,7 +81,7 @@ impl FailoverDialer {
         self.now.load(Ordering::Relaxed)
     }
 
-    /// The next connection begins with the next host.
+    /// Makes the next connection begin with the next host.
     pub(crate) fn advance(&self) {
         self.now.fetch_add(1, Ordering::Relaxed);
     }
@@ -89,7 +92,7 @@ impl FailoverDialer {
     /// No host can connect. The message has each host's reason.
     pub async fn dial(&self) -> io::Result<HostTunnel> {
         let first = self.now.load(Ordering::Relaxed);
-        let mut closed = Vec::new();
+        let mut errors = Vec::new();
         for index in first..first + self.len() {
             let host_access = &self.accesses[index % self.len()];
             let (address, port) = self.find_target(index % self.len()).await;
@@ -98,10 +101,10 @@ impl FailoverDialer {
                     self.now.store(index, Ordering::Relaxed);
                     return Ok(stream);
                 }
-                Ok(Err(why)) => closed.push(why.to_string()),
-                Err(_) => closed.push(format!("{}: no connection in time", host_access.host())),
+                Ok(Err(why)) => errors.push(why.to_string()),
+                Err(_) => errors.push(format!("{}: no connection in time", host_access.host())),
             }
         }
-        Err(io::Error::other(closed.join("; ")))
+        Err(io::Error::other(errors.join("; ")))
     }
 }

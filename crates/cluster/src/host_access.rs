@@ -12,18 +12,19 @@ use tokio::sync::OnceCell;
 
 /// A host whose files and ports can be accessed.
 pub trait HostAccess: Send + Sync {
-    /// Name in the inventory.
+    /// Returns the host's name in the inventory.
     fn host(&self) -> &str;
 
-    /// Selects which of the host's etcds is read.
+    /// Selects the etcd cluster that is read, since a host may run members of several.
     fn etcd_cluster(&self) -> EtcdClusterKind {
         EtcdClusterKind::Main
     }
 
-    /// The whole of a file, read as root into memory; `None` when it doesn't exist.
+    /// Reads a whole file into memory, as root. Returns `None` if it doesn't exist.
     fn read<'a>(&'a self, path: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>>;
 
-    /// Runs the module `_inspect` with these arguments. `None` where there are only files, as in an archive.
+    /// Runs the module `_inspect` with these arguments. Returns `None` if only files are available,
+    /// as in an archive.
     fn inspect(&self, _args: Value) -> BoxFuture<'_, io::Result<Option<ModuleOutcome>>> {
         Box::pin(async { Ok(None) })
     }
@@ -33,17 +34,18 @@ pub trait HostAccess: Send + Sync {
         None
     }
 
-    /// Returns the address and port of the host's own API server. `None`: it has none that the model of a machine knows.
+    /// Returns the address and port of the host's own API server, or `None` if the machine model
+    /// finds no API server.
     fn api_server_address(&self) -> BoxFuture<'_, io::Result<Option<(String, u16)>>> {
         Box::pin(async { Ok(None) })
     }
 
-    /// For an archive, lists the files that are known to configure a component.
+    /// Lists the files of an archive that are known to configure a component. Empty for a live host.
     fn list_configuration(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// A stream to `address:port` as the host sees it.
+    /// Opens a stream to `address:port`, as the host sees that address.
     fn connect_port<'a>(
         &'a self,
         address: &'a str,

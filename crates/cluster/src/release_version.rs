@@ -11,7 +11,7 @@ pub struct ReleaseVersion {
 }
 
 impl ReleaseVersion {
-    /// From `3.5.16`, `v1.34.3`, `1.6.20~ds1`, or the first line of `etcd --version`.
+    /// Parses `3.5.16`, `v1.34.3`, `1.6.20~ds1`, or the first line of `etcd --version`.
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.lines().next()?.trim();
         let text = text.rsplit(' ').next()?.trim_start_matches('v');

@@ -27,7 +27,7 @@ pub struct RemoteHostError {
 }
 
 impl RemoteHostError {
-    /// What a failed script or command has said. The whole message where something else has failed.
+    /// Returns the error output of a failed script or command, or else the whole message.
     #[must_use]
     pub fn program_output(&self) -> &str {
         let parts = self.message.split_once("non-zero return code: ");
@@ -74,7 +74,8 @@ pub fn quote(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// Gets the name of a host, and a sentence about a change on it. The sentence has paths and names, never content.
+/// A callback that gets a host's name and a sentence about a change on that host. The sentence has
+/// paths and names, never content.
 pub type ChangeObserver = dyn Fn(&str, String) + Send + Sync;
 
 /// A connection to one host, on which tasks run as root.
@@ -84,33 +85,34 @@ pub struct RemoteHost {
     pub link: HostLink,
     pub escalate: Option<host::BecomeUser>,
     pub etcd_cluster: EtcdClusterKind,
-    /// Without a cache, the model is read live each time. Every change needs that.
+    /// The cache for the machine model. If it is `None`, the model is read from the host each time,
+    /// as every change requires.
     pub model_cache: Option<Arc<OnceCell<MachineModel>>>,
-    /// Learns of every file, unit and process that a method of this type has changed.
+    /// The callback for every change to a file, unit or process that a method of this type makes.
     pub on_change: Option<Arc<ChangeObserver>>,
 }
 
-/// What `stat` says of a path. Links are followed.
+/// The result of `stat` for a path. Links are followed.
 #[derive(Debug, Clone, Copy, PartialEq, serde::Deserialize)]
 pub struct FileStatus {
-    /// In bytes.
+    /// The size in bytes.
     pub size: u64,
-    /// Seconds since 1970.
+    /// The modification time, in seconds since 1970.
     pub mtime: f64,
     pub executable: bool,
 }
 
-/// What [`RemoteHost::query`] returns.
+/// The result of [`RemoteHost::query`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProgramAnswer {
-    /// Its exit code is 0.
+    /// True if the exit code is 0.
     pub is_success: bool,
-    /// Without the last line break.
+    /// The standard output, without the last line break.
     pub output: String,
 }
 
 impl RemoteHost {
-    /// A task for this host, to be run as root.
+    /// Returns a task for this host, to be run as root.
     pub fn task(&self, module: &str, args: Value) -> host::ModuleTask {
         host::ModuleTask {
             module: module.to_owned(),
@@ -163,13 +165,13 @@ impl RemoteHost {
         task: host::ModuleTask,
         blobs: IndexMap<String, BlobContent>,
     ) -> Result<host::ModuleOutcome, LinkError> {
-        // Without the arguments, which may hold secrets.
+        // The span omits the arguments, which may hold secrets.
         let span = tracing::debug_span!("call", host = self.name, module = task.module);
-        // Boxed, because it is at the bottom of every future: rustc limits how deep they may be nested.
+        // This future is boxed because it is nested in all others, and rustc limits their depth.
         Box::pin(self.link.run(task, blobs).instrument(span)).await
     }
 
-    /// The error for a module that failed.
+    /// Returns the error for a module that failed.
     pub fn module_error(&self, module: &str, outcome: &host::ModuleOutcome) -> RemoteHostError {
         let text = |key: &str| {
             let value = outcome.data.get(key).and_then(Value::as_str);
@@ -192,7 +194,8 @@ impl RemoteHost {
         }
     }
 
-    /// Runs a shell script that reads, and returns its output. A script that changes the host belongs into a role.
+    /// Runs a read-only shell script, and returns its output. A script that changes the host
+    /// belongs in a role.
     ///
     /// # Errors
     /// The host is unreachable, or the script fails. Output of more than 16 MiB or 200,000 lines is an error too, because callers build
@@ -201,7 +204,8 @@ impl RemoteHost {
         self.script_with(&BTreeMap::new(), script).await
     }
 
-    /// The same with more environment variables. Unlike the script, they appear in no command line.
+    /// Like [`Self::script`], with more environment variables. Unlike the script, they appear in no
+    /// command line.
     ///
     /// # Errors
     /// As [`Self::script`].
@@ -215,7 +219,7 @@ impl RemoteHost {
         self.read_output(task).await
     }
 
-    /// The same for one program, without a shell: no argument needs quotes.
+    /// Like [`Self::script`], but runs one program without a shell, so no argument needs quotes.
     ///
     /// # Errors
     /// As [`Self::script`].
@@ -224,7 +228,8 @@ impl RemoteHost {
         self.read_output(self.task("command", args)).await
     }
 
-    /// The same for a program whose exit code is an answer, such as `grep -q`. One that isn't installed has failed and printed nothing.
+    /// Runs a program whose exit code is an answer, such as `grep -q`. A program that isn't
+    /// installed counts as failed, with empty output.
     ///
     /// # Errors
     /// The host is unreachable, the program can't be run as root, or it prints too much.
@@ -258,7 +263,7 @@ impl RemoteHost {
         Ok(output.to_owned())
     }
 
-    /// None: there is no such file.
+    /// Returns the status of a file, or `None` if it doesn't exist.
     ///
     /// # Errors
     /// The host is unreachable, or the path can't be looked up.
@@ -277,7 +282,7 @@ impl RemoteHost {
         })
     }
 
-    /// As `mkdir -p -m MODE`: those that exist stay as they are.
+    /// Creates directories as `mkdir -p -m MODE` does: those that exist stay as they are.
     ///
     /// # Errors
     /// The host is unreachable, or a directory can't be made.
@@ -294,7 +299,7 @@ impl RemoteHost {
         Ok(())
     }
 
-    /// Removes a file, or a directory with all in it. It needn't exist.
+    /// Removes a file, or a directory with its contents. A missing path is no error.
     ///
     /// # Errors
     /// The host is unreachable, or it can't be removed.
@@ -315,9 +320,13 @@ impl RemoteHost {
             message: format!("{}: {error}", from.display()),
             hints: Vec::new(),
         };
-        let (file, mut sum) = (from.to_owned(), Sha1::new());
+
+        let file = from.to_owned();
+        let mut sum = Sha1::new();
         let read = move || {
-            let (mut file, mut piece, mut size) = (std::fs::File::open(file)?, vec![0; 1 << 18], 0);
+            let mut file = std::fs::File::open(file)?;
+            let mut piece = vec![0; 1 << 18];
+            let mut size = 0;
             loop {
                 match file.read(&mut piece)? {
                     0 => return Ok::<_, io::Error>((size, sum.finalize())),
@@ -330,6 +339,7 @@ impl RemoteHost {
         };
         let read = tokio::task::spawn_blocking(read).await;
         let (size, sum) = read.map_err(io::Error::other).flatten().map_err(failed)?;
+
         let mut task = self.task("copy", json!({ "dest": path, "mode": mode }));
         task.blobs = vec![host::BlobRef {
             name: "content".to_owned(),
@@ -344,7 +354,9 @@ impl RemoteHost {
         Ok(())
     }
 
-    /// Like `ssh self script | ssh target target_script`. `what` names what is copied. `count` gets the length of each piece, in bytes.
+    /// Pipes the output of `script` on this host into `target_script` on `target`, like
+    /// `ssh self script | ssh target target_script`. `what` names what is copied. `count` gets the
+    /// length of each piece, in bytes.
     ///
     /// # Errors
     /// A script fails, or a connection is lost. The second script must notice a stream that ends early.
@@ -369,7 +381,8 @@ impl RemoteHost {
             json!({ "script": target_script, "receives": true }),
         );
         let (sent, received) = tokio::join!(send, target.link.feed_task(task, reader));
-        // Where the receiver has stopped reading, it knows why.
+
+        // If the receiver has stopped reading, its error gives the reason, not the sender's.
         let sent =
             Some((self, sent)).filter(|(_, sent)| !matches!(sent, Err(LinkError::Content { .. })));
         for (host, outcome) in sent.into_iter().chain([(target, received)]) {
@@ -382,7 +395,8 @@ impl RemoteHost {
         Ok(())
     }
 
-    /// Like `ssh self script <from`. `what` names what the script does.
+    /// Runs `script` with the controller's file `from` as its input, like `ssh self script <from`.
+    /// `what` names what the script does.
     ///
     /// # Errors
     /// `from` can't be read, the host is unreachable, or the script fails. It must notice a stream that ends early.
@@ -397,6 +411,7 @@ impl RemoteHost {
         let send = async move { tokio::io::copy(&mut file, &mut writer).await };
         let task = self.task("_pipe", json!({ "script": script, "receives": true }));
         let (_, received) = tokio::join!(send, self.link.feed_task(task, reader));
+
         let outcome = received?;
         if outcome.failed {
             return Err(self.module_error("copy", &outcome));
@@ -405,7 +420,8 @@ impl RemoteHost {
         Ok(())
     }
 
-    /// Give a file this content, mode and owner; true when that changed it.
+    /// Gives a file this content, mode, owner and group. Returns true if that changed the file.
+    /// With `check`, it only reports whether it would.
     ///
     /// # Errors
     /// The host is unreachable, or the file can't be written.
@@ -469,6 +485,7 @@ impl HostAccess for RemoteHost {
                 }
                 return Err(io::Error::other(format!("{path}: {message}")));
             }
+
             let content = outcome
                 .data
                 .get("content")

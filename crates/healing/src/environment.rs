@@ -1,4 +1,5 @@
-//! What the healer needs of the world around it. The real one speaks to clusters and hosts; a simulated one tries bad days.
+//! The interface between the reconcile loop and the cluster. The live implementation talks to
+//! clusters and hosts. Other implementations simulate or replay failures.
 
 use super::policy::{
     ActionResult, BlockedByGuard, CheckResult, EtcdCount, Evaluation, FleetState, HealingAction,
@@ -8,54 +9,62 @@ use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A node in this round: `findings` and `unready` of the sight aren't known yet, because one look alone says little.
+/// The result of probing one node in one pass of the reconcile loop. `findings` and `unready` of
+/// the observation are not set yet, because they depend on earlier probes too.
 #[derive(Debug, Clone)]
 pub struct NodeReading {
     pub observation: NodeObservation,
-    /// Whether Kubernetes calls it ready, whatever the rule checks.
+    /// The state of the node's Ready condition and, if known, the time at which that state began.
+    /// It is read even if the rule doesn't check it.
     pub ready: (CheckResult, Option<Timestamp>),
-    /// One for each check of the rule; none where it wasn't its turn. With the time since when it is so, if that is known.
+    /// One entry for each check of the rule: the result and, if known, the time at which that state
+    /// began. An entry is `None` if the check was not due.
     pub looks: Vec<Option<(CheckResult, Option<Timestamp>)>>,
 }
 
-/// Everything that was seen in one round.
+/// Everything that was observed in one pass of the reconcile loop.
 #[derive(Debug, Clone)]
 pub struct ClusterReading {
     pub nodes: Vec<NodeReading>,
-    /// Incidents by node, from the ledger.
+    /// The stored incidents, by node name.
     pub records: BTreeMap<String, NodeIncident>,
     pub fleet_state: FleetState,
-    /// Another operation has the cluster, or somebody else works on the nodes.
+    /// A description of another operation that holds the cluster lock, or of other maintenance on
+    /// the nodes.
     pub busy: Option<String>,
-    /// Why nobody knows whether another operation runs.
+    /// The reason why it is unknown whether another operation is running.
     pub unsure: Option<String>,
+    /// The result of the Prometheus gate. An error is the reason why it blocks remediation.
     pub gate: Result<(), String>,
     pub etcd: Option<EtcdCount>,
+    /// `Ok` if a recent verified backup exists. An error is the reason why there is none.
     pub backup: Result<(), String>,
 }
 
-/// A notification for people and machines.
+/// An event of the reconcile loop, which is reported to operators and monitoring.
 #[derive(Debug)]
 pub enum HealingEvent<'a> {
-    /// Nothing can be seen: the API server doesn't answer.
+    /// The cluster can't be observed, because the API server doesn't answer. The text is the error.
     Blind(&'a str),
+    /// One pass of the reconcile loop has evaluated all nodes.
     Round {
         round: &'a Evaluation,
         records: &'a BTreeMap<String, NodeIncident>,
         observations: &'a [NodeObservation],
         leads: bool,
     },
-    /// An act begins; its intent is written.
+    /// A remediation begins. Its intent is already stored in the incident.
     Begins {
         node: &'a str,
         record: &'a NodeIncident,
         act: HealingAction,
     },
-    /// A last look forbade it.
+    /// The last check before a remediation has blocked it.
     Stopped {
         node: &'a str,
         blocked: &'a BlockedByGuard,
     },
+    /// A remediation has ended.
     Ended {
         node: &'a str,
         record: &'a NodeIncident,
@@ -64,28 +73,31 @@ pub enum HealingEvent<'a> {
     },
 }
 
+/// The clocks, leadership, cluster state and remediations that the reconcile loop uses.
 pub trait Environment: Send + Sync + 'static {
     fn now(&self) -> Timestamp;
 
-    /// A time that only goes forward, for telling when the other one was changed.
+    /// Returns a monotonic time, with which jumps of [`Self::now`] are detected.
     fn monotonic_now(&self) -> Duration;
 
-    /// How long this daemon surely leads.
+    /// Returns the time for which this daemon is certain to remain the leader, or `None` if it is
+    /// not the leader.
     fn leadership_left(&self) -> Option<SignedDuration>;
 
-    /// Returns when it leads no more.
+    /// Waits until this daemon is no longer the leader.
     fn leadership_lost(&self) -> impl Future<Output = ()> + Send;
 
-    /// An error: the API server can't be asked, so nothing is known.
+    /// Reads the state of the cluster and probes its nodes. Fails if the API server doesn't answer.
     fn read_cluster(&self) -> impl Future<Output = Result<ClusterReading, String>> + Send;
 
-    /// One more look at a node that is about to be worked on, with its checks.
+    /// Probes a node again just before its remediation. Returns `None` if the node is not watched.
     fn reread_node(
         &self,
         node: &str,
     ) -> impl Future<Output = Result<Option<NodeReading>, String>> + Send;
 
-    /// Write down an incident where `before` is what is written. False: it isn't, somebody else was there.
+    /// Replaces the node's stored incident with `record`, if it still equals `before`. `None` means
+    /// no incident. Returns false if another writer has changed the incident.
     fn write(
         &self,
         node: &str,
@@ -93,13 +105,14 @@ pub trait Environment: Send + Sync + 'static {
         record: Option<&NodeIncident>,
     ) -> impl Future<Output = Result<bool, String>> + Send;
 
-    /// Change the ledger as it is now.
+    /// Applies `change` to the currently stored fleet state.
     fn update_fleet_state(
         &self,
         change: impl Fn(&mut FleetState) + Send + Sync,
     ) -> impl Future<Output = Result<(), String>> + Send;
 
-    /// Do it, or go on with it: whoever did it before may have come to any point. Dropped when this daemon leads no more.
+    /// Performs a remediation, or resumes one that was interrupted at any point. The future is
+    /// dropped when this daemon loses the leadership.
     fn perform_action(
         &self,
         node: &str,

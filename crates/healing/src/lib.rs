@@ -1,7 +1,8 @@
-//! Watches nodes and heals them: decides when something is done, and leaves to `operations` how.
+//! Watches nodes and heals them. This crate decides when to act; `operations` implements how.
 //!
-//! `policy` decides and knows nothing of the world; `reconciler` is the loop around it; `live_environment` is the real cluster, which
-//! `probes` read and `remediation` changes. `reporter` tells people.
+//! `policy` makes the decisions and does no I/O. `reconciler` is the reconcile loop around it.
+//! `live_environment` connects that loop to the real cluster, which `probes` read and `remediation`
+//! changes. `reporter` informs the operators.
 //!
 //! ```
 //! use kopsrun_healing::settings::{self, HealMode};

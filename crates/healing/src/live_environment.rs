@@ -1,4 +1,4 @@
-//! The real world: clusters, hosts, clouds and the clock.
+//! The [`Environment`] that uses the real cluster, hosts, clouds and clock.
 
 use super::environment::{ClusterReading, Environment, HealingEvent, NodeReading};
 use super::leader_election::LeaderStatus;
@@ -26,11 +26,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// For everything about etcd in one round.
+/// Time limit for reading the state of etcd in one reconcile pass.
 const ETCD: Duration = Duration::from_secs(15);
-/// How long etcd's other hosts are waited for once one has answered.
+/// Time to wait for each further etcd host after the first one has answered.
 const STRAGGLERS: Duration = Duration::from_secs(2);
-/// How often the hosts without a Node are looked for. A dead one costs a lookup and a login attempt each time.
+/// Pause between two searches for the addresses of hosts that match no Node. Each search costs a
+/// lookup and a login attempt for every dead host.
 const SEARCH_PAUSE: Duration = Duration::from_secs(300);
 
 pub struct LiveEnvironment {
@@ -39,12 +40,12 @@ pub struct LiveEnvironment {
     pub remediator: Remediator,
     pub event_reporter: Reporter,
     pub leader_status: LeaderStatus,
-    /// Nothing will be done, so everything is judged as if this daemon led.
+    /// True if this process only shows a plan. The guards then treat it as the leader.
     pub plan_only: bool,
     pub begin: Instant,
-    /// As they were seen last.
+    /// The watched nodes as of the last reconcile pass, by name.
     pub watched: Mutex<BTreeMap<String, WatchedNode>>,
-    /// When the hosts without a Node were last looked for.
+    /// The time of the last search for the addresses of hosts that match no Node.
     pub searched: Mutex<Option<Instant>>,
 }
 
@@ -57,27 +58,30 @@ impl LiveEnvironment {
         self.watched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The site keeps the addresses that a search has found.
+    /// Lists the Nodes. At most once per [`SEARCH_PAUSE`], also searches for the addresses of hosts
+    /// that match no Node; the site remembers them.
     async fn list_nodes(&self, kube: &KubeClient) -> Result<Vec<Node>, StepFailure> {
         let searched = || self.searched.lock().unwrap_or_else(PoisonError::into_inner);
         if searched().is_some_and(|at| at.elapsed() < SEARCH_PAUSE) {
             return Ok(kube.nodes().await?);
         }
+
         let nodes = addresses::list_nodes(self.prober.site(), kube).await?;
         *searched() = Some(Instant::now());
         Ok(nodes)
     }
 
-    /// Nodes whose objects are gone while they are worked on, as during a replacement: they count, and are gone on with.
+    /// Returns the nodes that have an incident but no Node object, as during a replacement. They
+    /// still count for the guards, and their remediation continues.
     fn nodes_missing_from_api(
         &self,
         all: &[Node],
         watched: &[WatchedNode],
         records: &BTreeMap<String, NodeIncident>,
     ) -> Vec<WatchedNode> {
-        let is_there = |name: &String| {
+        let is_listed = |name: &String| {
             all.iter().any(|node| node::name(node) == name)
-                || watched.iter().any(|one| one.name == *name)
+                || watched.iter().any(|node| node.name == *name)
         };
         let inventory = &self.prober.site().inventory;
         let rule = |name: &str| {
@@ -86,7 +90,8 @@ impl LiveEnvironment {
                 .iter()
                 .position(|rule| rule.name == name)
         };
-        let gone = records.iter().filter(|(name, _)| !is_there(name));
+
+        let gone = records.iter().filter(|(name, _)| !is_listed(name));
         gone.filter_map(|(name, record)| {
             Some(WatchedNode {
                 name: name.clone(),
@@ -99,23 +104,24 @@ impl LiveEnvironment {
         .collect()
     }
 
-    /// etcd as its members see it. None where the inventory has none, or it can't be asked.
+    /// Connects to etcd and reads the state of its members. Returns `None` if the inventory has no
+    /// etcd host, or etcd is unreachable.
     async fn etcd(&self) -> Option<(EtcdCluster, kopsrun_cluster::ClusterView)> {
         let site = self.prober.site();
         let questions: Vec<_> = etcd_hosts(site)
             .into_iter()
             .map(|host| enter_live_host(site.clone(), host))
             .collect();
-        let look = async {
+        let read_view = async {
             let hosts = collect_answers(questions, STRAGGLERS).await;
             let etcd = EtcdCluster::open(hosts).await.ok()?;
             let view = etcd.cluster_view().await.ok()?;
             Some((etcd, view))
         };
-        timeout(ETCD, look).await.ok()?
+        timeout(ETCD, read_view).await.ok()?
     }
 
-    /// Whose operation holds the cluster's lock.
+    /// Describes the holder of the cluster lock. Returns `None` if the lock is free.
     async fn holder(&self, etcd: Option<&EtcdCluster>) -> Result<Option<String>, String> {
         let held = match etcd {
             Some(etcd) => holder(etcd).await.map_err(|error| error.to_string()),
@@ -124,12 +130,13 @@ impl LiveEnvironment {
         };
         match held {
             Ok(held) => Ok(held.as_deref().map(LockHolder::describe_holder)),
-            // Who can't see the lock can't know that nobody has it.
+            // An unreadable lock must not count as a free lock.
             Err(why) => Err(format!("cannot read the cluster lock: {why}")),
         }
     }
 
-    /// Who else works on the nodes.
+    /// Describes maintenance on the nodes by other tools or people, or why that can't be checked.
+    /// Returns `None` if there is none.
     async fn concurrent_maintenance(&self) -> Option<String> {
         match concurrent_maintenance::find_administrators_maintenance(&self.healing_store().kube)
             .await
@@ -143,6 +150,7 @@ impl LiveEnvironment {
         }
     }
 
+    /// Runs the Prometheus query `gate`, if one is configured. An error blocks remediation.
     async fn gate(&self) -> Result<(), String> {
         let Some(gate) = &self.settings.gate else {
             return Ok(());
@@ -150,30 +158,34 @@ impl LiveEnvironment {
         kopsrun_health::prometheus::gate(&gate.url, &gate.query).await
     }
 
+    /// Checks that the cluster has a verified backup within the smallest `backup_age` of all rules.
     async fn backup(
         &self,
         etcd: Option<&(EtcdCluster, kopsrun_cluster::ClusterView)>,
     ) -> Result<(), String> {
         let (etcd, view) = etcd.ok_or("cannot read the cluster ID from etcd")?;
-        let meant = timeout(
+        let identity = timeout(
             ETCD,
             cluster_identity::of_live(self.prober.site(), etcd, view),
         )
         .await;
-        let meant = meant
+        let identity = identity
             .map_err(|late| late.to_string())?
             .map_err(|why| why.message)?;
+
         let ages = self.settings.rules.iter().map(|rule| rule.backup_age);
         let age = ages.min().unwrap_or(SignedDuration::from_hours(24));
         let age = Duration::try_from(age).unwrap_or_default();
-        recent_backup::recent_backup_of(self.prober.site(), Some(&meant), age)
+        recent_backup::recent_backup_of(self.prober.site(), Some(&identity), age)
             .map(drop)
             .map_err(|why| why.message)
     }
 }
 
-/// The connection to a frozen host looks open, so the host has to run something. Else it would use up the time for etcd, and without
-/// a sight of the cluster lock no node is healed.
+/// Connects to a host and runs a command on it. Returns `None` if either fails.
+///
+/// The command is needed because the connection to a frozen host looks open. Such a host would use
+/// up the time limit for etcd, and no node is healed while the cluster lock can't be read.
 async fn enter_live_host(site: ClusterSite, host: String) -> Option<Arc<dyn HostAccess>> {
     let remote = site.host_within(&host, ETCD).await?.ok()?;
     timeout(ETCD, remote.script("true")).await.ok()?.ok()?;
@@ -204,6 +216,7 @@ impl Environment for LiveEnvironment {
         let kube = &self.healing_store().kube;
         let ready = node::api::readiness_of(kube).await;
         ready.map_err(|why| format!("the API server is not ready: {why}"))?;
+
         let all = self.list_nodes(kube).await.map_err(|why| why.message)?;
         let fleet_state = self.healing_store().fleet_state().await?;
         let mut watched = self
@@ -215,21 +228,27 @@ impl Environment for LiveEnvironment {
         let gone = self.nodes_missing_from_api(&all, &watched, &records);
         watched.extend(gone);
         records.retain(|name, _| {
-            self.prober.is_responsible_for(name) || watched.iter().any(|one| one.name == *name)
+            self.prober.is_responsible_for(name) || watched.iter().any(|node| node.name == *name)
         });
+
         let etcd = self.etcd().await;
         let view = etcd.as_ref().map(|(_, view)| view);
         let nodes = self.prober.probe_all(kube, &watched, view, true).await;
+
         let troubled = !records.is_empty()
             || fleet_state
                 .requests
                 .values()
-                .any(|wish| wish.is_valid(self.now()))
-            || nodes.iter().any(|seen| {
-                let bad = |look: &CheckResult| *look != CheckResult::Fine;
-                seen.looks.iter().flatten().any(|(look, _)| bad(look))
+                .any(|request| request.is_valid(self.now()))
+            || nodes.iter().any(|reading| {
+                let bad = |result: &CheckResult| *result != CheckResult::Fine;
+                reading
+                    .looks
+                    .iter()
+                    .flatten()
+                    .any(|(result, _)| bad(result))
             });
-        // Asked only when something is about to be done: it costs several requests.
+        // These checks cost several requests, so they run only if a remediation may follow.
         let (held, others, gate, backup) = if troubled {
             (
                 self.holder(etcd.as_ref().map(|(etcd, _)| etcd)).await,
@@ -240,11 +259,13 @@ impl Environment for LiveEnvironment {
         } else {
             (Ok(None), None, Ok(()), Ok(()))
         };
+
         let mut watched_by_name: BTreeMap<String, WatchedNode> = watched
             .into_iter()
-            .map(|one| (one.name.clone(), one))
+            .map(|node| (node.name.clone(), node))
             .collect();
         std::mem::swap(&mut *self.watched_nodes(), &mut watched_by_name);
+
         Ok(ClusterReading {
             nodes,
             records,
@@ -303,6 +324,7 @@ impl Environment for LiveEnvironment {
                 _ => ActionResult::Failed("no rule matches the node any more".to_owned()),
             };
         };
+
         let sick_node = RemediationTarget {
             name: node,
             host: watched.host.as_deref(),
@@ -315,6 +337,7 @@ impl Environment for LiveEnvironment {
     fn report(&self, news: HealingEvent<'_>) {
         let node = |name: &str| self.watched_nodes().get(name)?.node.clone();
         self.event_reporter.report_event(&news, &node);
+
         if let HealingEvent::Round {
             round, leads: true, ..
         } = news

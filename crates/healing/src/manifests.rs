@@ -1,40 +1,47 @@
-//! The daemon as objects of Kubernetes, with no more rights than its settings need.
+//! Kubernetes manifests for the healing daemon, with only the permissions that its settings need.
 
 use super::settings::{HealMode, HealSettings, ProbeKind, RemedyKind};
 use super::state_store::{AGENT_KEY, NAME};
 use kopsrun_cluster::kube::CORDON;
 use serde_json::{Value, json};
 
-/// How it is deployed.
+/// Options for deploying the daemon in the cluster.
 #[derive(Debug, Clone)]
 pub struct DeploymentOptions {
     pub image: String,
-    /// A loop on each node instead of one daemon for all.
+    /// Run an agent on each node (a DaemonSet) instead of one daemon for all nodes.
     pub agent: bool,
-    /// `heal.yml` as it was written.
+    /// The unparsed text of `heal.yml`.
     pub settings: String,
 }
 
-/// Where the settings are in the pod, and what the daemon writes.
+/// The directory in the pod at which the settings are mounted.
 const SETTINGS: &str = "/etc/kopsrun";
+/// The directory in the pod to which the daemon writes.
 const STATE: &str = "/var/lib/kopsrun";
 
-/// The service account of agents. It has another name than the daemon's, whose roles may be in the same cluster.
+/// Name of the agents' service account. It differs from the daemon's, whose roles may exist in the
+/// same cluster.
 const AGENT: &str = "kopsrun-heal-agent";
-/// The name of a namespace that kopsrun may make, label and use alone begins with this.
+/// Name prefix of the namespaces that kopsrun may create, label and use exclusively.
 const OWN_NAMESPACE: &str = "kopsrun-";
-/// Pods in such a namespace can't take their node.
+/// The namespace label (key, value) that prevents pods from taking over their node.
 pub const POD_SECURITY: (&str, &str) = ("pod-security.kubernetes.io/enforce", "restricted");
-/// In bytes. A ConfigMap holds 1 MiB, which one agent must not use up.
+/// Size limit of one agent's state, in bytes. All agents share a ConfigMap, which holds 1 MiB.
 const AGENT_STATE_LIMIT: usize = 8192;
 
-/// Root on any node has the token of an agent, and whoever can make a pod can read the Secrets of its namespace.
+/// Returns true if the deployment needs a namespace that nothing else uses.
+///
+/// Root on any node has the token of an agent, and the permission to create pods gives access to
+/// all Secrets of the namespace.
 pub fn needs_own_namespace(settings: &HealSettings, wanted: &DeploymentOptions) -> bool {
     wanted.agent || starts_test_pods(settings)
 }
 
+/// Refuses a namespace that may be shared, if [`needs_own_namespace`] is true.
+///
 /// # Errors
-/// [`needs_own_namespace`], and `namespace` of the settings may be shared with others. The text says what to set.
+/// `namespace` in the settings does not begin with `kopsrun-`. The message says what to set.
 pub fn check_namespace(settings: &HealSettings, wanted: &DeploymentOptions) -> Result<(), String> {
     if !needs_own_namespace(settings, wanted) || settings.namespace.starts_with(OWN_NAMESPACE) {
         return Ok(());
@@ -63,7 +70,7 @@ fn account_name(wanted: &DeploymentOptions) -> &'static str {
     if wanted.agent { AGENT } else { NAME }
 }
 
-/// All objects, in the order in which they are to be made.
+/// Returns all Kubernetes objects, in the order in which they must be created.
 pub fn manifests(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Value> {
     let namespace = &settings.namespace;
     let account = account_name(wanted);
@@ -81,7 +88,8 @@ pub fn manifests(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Val
     }
     if wanted.agent {
         objects.extend(agent_policy(settings, &whole));
-        // An agent that could make a ConfigMap could make the one with the scripts of all agents.
+        // Agents must not create this ConfigMap themselves: with that permission, one of them could
+        // also create the ConfigMap that holds the scripts of all agents.
         objects.push(json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": meta_of(NAME) }));
     }
     objects.extend([
@@ -90,16 +98,19 @@ pub fn manifests(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Val
         json!({ "apiVersion": rbac, "kind": "ClusterRoleBinding", "metadata": whole, "roleRef": role("ClusterRole"), "subjects": subject }),
         json!({ "apiVersion": rbac, "kind": "Role", "metadata": meta, "rules": own_rules(settings, wanted) }),
         json!({ "apiVersion": rbac, "kind": "RoleBinding", "metadata": meta, "roleRef": role("Role"), "subjects": subject }),
-        // Whoever knows the URL of a receiver may write there.
+        // A Secret, because anyone who knows the URL of a receiver can post to it.
         json!({ "apiVersion": "v1", "kind": "Secret", "metadata": meta_of(&format!("{NAME}-settings")), "stringData": { "heal.yml": wanted.settings } }),
         workload(settings, wanted, &meta_of(NAME)),
     ]);
     objects
 }
 
-/// RBAC can't bind a right to the pod's own node or to a field. Since Kubernetes 1.30 the token of a pod names its node:
+/// Returns the admission policy that limits each agent to its own node, and the policy's binding.
+///
+/// RBAC can't limit a permission to the pod's own node or to a field. Since Kubernetes 1.30 the
+/// token of a pod names its node:
 /// <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#additional-metadata-in-pod-bound-tokens>.
-/// With a token that names none, the expressions fail, and so does the request.
+/// If a token names no node, the expressions fail, and the request is denied.
 fn agent_policy(settings: &HealSettings, meta: &Value) -> [Value; 2] {
     let api = "admissionregistration.k8s.io/v1";
     let is_agent = format!(
@@ -115,6 +126,7 @@ fn agent_policy(settings: &HealSettings, meta: &Value) -> [Value; 2] {
             "message": format!("a healing agent may {}", limit.text),
         }))
         .collect();
+
     let spec = json!({
         "failurePolicy": "Fail",
         "matchConstraints": { "resourceRules": [resources] },
@@ -129,9 +141,10 @@ fn agent_policy(settings: &HealSettings, meta: &Value) -> [Value; 2] {
     ]
 }
 
-/// The pod of a request, in CEL.
+/// A CEL expression for the pod that a request creates, updates or deletes.
 const POD: &str = "(request.operation == 'DELETE' ? oldObject : object)";
-/// Conditions in CEL for a new pod. A kubelet can read the Secrets and tokens that its pods name.
+/// CEL conditions that a new pod uses the default service account and refers to no Secret or
+/// volume. A kubelet can read the Secrets and tokens that its pods refer to.
 const NAMES_NOTHING: [&str; 5] = [
     "object.spec.serviceAccountName == 'default'",
     "!has(object.spec.volumes)",
@@ -144,7 +157,7 @@ const NAMES_NOTHING: [&str; 5] = [
 struct AgentLimit {
     resource: &'static str,
     condition: String,
-    /// It follows "a healing agent may".
+    /// The end of the denial message, which begins with "a healing agent may".
     text: &'static str,
 }
 
@@ -154,7 +167,7 @@ fn list_agent_limits(settings: &HealSettings) -> Vec<AgentLimit> {
         .iter()
         .filter_map(|rule| rule.isolate.as_ref());
     let own_taints: Vec<&str> = isolations
-        .filter_map(|one| one.taint.as_ref()?.split(['=', ':']).next())
+        .filter_map(|isolation| isolation.taint.as_ref()?.split(['=', ':']).next())
         .collect();
     let other_taints = format!(
         "spec.?taints.orValue([]).filter(t, !(t.key in {})).map(t, t.key + '=' + t.?value.orValue('') + ':' + t.effect)",
@@ -225,12 +238,13 @@ fn list_agent_limits(settings: &HealSettings) -> Vec<AgentLimit> {
     .collect()
 }
 
-/// A condition in CEL: this part of the object stays as it is.
+/// Returns a CEL condition that the field at `path` is unchanged.
 fn keeps(path: &str) -> String {
     format!("object.{path} == oldObject.{path}")
 }
 
-/// The same for an optional map, apart from the keys in the CEL list `free`.
+/// Returns a CEL condition that the optional map at `path` is unchanged, except for the keys in the
+/// CEL list `free`.
 fn keeps_other_keys(path: &str, free: &str) -> String {
     let is_in = |one: &str, other: &str| {
         format!(
@@ -252,7 +266,7 @@ fn rule(group: &str, resources: &[&str], verbs: &[&str]) -> Value {
     json!({ "apiGroups": [group], "resources": resources, "verbs": verbs })
 }
 
-/// What the settings need of nodes and pods, and nothing else.
+/// Returns the rules of the ClusterRole: only the permissions that the settings need.
 fn cluster_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Value> {
     let acts = settings.mode == HealMode::Act;
     let rules = || settings.rules.iter();
@@ -260,6 +274,7 @@ fn cluster_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Val
     let replaces = rules()
         .flat_map(|rule| &rule.steps)
         .any(|step| matches!(step.remedy, RemedyKind::Replace(_)));
+
     let mut nodes = vec!["get", "list"];
     if acts {
         nodes.push("patch");
@@ -267,10 +282,11 @@ fn cluster_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Val
     if acts && replaces && !wanted.agent {
         nodes.push("delete");
     }
+
     let mut all = vec![
         rule("", &["nodes"], &nodes),
         rule("", &["events"], &["create", "patch"]),
-        // Who else is at work: kured, Rancher's upgrades, Cluster API.
+        // Needed to detect maintenance by kured, Rancher's upgrade controller and Cluster API.
         rule("apps", &["daemonsets"], &["list"]),
         rule("upgrade.cattle.io", &["plans"], &["list"]),
         rule("cluster.x-k8s.io", &["machines"], &["list"]),
@@ -288,24 +304,25 @@ fn cluster_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Val
     all
 }
 
-/// Its lease, its ledger and its test pods. Kubernetes can't bind the right to create to a name.
+/// Returns the rules of the Role: access to the Lease, the state ConfigMap and the test pods.
 fn own_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Value> {
-    let one = |group: &str, resource: &str, name: &str| {
-        let mut own = rule(group, &[resource], &["get", "update"]);
-        own["resourceNames"] = json!([name]);
-        [own, rule(group, &[resource], &["create"])]
+    // `create` needs a rule of its own, because RBAC can't limit it to a resource name.
+    let rules_for = |group: &str, resource: &str, name: &str| {
+        let mut update = rule(group, &[resource], &["get", "update"]);
+        update["resourceNames"] = json!([name]);
+        [update, rule(group, &[resource], &["create"])]
     };
     let lease = if settings.mode == HealMode::Act {
         NAME
     } else {
         crate::state_store::PLAN_LEASE
     };
-    let [update_state, create_state] = one("", "configmaps", NAME);
+    let [update_state, create_state] = rules_for("", "configmaps", NAME);
 
     let mut rules = vec![update_state];
     if !wanted.agent {
         rules.push(create_state);
-        rules.extend(one("coordination.k8s.io", "leases", lease));
+        rules.extend(rules_for("coordination.k8s.io", "leases", lease));
     }
     if starts_test_pods(settings) {
         rules.push(rule("", &["pods"], &["create", "delete"]));
@@ -313,12 +330,14 @@ fn own_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Value> 
     rules
 }
 
+/// Returns the DaemonSet of the agents, or the Deployment of the daemon.
 fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -> Value {
     let mut args = vec!["heal"];
     if wanted.agent {
         args.push("agent");
     }
     args.extend(["--config", "/etc/kopsrun/heal.yml"]);
+
     let mut container = json!({
         "name": "heal",
         "image": wanted.image,
@@ -342,7 +361,7 @@ fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -
         ],
     });
     if !wanted.agent {
-        // Tokens of clouds, which can delete any machine.
+        // Agents don't get this Secret: its cloud tokens can delete any machine.
         container["envFrom"] = json!([{ "secretRef": { "name": NAME, "optional": true } }]);
     }
     if let Some(address) = settings
@@ -354,6 +373,7 @@ fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -
         let probe = json!({ "httpGet": { "path": "/healthz", "port": "metrics" } });
         container["livenessProbe"] = probe;
     }
+
     let mut pod = json!({
         "serviceAccountName": account_name(wanted),
         "priorityClassName": "system-cluster-critical",
@@ -372,17 +392,20 @@ fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -
         ],
     });
     if wanted.agent {
-        // It has to be on sick nodes too.
+        // An agent must also run on unhealthy nodes, which are tainted.
         pod["tolerations"] = json!([{ "operator": "Exists" }]);
     } else {
-        // Root on its node gets its rights over all nodes.
+        // Run only on control-plane nodes: root on the daemon's node gains its permissions over all
+        // nodes.
         let [role, old_role] =
             ["control-plane", "master"].map(|role| format!("node-role.kubernetes.io/{role}"));
         pod["nodeSelector"] = json!({ &role: "" });
-        pod["tolerations"] = ([role, old_role].iter())
+        pod["tolerations"] = [role, old_role]
+            .iter()
             .map(|key| json!({ "key": key, "operator": "Exists", "effect": "NoSchedule" }))
             .collect();
     }
+
     let template = json!({ "metadata": { "labels": labels() }, "spec": pod });
     let selector = json!({ "matchLabels": labels() });
     if wanted.agent {
@@ -393,13 +416,14 @@ fn workload(settings: &HealSettings, wanted: &DeploymentOptions, meta: &Value) -
     } else {
         json!({
             "apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta,
-            // Two, of which one leads.
+            // The two replicas elect a leader.
             "spec": { "replicas": 2, "selector": selector, "template": template },
         })
     }
 }
 
-/// The same as a chart of Helm: file names with their texts. What may differ between clusters is a value of the chart.
+/// Returns the manifests as a Helm chart: each file name with its YAML documents. The image and the
+/// settings, which may differ between clusters, are values of the chart.
 pub fn chart(
     settings: &HealSettings,
     wanted: &DeploymentOptions,
@@ -413,11 +437,12 @@ pub fn chart(
         "apiVersion": "v2", "name": NAME, "version": version, "appVersion": version,
         "description": "Watches nodes and heals them", "type": "application",
     });
+
     let mut objects = manifests(settings, &wanted);
     // Helm needs the namespace before it installs anything.
     objects.retain(|object| object["kind"] != "Namespace");
     for object in &mut objects {
-        // As it is written, it would lose its lines between the quotes of the template.
+        // Plain text would lose its line breaks inside the template's quotes, so use base64.
         let text = object.as_object_mut().and_then(|o| o.remove("stringData"));
         if let Some(encoded) = text {
             object["data"] = encoded;
@@ -429,6 +454,7 @@ pub fn chart(
             subject["namespace"] = "{{ .Release.Namespace }}".into();
         }
     }
+
     vec![
         ("Chart.yaml".to_owned(), vec![about]),
         ("values.yaml".to_owned(), vec![values]),
@@ -463,7 +489,8 @@ mod tests {
         }
     }
 
-    /// Nothing is lost on the way through the API's own types: every field is one that Kubernetes knows.
+    /// Asserts that the object survives a round trip through its API type, so that Kubernetes knows
+    /// every field.
     fn fits<T: DeserializeOwned + serde::Serialize>(object: &Value) {
         let typed: T = serde_json::from_value(object.clone()).expect("an object of the API");
         assert_eq!(serde_json::to_value(&typed).expect("writes"), *object);
@@ -495,8 +522,9 @@ mod tests {
                     other => panic!("{other} isn't checked"),
                 }
             }
+
             assert_eq!(objects.len(), if agent { 11 } else { 7 });
-            // Only what stays on a control-plane node gets the tokens of clouds.
+            // Only a pod that is confined to control-plane nodes gets the cloud tokens.
             let pod = &objects[objects.len() - 1]["spec"]["template"]["spec"];
             assert_eq!(pod["containers"][0]["envFrom"].is_null(), agent);
             assert_eq!(
@@ -528,6 +556,7 @@ mod tests {
                 .iter()
                 .any(|r| has(r, "resources", resource) && has(r, "verbs", verb))
         };
+
         let plan = settings(
             "plan",
             r#", "isolate": {"drain": {}}, "steps": [{"replace": "c"}]"#,
@@ -537,6 +566,7 @@ mod tests {
             r#", "isolate": {"drain": {}}, "steps": [{"replace": "c"}]"#,
         );
         let notify = settings("act", r#", "steps": [{"notify": {}}]"#);
+
         for (resource, verb) in [
             ("nodes", "patch"),
             ("nodes", "delete"),

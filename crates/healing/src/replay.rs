@@ -1,4 +1,4 @@
-//! What was seen in the past, a line for each change, and what these settings would have made of it.
+//! Replays the node states in an audit log, to show what given settings would have done.
 
 use super::environment::{ClusterReading, Environment, HealingEvent, NodeReading};
 use super::policy::{
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// A node as it was seen at some moment. The audit file has one for each change (`"seen"`).
+/// The state of a node at one moment. The audit log has one, under `"seen"`, for each change.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeSnapshot {
@@ -28,7 +28,7 @@ pub struct NodeSnapshot {
     pub kubelet: bool,
     #[serde(default = "yes", skip_serializing_if = "is_true")]
     pub reaches_api: bool,
-    /// What checks said that weren't fine: by name, beginning with `bad` or `broken`.
+    /// The results of the checks that didn't pass, by name. Each begins with `bad` or `broken`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub checks: BTreeMap<String, String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -61,13 +61,14 @@ impl NodeSnapshot {
             } => ("open", *kubelet, *reaches_api),
         };
         let checks = observation.findings.iter().filter_map(|finding| {
-            let said = match &finding.look {
+            let result = match &finding.look {
                 CheckResult::Fine => return None,
                 CheckResult::Bad(why) => format!("bad: {why}"),
                 CheckResult::Broken(why) => format!("broken: {why}"),
             };
-            Some((finding.check.clone(), said))
+            Some((finding.check.clone(), result))
         });
+
         Self {
             node: observation.node.clone(),
             rule: rule.to_owned(),
@@ -93,7 +94,7 @@ impl NodeSnapshot {
     }
 }
 
-/// One line of a history. Lines of the audit file that are about something else have no `seen`.
+/// One line of an audit log. Lines about other events have no `seen`.
 #[derive(Debug, Deserialize)]
 struct HistoryLine {
     at: Timestamp,
@@ -105,7 +106,10 @@ struct HistoryEvent {
     seen: Option<NodeSnapshot>,
 }
 
-/// The changes in a text, and the number of the first line that can't be read with the reason.
+/// Parses an audit log and returns its node states, sorted by time.
+///
+/// # Errors
+/// A line can't be parsed. The error holds the number of the first such line and the reason.
 pub fn read(text: &str) -> Result<Vec<(Timestamp, NodeSnapshot)>, (usize, String)> {
     let mut changes = Vec::new();
     for (index, line) in text.lines().enumerate() {
@@ -114,13 +118,15 @@ pub fn read(text: &str) -> Result<Vec<(Timestamp, NodeSnapshot)>, (usize, String
         }
         let line: HistoryLine =
             serde_json::from_str(line).map_err(|error| (index + 1, error.to_string()))?;
-        changes.extend(line.event.seen.map(|seen| (line.at, seen)));
+        if let Some(seen) = line.event.seen {
+            changes.push((line.at, seen));
+        }
     }
     changes.sort_by_key(|(at, _)| *at);
     Ok(changes)
 }
 
-/// Something that would have happened.
+/// An action or decision that would have happened.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct SimulatedAction {
     pub at: Timestamp,
@@ -128,8 +134,8 @@ pub struct SimulatedAction {
     pub what: String,
 }
 
-/// Goes through the past with these settings. Every act works at once and changes nothing of what was seen: the past can't be
-/// healed.
+/// Replays the changes with these settings, and returns what healing would have done. Every action
+/// succeeds at once and has no effect on the recorded states.
 pub async fn replay(
     mut settings: HealSettings,
     changes: &[(Timestamp, NodeSnapshot)],
@@ -137,6 +143,7 @@ pub async fn replay(
     let Some((begin, _)) = changes.first() else {
         return Vec::new();
     };
+
     settings.mode = HealMode::Act;
     let step = settings.every.max(SignedDuration::from_secs(1));
     let settings = Arc::new(settings);
@@ -146,8 +153,9 @@ pub async fn replay(
         state: Mutex::new(NodeReplay::new(*begin)),
     });
     let mut healer = Reconciler::new(settings, Arc::clone(&world));
+
     let mut changes = changes.iter().peekable();
-    // What lasts at the end is given an hour to have its consequences.
+    // Continue for an hour after the last change, so that failures that last have their effect.
     let mut left = SignedDuration::from_hours(1);
     while left > SignedDuration::ZERO {
         let now = world.state().now;
@@ -178,7 +186,7 @@ struct NodeReplay {
     nodes: BTreeMap<String, NodeSnapshot>,
     records: BTreeMap<String, NodeIncident>,
     fleet_state: FleetState,
-    /// What held nodes back, as it was reported last.
+    /// The guard that was last reported as blocking, by node.
     held: BTreeMap<String, String>,
     simulated_actions: Vec<SimulatedAction>,
 }
@@ -205,11 +213,11 @@ impl NodeReplay {
             .iter()
             .position(|rule| rule.name == node_snapshot.rule)?;
         let looks = settings.rules[rule].checks.iter().map(|check| {
-            let said = node_snapshot.checks.get(&check.name);
-            let look = said.map_or(CheckResult::Fine, |said| {
-                match said.strip_prefix("broken: ") {
+            let recorded = node_snapshot.checks.get(&check.name);
+            let look = recorded.map_or(CheckResult::Fine, |text| {
+                match text.strip_prefix("broken: ") {
                     Some(why) => CheckResult::Broken(why.to_owned()),
-                    None => CheckResult::Bad(said.trim_start_matches("bad: ").to_owned()),
+                    None => CheckResult::Bad(text.trim_start_matches("bad: ").to_owned()),
                 }
             });
             Some((look, None))
@@ -222,6 +230,7 @@ impl NodeReplay {
             "True" => CheckResult::Fine,
             other => CheckResult::Bad(format!("Ready is {other}")),
         };
+
         Some(NodeReading {
             ready: (ready, None),
             looks: looks.collect(),
@@ -296,6 +305,7 @@ impl Environment for ReplayState {
             healthy: members.filter(|healthy| *healthy).count(),
             learners: 0,
         };
+
         let nodes = state.nodes.values();
         Ok(ClusterReading {
             nodes: nodes
@@ -334,7 +344,8 @@ impl Environment for ReplayState {
                 if let IncidentPhase::NeedsHuman { why } = &record.phase
                     && !reported
                 {
-                    let (at, node) = (state.now, node.to_owned());
+                    let at = state.now;
+                    let node = node.to_owned();
                     let what = format!("needs manual action: {why}");
                     state
                         .simulated_actions
@@ -385,6 +396,7 @@ impl Environment for ReplayState {
                         state.held.remove(&decision.node);
                         continue;
                     };
+
                     let guard = blocked.guard.to_string();
                     let before = state.held.insert(decision.node.clone(), guard.clone());
                     if before.as_ref() != Some(&guard) {
@@ -429,6 +441,7 @@ mod tests {
             line(1, "a", "Unknown"),
             line(12, "a", "True"),
         ];
+
         let changes = read(&lines.join("\n")).expect("a history");
         let simulated_actions = replay(settings, &changes).await;
         let reported: Vec<String> = simulated_actions
@@ -451,11 +464,13 @@ mod tests {
                 "13 return the node to service: Ready: Ready is Unknown",
             ]
         );
+
         let (number, _) = read("{}").expect_err("no line of a history");
         assert_eq!(number, 1);
     }
 
-    /// Its label was changed, or the settings: it stayed out of service, and nobody was notified.
+    /// Regression: after a change of its labels or the settings, a node stayed out of service, and
+    /// nobody was notified.
     #[tokio::test]
     async fn a_node_that_no_rule_is_about_any_more_is_given_back() {
         let settings: HealSettings = serde_json::from_str(SETTINGS).expect("settings");

@@ -1,4 +1,4 @@
-//! Tells what healing does: metrics, the audit file, events on the nodes, alerts and messages.
+//! Reports what healing does, through metrics, the audit log, node events, alerts and messages.
 
 use super::environment::HealingEvent;
 use super::notify::{AuditLog, CheckHealth, FleetMetrics, HealingMetrics, NodeMetrics, Notifier};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Finds a node's object as it was read last, for events.
+/// A function that returns the last known Node of a name, to which events are attached.
 type NodeObjectLookup<'a> = dyn Fn(&str) -> Option<Node> + 'a;
 
 pub struct Reporter {
@@ -22,9 +22,9 @@ pub struct Reporter {
     pub audit: Option<Mutex<AuditLog>>,
     pub event_recorder: Arc<EventRecorder>,
     notifier: Arc<Notifier>,
-    /// A plan is shown to who asked for it, and to nobody else.
+    /// Report nothing. Set for a plan, which is shown only to the user who asked for it.
     quiet: bool,
-    /// What was said of each node last: only changes are reported.
+    /// The last reported summary, by node. Only changes are reported.
     said: Mutex<BTreeMap<String, String>>,
     seen: Mutex<BTreeMap<String, NodeSnapshot>>,
 }
@@ -72,7 +72,7 @@ impl Reporter {
                     ..fleet(round, records, observations, *leads)
                 });
                 self.remember(observations);
-                // Several daemons would say the same, or what isn't true of the one that leads.
+                // Other daemons would repeat the leader's reports, or contradict them.
                 if *leads {
                     self.report_evaluation(round, records, observations, nodes);
                 } else {
@@ -94,7 +94,7 @@ impl Reporter {
                 record,
                 act,
                 ended,
-            } => self.report_action_end(nodes, node, (record, *act), ended),
+            } => self.report_action_end(nodes, node, record, *act, ended),
         }
     }
 
@@ -110,6 +110,7 @@ impl Reporter {
             let text = "more nodes are unhealthy than `brake` allows, so no remediation is started; list them: kopsrun heal status";
             firing.insert((NotifyOccasion::Storm, "fleet".to_owned()), text.to_owned());
         }
+
         for decision in &round.decisions {
             let node = &decision.node;
             let mut summary = decision.verdict.to_string();
@@ -127,11 +128,14 @@ impl Reporter {
                 }
                 _ => {}
             }
-            // Who has paused it knows; a storm and a broken network have their own messages.
+
+            // No alert in these cases: a pause is deliberate, and a storm and a broken network have
+            // their own alerts.
             let is_known = round.storm || decision.paused || decision.blocked.is_empty();
-            if let Some(why) = decision.held_back().filter(|_| !is_known) {
+            if !is_known && let Some(why) = decision.held_back() {
                 firing.insert((NotifyOccasion::NeedsHuman, node.clone()), why);
             }
+
             let record = match &decision.next_action {
                 NextAction::Keep(record) => Some(record),
                 NextAction::Forget => None,
@@ -140,7 +144,8 @@ impl Reporter {
             if let Some(text) = record.and_then(|record| self.notify_step_text(record)) {
                 firing.insert((NotifyOccasion::NeedsHuman, node.clone()), text);
             }
-            // Where something has to be taken back, the end of that is the news.
+
+            // If there are changes to undo, the end of the undo reports the recovery instead.
             if let (NextAction::Forget, Some(record)) = (&decision.next_action, records.get(node)) {
                 let is_recent = jiff::Timestamp::now().duration_since(record.since) < MISSED_FOR;
                 let text = match decision.verdict {
@@ -155,6 +160,7 @@ impl Reporter {
                         .send_news(NotifyOccasion::Recovered, node, text, record.since);
                 }
             }
+
             if record.is_some_and(|record| record.phase == IncidentPhase::Vetoed) {
                 summary = format!(
                     "{summary}; somebody uncordoned the node, so it is left alone until it was healthy once"
@@ -175,16 +181,19 @@ impl Reporter {
                     blocked.guard, blocked.why
                 );
             }
+
             let quiet = decision.verdict == Diagnosis::Well && record.is_none();
             if self.record_if_new(node, if quiet { "" } else { &summary }, false) && !quiet {
                 self.log_and_record_event(nodes, node, "HealSees", &summary, true);
                 self.write(&json!({ "sees": decision.verdict.to_string(), "node": node, "blocked": decision.blocked }));
             }
         }
+
         self.alerts(firing, observations);
     }
 
-    /// From a step `notify` of its rule until the node is well.
+    /// Returns the alert text if a `notify` step of the incident has run and the node is not
+    /// healthy yet.
     fn notify_step_text(&self, record: &NodeIncident) -> Option<String> {
         let done = match record.phase {
             IncidentPhase::Verifying { step, .. } => step + 1,
@@ -196,6 +205,7 @@ impl Reporter {
             .rules
             .iter()
             .find(|rule| rule.name == record.rule)?;
+
         let mut steps = rule.steps.iter().take(done);
         (record.well.is_none() && steps.any(|step| step.remedy.kind() == StepKind::Notify)).then(
             || {
@@ -207,7 +217,7 @@ impl Reporter {
         )
     }
 
-    /// Changes of what is seen, for `heal simulate`.
+    /// Writes each changed node state to the audit log, for `heal simulate`.
     fn remember(&self, observations: &[NodeObservation]) {
         if self.audit.is_none() {
             return;
@@ -223,18 +233,19 @@ impl Reporter {
         }
     }
 
-    /// What is true now is firing, and nothing else.
+    /// Fires the alerts in `now` and resolves the others.
     fn alerts(
         &self,
         now: BTreeMap<(NotifyOccasion, String), String>,
         observations: &[NodeObservation],
     ) {
-        // A check that can't be run on a dead machine isn't mended when the node becomes sick too.
+        // Keep the alert about a broken check while the check stays broken, even if the node has
+        // become unhealthy too, as on a dead machine.
         let is_broken = |node: &str| {
             observations
                 .iter()
-                .filter(|one| one.node == node)
-                .flat_map(|one| &one.findings)
+                .filter(|observation| observation.node == node)
+                .flat_map(|observation| &observation.findings)
                 .any(|finding| matches!(finding.look, CheckResult::Broken(_)))
         };
         let goes_on =
@@ -246,7 +257,8 @@ impl Reporter {
         &self,
         nodes: &NodeObjectLookup<'_>,
         node: &str,
-        (record, act): (&NodeIncident, HealingAction),
+        record: &NodeIncident,
+        act: HealingAction,
         ended: &ActionResult,
     ) {
         let what = self.describe_action(record, act);
@@ -261,9 +273,11 @@ impl Reporter {
                 format!("{what}: stopped because somebody uncordoned the node"),
             ),
         };
+
         self.metrics.count_action(&self.kind(record, act), result);
         self.log_and_record_event(nodes, node, "HealEnded", &text, result != "done");
         self.write(&json!({ "ended": what, "node": node, "result": result, "text": text }));
+
         let occasion = match act {
             HealingAction::Undo if record.phase != IncidentPhase::Vetoed => {
                 NotifyOccasion::Recovered
@@ -283,12 +297,13 @@ impl Reporter {
         kind.map_or_else(|| "undo".to_owned(), |kind| kind.to_string())
     }
 
-    /// An act in words.
+    /// Describes an action for messages.
     pub fn describe_action(&self, record: &NodeIncident, act: HealingAction) -> String {
         describe(&self.settings, record, act)
     }
 
-    /// True once for each new text.
+    /// Stores `text` as the node's last report, and returns true if it differs from the previous
+    /// one. A new text is also logged if `log` is true.
     fn record_if_new(&self, node: &str, text: &str, log: bool) -> bool {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         let last = said.entry(node.to_owned()).or_default();
@@ -302,7 +317,7 @@ impl Reporter {
         changed
     }
 
-    /// In the log, and on the node for whoever describes it.
+    /// Logs the text, and records it as an event on the Node, where `kubectl describe` shows it.
     fn log_and_record_event(
         &self,
         nodes: &NodeObjectLookup<'_>,
@@ -316,8 +331,10 @@ impl Reporter {
         } else {
             tracing::info!(node, "{text}");
         }
+
         let Some(object) = nodes(node) else { return };
-        let (event_recorder, text) = (Arc::clone(&self.event_recorder), text.to_owned());
+        let event_recorder = Arc::clone(&self.event_recorder);
+        let text = text.to_owned();
         tokio::spawn(async move {
             let occurrence = NodeEvent {
                 node: &object,
@@ -340,7 +357,7 @@ impl Reporter {
     }
 }
 
-/// An act in words: `isolate node4`, `restart kubelet`.
+/// Describes an action for messages, such as `isolate the node` or `restart kubelet`.
 pub fn describe(settings: &HealSettings, record: &NodeIncident, act: HealingAction) -> String {
     let rule = settings.rules.iter().find(|rule| rule.name == record.rule);
     match act {
@@ -376,6 +393,7 @@ fn fleet(
         if record.is_some_and(|r| matches!(r.phase, IncidentPhase::NeedsHuman { .. })) {
             fleet.needs_human += 1;
         }
+
         let health = |look: &CheckResult| match look {
             CheckResult::Fine => CheckHealth::Well,
             CheckResult::Bad(_) => CheckHealth::Sick,
@@ -388,6 +406,7 @@ fn fleet(
             checks: checks.collect(),
         };
         fleet.nodes.insert(observation.node.clone(), shown);
+
         for blocked in decision.iter().flat_map(|d| d.blocked.first()) {
             *fleet.blocked.entry(blocked.guard.to_string()).or_default() += 1;
         }

@@ -1,7 +1,9 @@
-//! While the API server is away nothing can be written down, so no node is healed. What may be done even then, where `api_down:
-//! restart-services` asks for it: a service of the control plane that is meant to run, and doesn't, is started.
+//! Restarts control-plane services while the API server is down.
 //!
-//! etcd is left to people: whoever has stopped it may be restoring it.
+//! No state can be stored then, so no node is healed. With `api_down: restart-services`, the daemon
+//! still starts a control-plane service that is enabled but not running.
+//!
+//! etcd is never started: an operator may have stopped it to restore it.
 
 use super::settings::{ApiDown, HealMode, HealSettings};
 use futures::future::join_all;
@@ -16,10 +18,11 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 const EVERY: Duration = Duration::from_secs(5);
-/// For one host, and for the API server, to answer.
+/// Time limit for an answer from a host or from the API server.
 const ANSWER: Duration = Duration::from_secs(8);
 
-/// Prints the container runtimes that are enabled and don't run, and `rests` where any daemon has started a service within ten minutes.
+/// A script that prints the container runtimes that are enabled but not running. It also prints
+/// `rests` if any daemon has restarted a service on the host in the last ten minutes.
 const STOPPED_RUNTIMES: &str = "for u in containerd crio cri-docker docker; do \
     systemctl is-enabled -q $u 2>/dev/null || continue; \
     case $(systemctl is-active $u) in failed|inactive) echo $u ;; esac; done; \
@@ -28,13 +31,14 @@ const STOPPED_RUNTIMES: &str = "for u in containerd crio cri-docker docker; do \
 /// The enabled units of one control-plane node.
 struct PlaneServices {
     remote: RemoteHost,
-    /// Of those that don't run, the one that the others need.
+    /// The stopped unit to start first: the container runtime, the kubelet, or the API server.
     stopped: Option<String>,
     api_server: Option<String>,
     was_restarted: bool,
 }
 
-/// Watches the API servers until it is dropped. Returns at once where the settings don't ask for it.
+/// Watches the API servers until the future is dropped, and restarts services during an outage.
+/// Returns at once if the settings don't ask for that.
 pub async fn restart_api_servers(site: &ClusterSite, settings: &HealSettings) {
     if settings.api_down != ApiDown::RestartServices || settings.mode != HealMode::Act {
         return;
@@ -43,19 +47,21 @@ pub async fn restart_api_servers(site: &ClusterSite, settings: &HealSettings) {
         tracing::warn!("`api_down` has no effect: the inventory has no control-plane node");
         return;
     }
+
     let limit = Duration::try_from(settings.api_down_for).unwrap_or_default();
-    let (mut silent, mut said) = (None, String::new());
+    let mut down_since = None;
+    let mut last_outcome = String::new();
     loop {
         if answers(site).await {
-            silent = None;
-        } else if silent.get_or_insert_with(Instant::now).elapsed() >= limit {
+            down_since = None;
+        } else if down_since.get_or_insert_with(Instant::now).elapsed() >= limit {
             let outcome = match start_one(site).await {
                 Ok(done) => format!("the API server is down: {done}"),
                 Err(why) => format!("the API server is down, and no service was restarted: {why}"),
             };
-            if outcome != said {
+            if outcome != last_outcome {
                 tracing::warn!("{outcome}");
-                said = outcome;
+                last_outcome = outcome;
             }
         }
         sleep(EVERY).await;
@@ -69,7 +75,8 @@ async fn answers(site: &ClusterSite) -> bool {
         .is_ok_and(|outcome| outcome.is_some())
 }
 
-/// What was done, or why nothing is.
+/// Restarts one stopped or hung service. Returns a description of the restart, or as an error the
+/// reason why none was done.
 async fn start_one(site: &ClusterSite) -> Result<String, String> {
     let control_plane_hosts = groups::control_plane_hosts(site);
     let hosts = join_all(
@@ -79,6 +86,7 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
     )
     .await;
     let hosts: Vec<PlaneServices> = hosts.into_iter().flatten().collect();
+
     if hosts.len() * 2 <= control_plane_hosts.len() {
         return Err(
             "at least half of the control-plane nodes are unreachable: the problem may be the controller's own network"
@@ -89,6 +97,7 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
         return Err("a service was already restarted less than ten minutes ago".to_owned());
     }
     check_no_operation(site).await?;
+
     let stopped = |host: &PlaneServices| Some((host.remote.clone(), host.stopped.clone()?));
     let (remote, unit) = match hosts.iter().find_map(stopped) {
         Some(found) => found,
@@ -96,6 +105,7 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
             .await
             .ok_or("no control-plane service is stopped")?,
     };
+
     let script = format!(
         "touch /run/kopsrun-revived; systemctl reset-failed {0} 2>/dev/null; systemctl restart {0}",
         quote(&unit)
@@ -111,35 +121,42 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
     }
 }
 
+/// Reads the state of the control-plane services on a host. Returns `None` if that fails.
 async fn find_stopped_parts(site: &ClusterSite, host: &str) -> Option<PlaneServices> {
-    let look = async {
+    let read_services = async {
         let remote = site.host(host).await.ok()?;
         let (runtimes, machine) =
             tokio::join!(remote.script(STOPPED_RUNTIMES), MachineModel::read(&remote));
-        let (runtimes, machine) = (runtimes.ok()?, machine.ok()?);
+        let runtimes = runtimes.ok()?;
+        let machine = machine.ok()?;
+
         let kubelet = machine
             .kubelet_unit()
             .filter(|unit| unit.is_enabled && !unit.is_active);
         let server = machine
             .component(ComponentKind::ApiServer)
-            .filter(|one| one.is_enabled);
-        let stopped = (runtimes.lines().find(|line| *line != "rests"))
+            .filter(|server| server.is_enabled);
+        let stopped = runtimes
+            .lines()
+            .find(|line| *line != "rests")
             .or(kubelet.map(|unit| unit.name.as_str()))
-            .or_else(|| server.filter(|one| !one.is_active)?.supervisor.unit());
-        let running = server.filter(|one| one.process.is_some());
+            .or_else(|| server.filter(|server| !server.is_active)?.supervisor.unit());
+        let running = server.filter(|server| server.process.is_some());
+
         Some(PlaneServices {
             stopped: stopped.map(str::to_owned),
             api_server: running
-                .and_then(|one| one.supervisor.unit())
+                .and_then(|server| server.supervisor.unit())
                 .map(str::to_owned),
             was_restarted: runtimes.contains("rests"),
             remote,
         })
     };
-    timeout(ANSWER, look).await.ok()?
+    timeout(ANSWER, read_services).await.ok()?
 }
 
-/// A restore stops API servers on purpose. While etcd has no leader they couldn't serve anyway.
+/// Refuses while the cluster lock is held, because a restore stops the API servers on purpose. Also
+/// refuses while etcd has no leader, because they couldn't serve anyway.
 async fn check_no_operation(site: &ClusterSite) -> Result<(), String> {
     let ask = async {
         let (etcd, _) = status::open_within(site, ANSWER / 2)
@@ -161,7 +178,7 @@ async fn check_no_operation(site: &ClusterSite) -> Result<(), String> {
     timeout(ANSWER * 2, ask).await.unwrap_or_else(late)
 }
 
-/// An API server that runs and doesn't answer.
+/// Returns the host and the unit of an API server that is running but doesn't answer, if any.
 async fn find_hung_apiserver(
     site: &ClusterSite,
     hosts: &[PlaneServices],

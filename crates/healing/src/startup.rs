@@ -1,4 +1,4 @@
-//! Puts the daemon together from its settings.
+//! Builds the healing daemon from its settings.
 
 use super::clouds::{self, CloudError, CloudProvider};
 use super::leader_election::{KubeLease, LeaderStatus, LeaseTiming, PendingElection as Candidacy};
@@ -31,22 +31,23 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// Alertmanager repeats what is firing every four hours by default.
+/// The time after which an alert that was not repeated counts as resolved. By default, Alertmanager
+/// repeats firing alerts every four hours.
 const ALERTS: Duration = Duration::from_hours(5);
 
-/// What the daemon is made of, besides its settings.
+/// The inputs of the daemon other than its settings.
 pub struct HealerDependencies {
     pub site: ClusterSite,
     pub kube: KubeClient,
     pub launch: Arc<SpawnCommand>,
     pub notifier: Arc<Notifier>,
-    /// Who this is, for leases and events.
+    /// The identity of this process in leases and events.
     pub holder: LockHolder,
-    /// Tokens of clouds that come from elsewhere than a file.
+    /// Tokens or passwords by cloud name, for the clouds that have no token file.
     pub tokens: BTreeMap<String, Secret<String>>,
-    /// Only this node is healed from here.
+    /// The only node that this process heals, if it is the agent of that node.
     pub own: Option<String>,
-    /// Nothing is done, so nobody has to be chosen.
+    /// True if remediations are only planned, so that no leader election among daemons is needed.
     pub plan_only: bool,
 }
 
@@ -72,7 +73,7 @@ pub enum StartError {
     },
 }
 
-/// A daemon that is ready to heal, and what works beside it.
+/// A daemon that is ready to heal, with its background tasks.
 pub struct StartedHealer {
     pub healer: Reconciler<LiveEnvironment>,
     pub world: Arc<LiveEnvironment>,
@@ -81,12 +82,13 @@ pub struct StartedHealer {
 }
 
 impl StartedHealer {
-    /// Waits until it is known who leads: a single round would otherwise come too early.
+    /// Waits until the leader is known. Otherwise a single pass of the reconcile loop could run
+    /// before the election has a result.
     pub async fn wait_leader_known(&self) {
         self.world.leader_status.wait_known().await;
     }
 
-    /// Gives the lease back.
+    /// Stops the background tasks, which releases the lease. Waits for them for at most 5 seconds.
     pub async fn end(mut self) {
         drop(self.healer);
         self.stop.cancel();
@@ -102,12 +104,14 @@ pub async fn start(
     let settings = Arc::new(settings);
     let stop = CancellationToken::new();
     let mut beside = JoinSet::new();
+
     let election = election(&settings, &parts);
     let leader_status = election.leader_status();
     let cancel = stop.clone();
     beside.spawn(async move { election.run(cancel).await });
     if !parts.plan_only {
-        let (leader_status, cancel) = (leader_status.clone(), stop.clone());
+        let leader_status = leader_status.clone();
+        let cancel = stop.clone();
         beside.spawn(async move {
             let _stopped = cancel
                 .run_until_cancelled(log_leader_changes(&leader_status))
@@ -139,6 +143,7 @@ pub async fn start(
             }
         });
     }
+
     let audit = match &settings.audit {
         Some(path) if !parts.plan_only => Some(AuditLog::open(path)?),
         _ => None,
@@ -149,6 +154,7 @@ pub async fn start(
         namespace: settings.namespace.clone(),
         agent_of: parts.own.clone(),
     };
+
     let may_change_cluster = settings.mode == HealMode::Act && !parts.plan_only;
     let world = Arc::new(LiveEnvironment {
         searched: Mutex::default(),
@@ -189,12 +195,13 @@ pub async fn start(
     })
 }
 
-/// Tells who leads at the moment when that changes, also while nothing can be seen.
+/// Logs each change of leadership as soon as it happens, even while the cluster can't be observed.
 async fn log_leader_changes(leader_status: &LeaderStatus) {
     leader_status.wait_known().await;
     if let Some(other) = leader_status.other_leader() {
         tracing::info!("{other} is the leader; this daemon is on standby");
     }
+
     loop {
         leader_status.wait_elected().await;
         tracing::info!("this daemon is now the leader");
@@ -210,6 +217,7 @@ fn election(settings: &HealSettings, parts: &HealerDependencies) -> Candidacy {
         HealMode::Act => (NAME, ""),
         HealMode::Plan => (PLAN_LEASE, "-plan"),
     };
+
     match settings.election {
         ElectionBackendKind::Kubernetes if !alone => {
             let store = KubeLease {
@@ -230,7 +238,7 @@ fn election(settings: &HealSettings, parts: &HealerDependencies) -> Candidacy {
             )
         }
         _ => {
-            // Each node has an agent of its own, and a plan disturbs nobody.
+            // Each node's agent has its own lock. So has each plan, which must block nobody.
             let of = parts.own.as_deref().unwrap_or(&parts.site.cluster);
             let name = if parts.plan_only {
                 format!("heal-plan-{}", std::process::id())
@@ -255,6 +263,7 @@ async fn clouds(
                     source,
                 }
             })?;
+
         let token = match cloud.token_file() {
             Some(file) => secret(Some(file)).await?,
             None => tokens.get(name).cloned(),
@@ -266,18 +275,19 @@ async fn clouds(
     Ok(opened)
 }
 
-/// Once for the life of a daemon, before it looks for the cluster.
+/// Starts the notifier. Call it once in the life of a daemon, before connecting to the cluster.
 pub async fn start_notifier(wanted: &[NotifySettings]) -> Result<Arc<Notifier>, StartError> {
     let mut subscriptions = Vec::new();
-    for one in wanted {
-        let token = secret(one.token_file.as_deref()).await?;
+    for receiver in wanted {
+        let token = secret(receiver.token_file.as_deref()).await?;
         let target = HttpTarget {
-            url: Secret::new(one.url.clone()),
+            url: Secret::new(receiver.url.clone()),
             login: token.map_or(HttpLogin::None, HttpLogin::Bearer),
             authorities: None,
         };
+
         let webhook = |form| WebhookReceiver::new(&target, form).map(ReportChannel::Webhook);
-        let to = match one.to {
+        let to = match receiver.to {
             ReceiverSettings::Alertmanager => {
                 ReportChannel::Alertmanager(AlertmanagerClient::new(&target)?)
             }
@@ -285,17 +295,18 @@ pub async fn start_notifier(wanted: &[NotifySettings]) -> Result<Arc<Notifier>, 
             ReceiverSettings::Slack => webhook(WebhookFormat::Slack)?,
         };
         subscriptions.push(Subscription {
-            about: one.about.clone(),
+            about: receiver.about.clone(),
             to,
         });
     }
+
     Ok(Arc::new(Notifier::start(
         subscriptions,
         RunMeta::new("heal", &[], Vec::new()).host,
     )))
 }
 
-/// What a file holds, without the line break at its end.
+/// Reads a secret from `file`, without trailing whitespace. Returns `None` if no file is given.
 async fn secret(file: Option<&Path>) -> Result<Option<Secret<String>>, StartError> {
     let Some(path) = file else { return Ok(None) };
     match tokio::fs::read_to_string(path).await {

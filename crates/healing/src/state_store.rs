@@ -1,7 +1,8 @@
-//! Where healing writes down what it does: one ConfigMap, for every daemon and for people with kubectl.
+//! The healing state, stored in one ConfigMap that all daemons share and that kubectl can show.
 //!
-//! An incident orders actions, so it is never read from a Node, whose annotations its kubelet can write. Root on a node has the token of
-//! that node's agent. So each agent has a key of its own in the ConfigMap, which says nothing about other nodes.
+//! An incident triggers actions, so it is never read from a Node, whose annotations its kubelet can
+//! write. Root on a node has the token of that node's agent. Therefore each agent has its own key
+//! in the ConfigMap, and that key can't hold anything about other nodes.
 
 use super::policy::{FleetState, HealingPause, HostHistory, NodeIncident};
 use jiff::Timestamp;
@@ -13,23 +14,24 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// How cordons of healing begin, in the words that kopsrun notes on a node.
+/// The prefix of the reason that kopsrun records on a node when healing cordons it.
 pub const MARK: &str = "healing";
-/// The ConfigMap, and the lease of the leader.
+/// The name of the ConfigMap and of the leader's lease.
 pub const NAME: &str = node::HEALING_CONFIG_MAP;
-/// The lease of the daemons with `mode: plan`. They elect their own leader, so that none of them keeps the others from acting.
+/// The lease of the daemons with `mode: plan`. They elect their own leader, so that they never
+/// block a daemon with `mode: act`.
 pub const PLAN_LEASE: &str = "kopsrun-heal-plan";
 const KEY: &str = node::HEALING_KEY;
-/// The key of an agent is this, and the name of its node.
+/// The prefix of an agent's key in the ConfigMap. The name of the agent's node follows it.
 pub(crate) const AGENT_KEY: &str = "node.";
-/// Agents and people write too, and every write in between makes ours void.
+/// The number of attempts to update the ConfigMap. Agents and operators cause write conflicts.
 const TRIES: usize = 8;
 
 #[derive(Clone)]
 pub struct HealingStateStore {
     pub kube: KubeClient,
     pub namespace: String,
-    /// The node whose agent uses the store. None: a daemon for all nodes, or a person.
+    /// The node whose agent uses the store, or `None` for a cluster-wide daemon or an operator.
     pub agent_of: Option<String>,
 }
 
@@ -39,17 +41,18 @@ pub struct HealingStateStore {
 struct AgentState {
     history: Option<HostHistory>,
     held: Option<String>,
-    /// Only this agent waits for it.
+    /// The last time that this agent saw too many unhealthy nodes. Other agents ignore it.
     storm: Option<Timestamp>,
-    /// The time of the last request of a person that is over. An agent can't remove the request itself.
+    /// The time of the last operator request that has been handled. An agent can't remove the
+    /// request itself.
     answered: Option<Timestamp>,
 }
 
-/// Incidents by node.
+/// Returns the current incidents by node name.
 pub fn records(all: &[Node], fleet_state: &FleetState) -> BTreeMap<String, NodeIncident> {
     let uids: BTreeMap<&str, &str> = all
         .iter()
-        .filter_map(|one| Some((node::name(one), one.metadata.uid.as_deref()?)))
+        .filter_map(|node| Some((node::name(node), node.metadata.uid.as_deref()?)))
         .collect();
     let incidents = fleet_state.slots.iter().filter_map(|(name, slot)| {
         let incident = slot.find_incident(uids.get(name.as_str()).copied())?;
@@ -58,17 +61,17 @@ pub fn records(all: &[Node], fleet_state: &FleetState) -> BTreeMap<String, NodeI
     incidents.collect()
 }
 
-/// Healing, as anybody can find it written down; the daemon needn't run.
+/// The state of healing as stored in the cluster. It can be read while no daemon is running.
 #[derive(Debug, Clone, Serialize)]
 pub struct HealingStatus {
-    /// None: nobody leads by a lease of Kubernetes.
+    /// The current leader, or `None` if no daemon holds the Kubernetes Lease.
     pub leader: Option<String>,
-    /// By node.
+    /// The incidents by node name.
     pub incidents: BTreeMap<String, NodeIncident>,
-    /// Nodes that are sick and not worked on, with the reason.
+    /// The unhealthy nodes that are not being remediated, with the reason.
     pub held: BTreeMap<String, String>,
     pub pauses: Vec<HealingPause>,
-    /// When too much was sick at once, the last time.
+    /// The last time that too many nodes were unhealthy at once.
     pub storm: Option<Timestamp>,
 }
 
@@ -78,20 +81,25 @@ impl HealingStateStore {
         let map = self.kube.config_map(&self.namespace, NAME);
         let (map, all, lease) =
             tokio::try_join!(map, self.kube.nodes(), lease).map_err(store_error)?;
+
         let mut fleet_state = read_with_agents(map.as_ref(), None)?;
         let incidents = records(&all, &fleet_state);
-        // The key of an agent outlives its node.
+        // An agent's key stays in the ConfigMap after its node is deleted.
         fleet_state.held.retain(|name, _| {
-            incidents.contains_key(name) || all.iter().any(|one| node::name(one) == name)
+            incidents.contains_key(name) || all.iter().any(|node| node::name(node) == name)
         });
 
-        // A daemon that was killed stays in the Lease. The clocks may differ a little.
+        // The Lease still names a daemon that was killed. The limit allows for some clock skew.
         let leader = lease.and_then(|lease| {
             let spec = lease.spec?;
             let age = Timestamp::now().duration_since(spec.renew_time?.0);
-            spec.holder_identity
-                .filter(|_| age < jiff::SignedDuration::from_mins(2))
+            if age < jiff::SignedDuration::from_mins(2) {
+                spec.holder_identity
+            } else {
+                None
+            }
         });
+
         Ok(HealingStatus {
             leader: leader.filter(|name| !name.is_empty()),
             incidents,
@@ -101,7 +109,7 @@ impl HealingStateStore {
         })
     }
 
-    /// Returns whether a daemon or an agent has left anything in this namespace.
+    /// Returns whether the healing ConfigMap or the leader's lease exists in this namespace.
     pub async fn is_in_use(&self) -> Result<bool, String> {
         let both = tokio::try_join!(
             self.kube.config_map(&self.namespace, NAME),
@@ -123,7 +131,8 @@ impl HealingStateStore {
         }
     }
 
-    /// Change the ledger as it is now, whoever else changes it.
+    /// Applies `change` to the current state and stores the result. After a write conflict, reads
+    /// the state again and calls `change` again.
     pub async fn update(
         &self,
         change: impl Fn(&mut FleetState) + Send + Sync,
@@ -177,7 +186,8 @@ impl HealingStateStore {
         ))
     }
 
-    /// Write down an incident where `before` is what is written. False: somebody else was there.
+    /// Replaces the incident `before` of the node `name` with `after`. Returns false if the stored
+    /// incident is not `before`, because somebody else has changed it.
     pub async fn write(
         &self,
         name: &str,
@@ -195,7 +205,8 @@ impl HealingStateStore {
         })
         .await?;
 
-        // `kubectl uncordon` leaves our note of the cordon behind. It means nothing then, so a failure here doesn't count.
+        // `kubectl uncordon` leaves our cordon annotation behind. The annotation has no effect
+        // then, so a failure to remove it is not an error.
         if let Some(node) = &node
             && cordoned_by(node).is_none()
             && annotations(node).take_for_own_node().contains_key(CORDON)
@@ -208,7 +219,7 @@ impl HealingStateStore {
 }
 
 impl AgentState {
-    /// The part of `changed` that is about the node `own`.
+    /// Returns the part of `changed` that is about the node `own`.
     fn select(own: &str, mut changed: FleetState, shared: &FleetState) -> Self {
         let answered = match shared.requests.get(own) {
             Some(request) if !changed.requests.contains_key(own) => Some(request.at),
@@ -223,7 +234,8 @@ impl AgentState {
     }
 }
 
-/// The ledger, with what each agent says about its own node. `own`: the node of the agent that reads.
+/// Returns the shared state, merged with the state that each agent reports for its own node. `own`
+/// is the node of the reading agent, or `None` if the reader is not an agent.
 fn read_with_agents(map: Option<&ConfigMap>, own: Option<&str>) -> Result<FleetState, String> {
     let mut fleet_state = read_shared(map)?;
     for (key, text) in map.iter().flat_map(|map| map.data.iter().flatten()) {

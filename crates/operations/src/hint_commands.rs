@@ -1,24 +1,26 @@
-//! The commands in hints, for programs that read `--output json`. A hint is like "to see the nodes: kopsrun status" or "to evict them: --force".
+//! Extracts the commands from hints, for programs that read `--output json`. Examples of hints are
+//! "to see the nodes: kopsrun status" and "to evict them: --force".
 
 use serde::Serialize;
 
-/// What one hint advises to type.
+/// A command that a hint suggests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct HintCommand {
-    /// The place of the hint in its list, from 0. The hint says when the command applies.
+    /// The index of the hint in its list, from 0. The hint's text says when the command applies.
     pub hint: usize,
     /// `kopsrun` and its arguments, without the inventory. Or only options, which are added to the command that gave the hint.
     pub argv: Vec<String>,
 }
 
-/// Only those that can be typed as they stand: none with a placeholder such as `NODE`.
+/// Returns the commands in `hints` that can be run as written, without a placeholder such as
+/// `NODE`.
 pub fn find_commands(hints: &[String]) -> Vec<HintCommand> {
-    let each = hints.iter().enumerate().flat_map(|(hint, text)| {
+    let commands = hints.iter().enumerate().flat_map(|(hint, text)| {
         list_commands(text)
             .into_iter()
             .map(move |argv| HintCommand { hint, argv })
     });
-    each.collect()
+    commands.collect()
 }
 
 fn list_commands(hint: &str) -> Vec<Vec<String>> {
@@ -30,11 +32,11 @@ fn list_commands(hint: &str) -> Vec<Vec<String>> {
         if !purpose.is_empty() && (!is_command || purpose.ends_with(" says")) {
             break;
         }
-        let argv = host::words::split(advice)
-            .ok()
-            .filter(|_| is_command)
-            .unwrap_or_default();
-        if !argv.is_empty() && argv.iter().all(|word| is_literal(word)) {
+        if is_command
+            && let Ok(argv) = host::words::split(advice)
+            && !argv.is_empty()
+            && argv.iter().all(|word| is_literal(word))
+        {
             commands.push(argv);
         }
     }
@@ -52,8 +54,12 @@ mod tests {
 
     #[test]
     fn commands_are_found_unless_they_are_incomplete_or_quoted() {
-        let found =
-            |hint: &str| Vec::from_iter(list_commands(hint).iter().map(|argv| argv.join("|")));
+        let found = |hint: &str| -> Vec<_> {
+            list_commands(hint)
+                .iter()
+                .map(|argv| argv.join("|"))
+                .collect()
+        };
         assert_eq!(
             found("take a backup: kopsrun backup create; then verify it: kopsrun backup drill"),
             ["kopsrun|backup|create", "kopsrun|backup|drill"]

@@ -1,4 +1,5 @@
-//! Cluster operations: what is observed, a plan, steps that can be repeated and undone, and the driver for them.
+//! Cluster operations: observed facts, plans, steps that can be repeated and undone, and their
+//! driver.
 //!
 //! The folders import in one direction: [`reports`], [`ops`], [`steps`], [`tools`], [`facts`], [`engine`].
 //!

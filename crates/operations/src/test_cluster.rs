@@ -1,4 +1,5 @@
-//! A cluster that is only an inventory, for the tests of whole plans. Its connections lead nowhere: a plan never uses them.
+//! A cluster that consists only of an inventory, for the tests of whole plans. Its connections lead
+//! nowhere, because a plan never uses them.
 
 use crate::engine::cluster_site::{ClusterSite, JobDirectory, NoConfirmation};
 use crate::engine::host_variables::HostVariables;
@@ -23,7 +24,8 @@ use std::time::Duration;
 const INVENTORY: &str =
     "[kube_control_plane]\nnode[1:3]\n[etcd]\nnode[1:3]\n[kube_node]\nnode[4:6]\n[spare]\nnode7\n";
 
-/// node1 to node3 have the control plane and etcd, node4 to node6 are workers, node7 is spare. Host `nodeN` has the address 10.0.0.N.
+/// node1 to node3 are control-plane nodes with etcd, node4 to node6 are workers, and node7 is
+/// spare. The host `nodeN` has the address 10.0.0.N.
 pub(crate) struct TestCluster {
     pub(crate) cx: RunContext,
     pub(crate) kube: KubeClient,
@@ -32,9 +34,11 @@ pub(crate) struct TestCluster {
 }
 
 fn make_site(dir: &Path) -> ClusterSite {
-    let (hosts, network) = (dir.join("hosts"), dir.join("network.yml"));
+    let hosts = dir.join("hosts");
+    let network = dir.join("network.yml");
     std::fs::write(&hosts, INVENTORY).expect("written");
     std::fs::write(&network, "kind: DaemonSet").expect("written");
+
     let inventory = Arc::new(Inventory::load(&[hosts]).expect("an inventory"));
     let pool = ConnectionPool::new(ConnectionSettings::new(dir, "root"));
     let variable = move |host: &str, name: &str| match name {
@@ -44,6 +48,7 @@ fn make_site(dir: &Path) -> ClusterSite {
         _ => None,
     };
     let settings = pool.settings().clone();
+
     ClusterSite {
         target: Arc::new(move |host| Ok(ConnectionTarget::resolve(host, &|_| None, &settings)?)),
         variables: HostVariables::new(Arc::new(move |host, name| {
@@ -139,7 +144,7 @@ impl TestCluster {
     }
 }
 
-/// A line for each note, intent and step. `!` is a point of no return.
+/// Renders a plan with one line for each note, intent and step. `!` marks a point of no return.
 pub(crate) fn draw_plan(plan: &OperationPlan) -> String {
     let mut text = format!("{}\n", plan.title);
     for note in &plan.part.notes {
@@ -148,6 +153,7 @@ pub(crate) fn draw_plan(plan: &OperationPlan) -> String {
     for intent in &plan.part.intents {
         writeln!(text, "intent: {}", intent.file).expect("written");
     }
+
     for step in &plan.part.planned {
         let mark = if step.point_of_no_return { '!' } else { ' ' };
         let tolerance = step
@@ -165,14 +171,15 @@ pub(crate) fn draw_plan(plan: &OperationPlan) -> String {
     text
 }
 
-/// Compares with `tests/vectors/plans/NAME.snap`.
+/// Compares a rendered plan with `tests/vectors/plans/NAME.snap`.
 pub(crate) fn assert_plan(name: &str, plan: &str) {
     insta::with_settings!({ snapshot_path => "../../../tests/vectors/plans", prepend_module_to_snapshot => false, omit_expression => true }, {
         insta::assert_snapshot!(name, plan);
     });
 }
 
-/// The members etcd1, etcd2… with the ids 1, 2… `health` has a `+` or a `-` for each. etcd1 leads.
+/// Returns a view with the members etcd1, etcd2… and the ids 1, 2…, led by etcd1. `health` has one
+/// character for each member: `+` for healthy, `-` for unhealthy.
 pub(crate) fn view_of(health: &str) -> ClusterView {
     let member = |(id, sign): (u64, char)| ObservedMember {
         member: EtcdMember {
@@ -196,6 +203,7 @@ pub(crate) fn view_of(health: &str) -> ClusterView {
             },
         },
     };
+
     ClusterView {
         cluster_id: 1,
         members: (1..).zip(health.chars()).map(member).collect(),

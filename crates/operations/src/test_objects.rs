@@ -1,10 +1,10 @@
-//! Nodes, pods and volumes that are made up, for the tests of pure rules.
+//! Made-up nodes, pods and volumes for the tests of pure rules.
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use kopsrun_cluster::kube::{Node, Pod};
 use serde_json::{Value, json};
 
-/// It is Ready, and has 4 GiB.
+/// Returns a Ready node with 4 GiB of memory.
 pub(crate) fn make_node(name: &str, spec: Value) -> Node {
     let node = json!({
         "metadata": { "name": name, "labels": { "kubernetes.io/hostname": name, "topology.kubernetes.io/zone": name } },
@@ -17,7 +17,7 @@ pub(crate) fn make_node(name: &str, spec: Value) -> Node {
     serde_json::from_value(node).expect("a node")
 }
 
-/// A Ready pod of the StatefulSet `app`, with these fields in its spec.
+/// Returns a Ready pod of the StatefulSet `app`, with the fields of `spec`.
 pub(crate) fn make_pod(app: &str, node: &str, mut spec: Value) -> Pod {
     spec["nodeName"] = node.into();
     if spec["containers"].is_null() {
@@ -32,13 +32,13 @@ pub(crate) fn make_pod(app: &str, node: &str, mut spec: Value) -> Pod {
     serde_json::from_value(pod).expect("a pod")
 }
 
-/// The spec of a pod that uses the claim `data`.
+/// Returns the spec of a pod that uses the claim `data`.
 pub(crate) fn use_claim() -> Value {
     json!({ "volumes": [{ "name": "data", "persistentVolumeClaim": { "claimName": "data" } }] })
 }
 
-/// It is bound to the claim `data`, and only for nodes with this label.
-pub(crate) fn make_volume(mut spec: Value, (key, value): (&str, &str)) -> PersistentVolume {
+/// Returns a volume that is bound to the claim `data`, and only for nodes labeled `key=value`.
+pub(crate) fn make_volume(mut spec: Value, key: &str, value: &str) -> PersistentVolume {
     let term = json!({ "matchExpressions": [{ "key": key, "operator": "In", "values": [value] }] });
     spec["nodeAffinity"] = json!({ "required": { "nodeSelectorTerms": [term] } });
     spec["claimRef"] = json!({ "namespace": "default", "name": "data" });

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-/// `1 voter`, `3 voters`. For nouns whose plural ends in s.
+/// Formats a count with its noun: `1 voter`, `3 voters`. The plural only adds an `s`.
 pub fn count_of(count: impl Display, noun: &str) -> String {
     match count.to_string().as_str() {
         "1" => format!("1 {noun}"),
@@ -10,17 +10,21 @@ pub fn count_of(count: impl Display, noun: &str) -> String {
     }
 }
 
-/// `a, b, c`, or the first ten `and 7 more`.
+/// Joins names as `a, b, c`. Shows at most ten, followed by a text such as `and 7 more`.
 pub fn list_some<S: AsRef<str>>(names: impl IntoIterator<Item = S>) -> String {
     let mut names = names.into_iter();
-    let first = Vec::from_iter(names.by_ref().take(10).map(|name| name.as_ref().to_owned()));
+    let first: Vec<_> = names
+        .by_ref()
+        .take(10)
+        .map(|name| name.as_ref().to_owned())
+        .collect();
     match names.count() {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),
     }
 }
 
-/// Of seconds: `0.4 s`, `37 s`, `3 min 20 s`, `2 h 5 min`.
+/// Formats seconds as `0.4 s`, `37 s`, `3 min 20 s` or `2 h 5 min`.
 pub fn format_duration(seconds: f64) -> String {
     let whole = seconds.round() as u64;
     match whole {
@@ -31,10 +35,11 @@ pub fn format_duration(seconds: f64) -> String {
     }
 }
 
-/// The line of a Kubernetes program's log that says why it has ended. An error about a file may quote a key, so long words are left out.
+/// Returns the line of a Kubernetes component's log that says why it exited. An error about a file
+/// may quote a key, so long words that look like one are left out.
 pub(crate) fn describe_last_error(log: &str) -> String {
     let lines = || log.lines().map(str::trim).filter(|line| !line.is_empty());
-    let is_last_word = |line: &&str| {
+    let is_fatal = |line: &&str| {
         [
             "Error: ",
             "command failed",
@@ -46,13 +51,15 @@ pub(crate) fn describe_last_error(log: &str) -> String {
         .iter()
         .any(|words| line.contains(words))
     };
-    let line = lines().rfind(is_last_word).or(lines().next_back());
+    let line = lines().rfind(is_fatal).or(lines().next_back());
     let line = line.unwrap_or("its log is empty");
-    // klog begins with the time and the place in the source.
+
+    // A klog line begins with the time and the source location.
     let line = line
         .split_once(".go:")
         .and_then(|(_, rest)| rest.split_once("] "))
         .map_or(line, |parts| parts.1);
+
     let is_base64 = |c: char| c.is_ascii_alphanumeric() || "+/=".contains(c);
     let keys = line.split(|c| !is_base64(c));
     let keys = keys.filter(|word| {
@@ -60,6 +67,7 @@ pub(crate) fn describe_last_error(log: &str) -> String {
             || word.len() == 32 && !word.contains(['/', '='])
     });
     let line = keys.fold(line.to_owned(), |line, key| line.replace(key, "…"));
+
     line.replace("\"command failed\" err=", "")
         .chars()
         .take(500)

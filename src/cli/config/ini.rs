@@ -1,11 +1,11 @@
-//! ansible.cfg: the INI of Python's configparser, with `;` for comments at the ends of lines.
+//! The syntax of ansible.cfg: the INI format of Python's configparser, with inline `;` comments.
 
 use crate::language::configparser::{self, IniOptions};
 use crate::language::source_location::{Diagnostic, SourceLocation};
 use std::path::Path;
 use std::sync::Arc;
 
-/// One `key = value`; keys in small letters, as configparser has them.
+/// One `key = value` entry. The key is lowercase, as in configparser.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct IniEntry {
     pub section: String,
@@ -13,7 +13,7 @@ pub(crate) struct IniEntry {
     pub value: String,
 }
 
-/// All entries, in order. Lines that are indented deeper go on with the value above them.
+/// Returns all entries in order. A line that is indented deeper continues the value above it.
 pub(crate) fn parse(text: &str, file: &Path) -> Result<Vec<IniEntry>, Diagnostic> {
     let options = IniOptions {
         config_file: true,
@@ -22,6 +22,7 @@ pub(crate) fn parse(text: &str, file: &Path) -> Result<Vec<IniEntry>, Diagnostic
     let ini = configparser::read(text, options).map_err(|error| {
         Diagnostic::new(error.message).at(&SourceLocation::new(&Arc::from(file), error.line, 1))
     })?;
+
     let defaults = ("DEFAULT".to_owned(), ini.defaults().clone());
     let sections = std::iter::once(defaults).chain(ini.sections);
     let entries = sections.flat_map(|(section, entries)| {

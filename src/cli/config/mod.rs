@@ -1,4 +1,5 @@
-//! Settings of ansible.cfg and of ANSIBLE_* variables: found as Ansible finds them, each with its origin.
+//! The settings from ansible.cfg and from `ANSIBLE_*` variables, each with its origin. They are
+//! found in the same way as in Ansible.
 
 pub(crate) mod ini;
 pub(crate) mod table;
@@ -13,7 +14,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use table::{SETTINGS, SettingKind as Type, SettingSpec};
 
-/// Where a value came from.
+/// The source of a setting's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SettingOrigin {
     Default,
@@ -21,7 +22,7 @@ pub(crate) enum SettingOrigin {
     Environment(String),
 }
 
-/// As `ansible-config dump` names origins.
+/// Formats the origin as `ansible-config dump` does.
 impl fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -38,15 +39,15 @@ struct GivenValue {
     origin: SettingOrigin,
 }
 
-/// What was set and has no meaning here.
+/// A setting that is configured, but that kopsrun ignores.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct IgnoredSetting {
     /// `[section] key`, or the name of the variable.
     pub name: String,
     pub origin: SettingOrigin,
-    /// Why it is ignored; none for what is no setting of ansible-core.
+    /// The reason why the setting is ignored, or `None` if it is not a setting of ansible-core.
     pub reason: Option<&'static str>,
-    /// Its name in `ansible-config list`, where it changes what Ansible does with a playbook.
+    /// The name in `ansible-config list`, if the setting changes what Ansible does with a playbook.
     pub meaningful: Option<&'static str>,
 }
 
@@ -63,7 +64,7 @@ pub(crate) struct AnsibleConfig {
 }
 
 impl AnsibleConfig {
-    /// Reads the file that Ansible would read, and the environment, which wins over it.
+    /// Reads the file that Ansible would read, then the environment, which takes precedence.
     pub(crate) fn load(
         environment: &BTreeMap<String, String>,
         directory: &Path,
@@ -84,8 +85,9 @@ impl AnsibleConfig {
         Ok(config)
     }
 
-    /// `$ANSIBLE_CONFIG` (a file, or a directory that holds ansible.cfg), `./ansible.cfg` unless anybody may write the
-    /// directory, `~/.ansible.cfg`, `/etc/ansible/ansible.cfg`: the first that is there.
+    /// Returns the first configuration file that exists: `$ANSIBLE_CONFIG` (a file, or a directory
+    /// with an ansible.cfg), `./ansible.cfg` unless the directory is world-writable,
+    /// `~/.ansible.cfg`, `/etc/ansible/ansible.cfg`.
     fn find(&mut self, environment: &BTreeMap<String, String>) -> Option<PathBuf> {
         let mut candidates = Vec::new();
         if let Some(named) = environment.get("ANSIBLE_CONFIG") {
@@ -96,6 +98,7 @@ impl AnsibleConfig {
                 path
             });
         }
+
         let here = self.directory.join("ansible.cfg");
         let writable = std::fs::metadata(&self.directory)
             .is_ok_and(|meta| meta.permissions().mode() & 0o002 != 0);
@@ -108,6 +111,7 @@ impl AnsibleConfig {
                 self.directory.display()
             ));
         }
+
         candidates.push(self.home.join(".ansible.cfg"));
         candidates.push(PathBuf::from("/etc/ansible/ansible.cfg"));
         candidates.into_iter().find(|path| path.is_file())
@@ -120,6 +124,7 @@ impl AnsibleConfig {
                 format!("{} can't be read: {error}", path.display()),
             )
         })?;
+
         for entry in ini::parse(&text, path)? {
             let key = (entry.section.as_str(), entry.key.as_str());
             let known = table::all().find(|setting| setting.ini.contains(&key));
@@ -135,7 +140,7 @@ impl AnsibleConfig {
 
     fn take_environment(&mut self, environment: &BTreeMap<String, String>) {
         for setting in table::all() {
-            // Of several names the last one that is set wins, as in Ansible.
+            // If several of a setting's variables are set, the last one wins, as in Ansible.
             for name in setting.env {
                 if let Some(text) = environment.get(*name) {
                     let origin = SettingOrigin::Environment((*name).to_owned());
@@ -144,6 +149,7 @@ impl AnsibleConfig {
                 }
             }
         }
+
         for name in environment.keys() {
             if name.trim_start_matches('_').starts_with("ANSIBLE_") && name != "ANSIBLE_CONFIG" {
                 let known = table::all().find(|setting| setting.env.contains(&name.as_str()));
@@ -153,7 +159,7 @@ impl AnsibleConfig {
         }
     }
 
-    /// Lists what was set under this name, unless it is followed.
+    /// Records the setting `name` as ignored, unless kopsrun supports it.
     fn note_ignored(&mut self, known: Option<&SettingSpec>, name: String, origin: &SettingOrigin) {
         let unsupported = match known {
             None => None,
@@ -162,6 +168,7 @@ impl AnsibleConfig {
                 found => found,
             },
         };
+
         self.ignored.push(IgnoredSetting {
             name,
             origin: origin.clone(),
@@ -172,16 +179,17 @@ impl AnsibleConfig {
         });
     }
 
-    /// Values of a wrong type are reported before anything starts.
+    /// Refuses values of the wrong type, so that they are reported before anything starts.
     fn check(&self) -> Result<(), CliFailure> {
         for (name, given) in &self.given {
             let Some(setting) = SETTINGS.iter().find(|setting| setting.name == *name) else {
                 continue;
             };
-            // Nothing is what the default says.
+            // An empty value is valid for every type.
             if given.text.trim().is_empty() {
                 continue;
             }
+
             let wrong = match setting.kind {
                 Type::Integer => given.text.trim().parse::<i64>().is_err(),
                 Type::OneOf(choices) => !choices.contains(&strip_quotes(&given.text)),
@@ -204,7 +212,7 @@ impl AnsibleConfig {
         Ok(())
     }
 
-    /// A value that somebody set; None where the default holds.
+    /// Returns the configured value, or `None` if the default applies.
     pub(crate) fn given_value(&self, name: &str) -> Option<String> {
         let given = self.given.get(name)?;
         Some(strip_quotes(&given.text).to_owned())
@@ -215,12 +223,12 @@ impl AnsibleConfig {
         given.map_or(SettingOrigin::Default, |given| given.origin.clone())
     }
 
-    /// True when a value came from this variable of the environment.
+    /// Returns whether the value of the setting came from this environment variable.
     pub(crate) fn is_from(&self, name: &str, variable: &str) -> bool {
         self.origin(name) == SettingOrigin::Environment(variable.to_owned())
     }
 
-    /// A value, or its default.
+    /// Returns the value of the setting, or its default.
     pub(crate) fn text(&self, name: &str) -> String {
         self.given_value(name).unwrap_or_else(|| {
             if name == "DEFAULT_FORKS" {
@@ -231,17 +239,17 @@ impl AnsibleConfig {
         })
     }
 
-    /// A switch, by Ansible's words for true.
+    /// Returns whether the value is one of the words that Ansible reads as true.
     pub(crate) fn flag(&self, name: &str) -> bool {
         is_true(&self.text(name))
     }
 
-    /// A whole number that somebody set.
+    /// Returns the value or its default as an integer, or `None` if it is empty or not a number.
     pub(crate) fn integer(&self, name: &str) -> Option<i64> {
         self.text(name).trim().parse().ok()
     }
 
-    /// Words between commas.
+    /// Returns the non-empty items of a comma-separated value.
     pub(crate) fn list(&self, name: &str) -> Vec<String> {
         let text = self.text(name);
         let words = text
@@ -250,15 +258,17 @@ impl AnsibleConfig {
         words.filter(|word| !word.is_empty()).collect()
     }
 
-    /// A path, or its default: `~` and `{{CWD}}` resolved; relative ones from the file that names them, or from the
-    /// current directory when a variable does.
+    /// Returns the value or its default as a path, or `None` if it is empty. Expands `~` and
+    /// `{{CWD}}`. A relative path starts at the directory of the configuration file, or at the
+    /// current directory if it comes from a variable.
     pub(crate) fn path(&self, name: &str) -> Option<PathBuf> {
         let text = self.text(name);
         let path = Some(text).filter(|text| !text.is_empty())?;
         Some(self.resolve(&path, &self.base(name)))
     }
 
-    /// Paths, or their default, between colons (`pathspec`) or commas (`pathlist`).
+    /// Returns the paths in the value or its default. They are separated by colons (`pathspec`) or
+    /// by commas (`pathlist`).
     pub(crate) fn paths(&self, name: &str) -> Vec<PathBuf> {
         let separator = match table::find(name).map(|setting| setting.kind) {
             Some(Type::PathList) => ',',
@@ -273,6 +283,7 @@ impl AnsibleConfig {
             .collect()
     }
 
+    /// Returns the directory at which relative paths in this setting start.
     fn base(&self, name: &str) -> PathBuf {
         match self.origin(name) {
             SettingOrigin::File(path) => path.parent().map_or_else(PathBuf::new, Path::to_path_buf),
@@ -280,7 +291,7 @@ impl AnsibleConfig {
         }
     }
 
-    /// A path as it was written, from a directory.
+    /// Expands variables and `~` in a configured path, and resolves it relative to `base`.
     fn resolve(&self, text: &str, base: &Path) -> PathBuf {
         let text = strip_quotes(text).replace("{{CWD}}", &self.directory.to_string_lossy());
         let text = expand(&text, &self.environment);
@@ -301,13 +312,14 @@ impl AnsibleConfig {
     }
 }
 
-/// What follows a leading `{{ ANSIBLE_HOME }}`; settings of Ansible may begin with that.
+/// Returns the text after a leading `{{ ANSIBLE_HOME }}`, with which Ansible's settings may begin.
+/// Returns `None` if there is no such prefix.
 fn strip_home(text: &str) -> Option<&str> {
     let (name, rest) = text.strip_prefix("{{")?.split_once("}}")?;
     (name.trim() == "ANSIBLE_HOME").then_some(rest)
 }
 
-/// Text without the quotation marks around it, which Ansible takes off too.
+/// Removes the quotation marks around `text`, as Ansible does.
 fn strip_quotes(text: &str) -> &str {
     let text = text.trim();
     for mark in ['\'', '"'] {
@@ -321,7 +333,7 @@ fn strip_quotes(text: &str) -> &str {
     text
 }
 
-/// Text with `$NAME` and `${NAME}` replaced; what isn't set stays as it is, as in Python's expandvars.
+/// Expands `$NAME` and `${NAME}`. Unset variables are left unchanged, as in Python's `expandvars`.
 fn expand(text: &str, environment: &BTreeMap<String, String>) -> String {
     let mut expanded = String::new();
     let mut rest = text;
@@ -339,6 +351,7 @@ fn expand(text: &str, environment: &BTreeMap<String, String>) -> String {
                 (&after[..end], end)
             }
         };
+
         match environment.get(name) {
             Some(value) if !name.is_empty() => expanded.push_str(value),
             _ => expanded.push_str(&rest[at..=at + length]),
@@ -349,7 +362,7 @@ fn expand(text: &str, environment: &BTreeMap<String, String>) -> String {
     expanded
 }
 
-/// Ansible's words for true.
+/// Returns whether `text` is one of the words that Ansible reads as true.
 pub(crate) fn is_true(text: &str) -> bool {
     host::parse_boolean(text) == Some(true)
 }

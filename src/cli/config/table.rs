@@ -1,27 +1,27 @@
-//! The settings that mean something here: Ansible's names, where they are written, and their defaults.
+//! The settings that kopsrun supports: their Ansible names, keys, variables and defaults.
 
-/// How a value is read.
+/// The type of a setting's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SettingKind {
     Text,
     Bool,
     Integer,
-    /// Words between commas.
+    /// Comma-separated words.
     List,
     Path,
-    /// Paths between colons.
+    /// Colon-separated paths.
     PathSpec,
-    /// Paths between commas.
+    /// Comma-separated paths.
     PathList,
-    /// A number with a fraction, or a mapping.
+    /// A floating-point number or a mapping.
     Json,
     OneOf(&'static [&'static str]),
 }
 
-/// One setting, under its name in `ansible-config dump`.
+/// The definition of one setting. `name` is its name in `ansible-config dump`.
 pub(crate) struct SettingSpec {
     pub name: &'static str,
-    /// Section and key; of several the last one that is set wins.
+    /// The sections and keys in ansible.cfg. If several are set, the last one wins.
     pub ini: &'static [(&'static str, &'static str)],
     pub env: &'static [&'static str],
     pub kind: SettingKind,
@@ -73,11 +73,12 @@ const CACHES: SettingKind = SettingKind::OneOf(&[
     "community.general.redis",
     "yaml",
     "community.general.yaml",
-    // Ours: Ansible has no such plugin.
+    // Specific to kopsrun: Ansible has no such plugin.
     super::super::run_playbooks::ETCD,
 ]);
 
-/// In order of name. Those marked "For ansible-core" are read by the ansible-core in which Python plugins run.
+/// The supported settings, sorted by name. The ones marked "For ansible-core" are read by the
+/// ansible-core process that runs Python plugins.
 #[rustfmt::skip]
 pub(crate) const SETTINGS: &[SettingSpec] = &[
     setting("ALLOW_BROKEN_CONDITIONALS", &[("defaults", "allow_broken_conditionals")], &["ANSIBLE_ALLOW_BROKEN_CONDITIONALS"], SettingKind::Bool, "True"),
@@ -192,7 +193,7 @@ pub(crate) const SETTINGS: &[SettingSpec] = &[
     setting("show_task_path_on_failure", &[("defaults", "show_task_path_on_failure")], &["ANSIBLE_SHOW_TASK_PATH_ON_FAILURE"], SettingKind::Bool, "False"),
 ];
 
-/// These, and those that aren't followed.
+/// Returns all known settings: the supported ones, then the unsupported ones.
 pub(super) fn all() -> impl Iterator<Item = &'static SettingSpec> {
     let unsupported = super::unsupported::all().map(|setting| setting.spec);
     SETTINGS.iter().chain(unsupported)

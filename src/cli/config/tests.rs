@@ -48,12 +48,15 @@ fn the_file_is_found_in_ansibles_order() {
         ("named/ansible.cfg", "[defaults]\nforks = 9\n"),
     ]);
     assert_eq!(world.load(&[]).integer("DEFAULT_FORKS"), Some(7));
+
     let named = world.path("named").display().to_string();
     let config = world.load(&[("ANSIBLE_CONFIG", &named)]);
     assert_eq!(config.integer("DEFAULT_FORKS"), Some(9));
     assert_eq!(config.file, Some(world.path("named/ansible.cfg")));
+
     std::fs::remove_file(world.path("here/ansible.cfg")).unwrap();
     assert_eq!(world.load(&[]).integer("DEFAULT_FORKS"), Some(8));
+
     let config = world.load(&[("ANSIBLE_FORKS", "11")]);
     assert_eq!(config.integer("DEFAULT_FORKS"), Some(11));
     assert_eq!(
@@ -70,7 +73,8 @@ fn a_directory_that_anybody_may_write_is_no_source() {
     let config = world.load(&[]);
     assert_eq!(config.origin("DEFAULT_FORKS"), SettingOrigin::Default);
     assert!(config.warnings[0].contains("world writable"));
-    // Unless it is named.
+
+    // The file is read if `ANSIBLE_CONFIG` names it explicitly.
     let file = world.path("here/ansible.cfg").display().to_string();
     assert_eq!(
         world
@@ -88,6 +92,7 @@ fn values_have_ansibles_types() {
          inventory_ignore_extensions = ~, .orig,\n  .bak\n[ssh_connection]\nssh_args = '-o A=b' ; why\n",
     )]);
     let config = world.load(&[("ANSIBLE_PRIVATE_KEY_FILE", "keys/id")]);
+
     let here = world.path("here");
     let roles = [
         here.join("roles"),
@@ -143,9 +148,11 @@ fn wrong_values_and_lines_are_faults() {
             .message
             .contains("must be an integer")
     );
+
     std::fs::write(world.path("here/ansible.cfg"), "[defaults]\nforks\n").unwrap();
     let failure = load().unwrap_err();
     assert_eq!(failure.faults[0].place.as_ref().unwrap().line, 2);
+
     std::fs::write(world.path("here/ansible.cfg"), "forks=1\n").unwrap();
     assert!(load().unwrap_err().faults[0].message.contains("[defaults]"));
 }

@@ -1,12 +1,14 @@
-//! Settings of Ansible that kopsrun doesn't follow, each with the reason. Their values are still there for `lookup('config')`.
+//! The Ansible settings that kopsrun ignores, each with the reason. Their values are still
+//! available to `lookup('config')`.
 
 use super::table::SettingKind::{Bool, Integer, Json, List, Path, PathSpec, Text};
 use super::table::{SettingSpec, setting};
 
-/// Reasons, and the settings that each is for.
+/// Groups of settings, each with the reason why kopsrun ignores them.
 type SettingGroups = &'static [(&'static str, &'static [SettingSpec])];
 
-/// These change what Ansible does with a playbook: a run warns when one differs from its default.
+/// Settings that change what Ansible does with a playbook. A run warns if one of them differs from
+/// its default.
 #[rustfmt::skip]
 const WITH_WARNING: SettingGroups = &[
     ("A fixed salt weakens encryption. Every vault gets a random salt.", &[
@@ -56,7 +58,7 @@ const WITH_WARNING: SettingGroups = &[
     ]),
 ];
 
-/// These change only Ansible's own machinery or layout.
+/// Settings that change only Ansible's internals or the layout of its output.
 #[rustfmt::skip]
 const MEANINGLESS: SettingGroups = &[
     ("Use --output to choose another output format.", &[
@@ -216,11 +218,11 @@ const MEANINGLESS: SettingGroups = &[
     ]),
 ];
 
-/// A setting that isn't followed.
+/// A setting that kopsrun ignores.
 pub(super) struct UnsupportedSetting {
     pub spec: &'static SettingSpec,
     pub reason: &'static str,
-    /// Ansible would do something else with a playbook.
+    /// True if the setting changes what Ansible does with a playbook.
     pub changes_meaning: bool,
 }
 

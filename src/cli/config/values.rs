@@ -1,4 +1,5 @@
-//! Settings as values of templates, and which of those that aren't followed differ from their default.
+//! Converts settings to template values, and finds the ignored settings that differ from their
+//! defaults.
 
 use super::table::{self, SettingKind, SettingSpec};
 use super::{AnsibleConfig, IgnoredSetting};
@@ -11,7 +12,7 @@ fn path_value(path: impl AsRef<Path>) -> Value {
 }
 
 impl AnsibleConfig {
-    /// A setting with the type that Ansible gives it.
+    /// Returns the value of a setting, with the type that it has in Ansible.
     pub(crate) fn value(&self, setting: &SettingSpec) -> Value {
         let name = setting.name;
         match setting.kind {
@@ -33,17 +34,19 @@ impl AnsibleConfig {
         }
     }
 
-    /// Every setting under its name, as `lookup('config')` gives it.
+    /// Returns all settings by name, as `lookup('config')` reports them.
     pub(crate) fn values(&self) -> BTreeMap<String, Value> {
         let all = table::all().map(|setting| (setting.name.to_owned(), self.value(setting)));
         let mut values: BTreeMap<String, Value> = all.collect();
         let file = self.file.as_ref().map_or(Value::None, path_value);
         values.insert("CONFIG_FILE".to_owned(), file);
+
         // Options of the default callback that are also global settings.
         for name in ["display_skipped_hosts", "show_custom_stats"] {
             values.insert(name.to_uppercase(), Value::Bool(self.flag(name)));
         }
-        // The plugins that read these have other defaults than the global settings.
+
+        // The global defaults of these settings differ from those of the plugins that read them.
         for (name, default) in [
             ("CACHE_PLUGIN_PREFIX", "ansible_facts"),
             ("DEFAULT_BECOME_FLAGS", ""),
@@ -55,13 +58,13 @@ impl AnsibleConfig {
         values
     }
 
-    /// A switch that somebody set; None where the default holds.
+    /// Returns the configured value of a boolean setting, or `None` if it is unset or empty.
     pub(crate) fn given_flag(&self, name: &str) -> Option<bool> {
         let given = self.given_value(name).filter(|text| !text.is_empty());
         given.map(|_| self.flag(name))
     }
 
-    /// Whether Ansible would do something else with a playbook because of this.
+    /// Returns whether the value of this ignored setting would change how Ansible runs a playbook.
     pub(crate) fn changes_meaning(&self, ignored: &IgnoredSetting) -> bool {
         let Some(setting) = ignored.meaningful.and_then(table::find) else {
             return false;
@@ -72,6 +75,7 @@ impl AnsibleConfig {
         {
             return false;
         }
+
         let mut unset = self.clone();
         unset.given.remove(setting.name);
         unset.value(setting) != self.value(setting)

@@ -1,4 +1,4 @@
-//! `kopsrun access dashboard`: the Kubernetes dashboard on this machine.
+//! `kopsrun access dashboard`: makes the Kubernetes dashboard reachable on the controller.
 
 use super::tunnel::listen;
 use crate::cli::block_on;

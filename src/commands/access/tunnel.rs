@@ -1,4 +1,4 @@
-//! `kopsrun access tunnel`: a way into the cluster for other programs.
+//! `kopsrun access tunnel`: forwards a local port into the cluster for other programs.
 
 use super::kubeconfig;
 use crate::cli::block_on;
@@ -47,6 +47,7 @@ pub(super) fn run(args: &TunnelArgs, context: &CommandContext) -> Result<u8, Cli
             "forwarding 127.0.0.1:{port}, currently through {}\n",
             dialer.host()
         ))?;
+
         let mut access = None;
         if args.end == TunnelTarget::Api {
             let url = format!("https://127.0.0.1:{port}");
@@ -56,6 +57,7 @@ pub(super) fn run(args: &TunnelArgs, context: &CommandContext) -> Result<u8, Cli
             context.print(&format!("export KUBECONFIG={}\n", file.display()))?;
             access = Some(file);
         }
+
         tunnel::forward_connections(listener, dialer, &context.cancel).await;
         if let Some(file) = access {
             std::fs::remove_file(&file).map_err(|error| file_failure(&file, &error.to_string()))?;
@@ -64,7 +66,8 @@ pub(super) fn run(args: &TunnelArgs, context: &CommandContext) -> Result<u8, Cli
     })
 }
 
-/// A port of this machine, for this machine alone; 0: a free one.
+/// Listens on the loopback address, and returns the listener with its port. Port 0 picks a free
+/// one.
 pub(super) async fn listen(port: u16) -> Result<(TcpListener, u16), CliFailure> {
     let listener = TcpListener::bind(("127.0.0.1", port)).await;
     let listener = listener.map_err(|error| {

@@ -1,4 +1,4 @@
-//! `kopsrun backup copy`: sets into the stores, for a store that failed when they were taken.
+//! `kopsrun backup copy`: copies backup sets to the stores, for example after a store has failed.
 
 use super::{begin, describe_copies, set_not_found};
 use crate::cli::block_on;
@@ -38,19 +38,22 @@ pub(super) fn run(args: &CopyBackupArgs, context: &CommandContext) -> Result<u8,
         return Err(CliFailure::new(ExitKind::Input, "no store is configured")
             .hint("use --store, or set the inventory variable kopsrun_stores"));
     }
+
     let sets = args.operation.resolve_sets(&args.sets, context)?;
     let record = begin("backup copy", &args.operation, context)?;
     block_on(context, async {
-        let (mut lines, mut failed) = (Vec::new(), false);
+        let mut lines = Vec::new();
+        let mut failed = false;
         for name in &sets {
             let set = backup_locations::find_set(&places, name, &record).await?;
             let set = set.ok_or_else(|| set_not_found(name))?;
             let copies =
                 backup_locations::copy(&places, &set, args.plain, &record, &context.cancel).await;
-            let (line, well) = describe_copies(&copies);
-            failed |= !well;
+            let (line, is_everywhere) = describe_copies(&copies);
+            failed |= !is_everywhere;
             lines.push(format!("{name}: {line}"));
         }
+
         let (end, exit_code) = if !failed {
             (RunEnd::Done, 0)
         } else {

@@ -1,4 +1,4 @@
-//! `kopsrun backup create`: a complete set.
+//! `kopsrun backup create`: creates a complete backup set.
 
 use super::{begin, finish, hosts};
 use crate::backup::BackupSet;
@@ -51,10 +51,12 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
     let hosts = hosts(&site, &args.operation)?;
     let key = args.encryption.choose_key(&args.operation, context)?;
     let record = begin("backup create", &args.operation, context)?;
+
     block_on(context, async {
         let replaces_key = matches!(key, KeyChoice::New(_))
             && !context.interactive
             && has_sets_of_other_keys(&site).await;
+
         let taken = async {
             let what = backup::CreateBackupOptions {
                 hosts,
@@ -68,6 +70,7 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
             sentence(set, &key)
         })
         .await?;
+
         if code == 0 && replaces_key {
             let file = context.backup_key().identity_file();
             let why = format!(
@@ -82,19 +85,21 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
     })
 }
 
-/// The sign of a job whose key is lost after each run. Sets that another controller has signed can't be read, and count too.
+/// Returns whether a store has encrypted sets. If the key is new, that indicates a job that loses
+/// its key after each run. Unreadable sets count too, such as those that another controller signed.
 async fn has_sets_of_other_keys(site: &ClusterSite) -> bool {
     let listed = backup::backup_locations::list_locations(&site.places()).await;
     let listings = listed.map(|(listings, _)| listings).unwrap_or_default();
     listings
         .iter()
-        .filter(|one| one.store.is_some())
-        .any(|one| {
-            let mut sets = one.found.sets.iter();
-            !one.found.damaged.is_empty() || sets.any(|set| set.manifest.encryption().is_some())
+        .filter(|listing| listing.store.is_some())
+        .any(|listing| {
+            let mut sets = listing.found.sets.iter();
+            !listing.found.damaged.is_empty() || sets.any(|set| set.manifest.encryption().is_some())
         })
 }
 
+/// Describes a new backup set for the final message of the run.
 fn sentence(set: &BackupSet, key: &KeyChoice) -> String {
     let manifest = &set.manifest;
     let size: u64 = manifest.stored.iter().map(|s| s.size).sum();

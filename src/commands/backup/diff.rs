@@ -1,4 +1,4 @@
-//! `kopsrun backup diff` and `backup cat`: what is in snapshots.
+//! `kopsrun backup diff` and `backup cat`: compare and print the contents of etcd snapshots.
 
 use super::find_set;
 use crate::backup::snapshot::history::ObjectKey;
@@ -91,6 +91,7 @@ pub(super) fn diff(args: &DiffSetsArgs, context: &CommandContext) -> Result<u8, 
         .as_ref()
         .map(|name| find_set(&args.operation, name, context))
         .transpose()?;
+
     let mut found = if let Some(second) = &second {
         inspect_backup::diff(&first, second, &args.operation.backup_keys(context)?)?
     } else {
@@ -100,6 +101,7 @@ pub(super) fn diff(args: &DiffSetsArgs, context: &CommandContext) -> Result<u8, 
         })?
     };
     found.retain(|resource, _| args.only.is_empty() || args.only.contains(resource));
+
     match context.format {
         OutputFormat::Json => context.print_json(&json!({
             "first": first.manifest.set, "second": second.map(|set| set.manifest.set), "resources": found,
@@ -117,18 +119,28 @@ fn table(found: &BTreeMap<String, ResourceDifference>, keys: bool) -> String {
     if found.is_empty() {
         return "no differences: the same keys with the same values\n".to_owned();
     }
+
     let mut table = TextTable::new(["RESOURCE", "REMOVED", "ADDED", "CHANGED"]);
-    for (resource, one) in found {
+    for (resource, difference) in found {
         table.row([
             resource.clone(),
-            one.removed.len().to_string(),
-            one.added.len().to_string(),
-            one.changed.len().to_string(),
+            difference.removed.len().to_string(),
+            difference.added.len().to_string(),
+            difference.changed.len().to_string(),
         ]);
     }
+
     let mut text = table.text();
-    for one in found.values().filter(|_| keys) {
-        for (sign, keys) in [('-', &one.removed), ('+', &one.added), ('~', &one.changed)] {
+    if !keys {
+        return text;
+    }
+
+    for difference in found.values() {
+        for (sign, keys) in [
+            ('-', &difference.removed),
+            ('+', &difference.added),
+            ('~', &difference.changed),
+        ] {
             for key in keys {
                 text.push_str(&format!("{sign} {}\n", key.escape_debug()));
             }
@@ -142,10 +154,11 @@ pub(super) fn cat(args: &CatArgs, context: &CommandContext) -> Result<u8, CliFai
     let keys = args.operation.backup_keys(context)?;
     let entry = inspect_backup::cat(&set, &args.key, &keys)?;
     if args.raw {
-        // A reader that went away has had enough.
+        // A closed pipe is not an error: the reader needs no more.
         let _closed = std::io::stdout().lock().write_all(&entry.value);
         return Ok(0);
     }
+
     if let Some(key) = ObjectKey::parse(&entry.key) {
         let selection = ObjectSelection {
             names: vec![format!("{}/{}", key.resource, key.name)],
@@ -153,11 +166,9 @@ pub(super) fn cat(args: &CatArgs, context: &CommandContext) -> Result<u8, CliFai
             is_deleted: false,
             is_exact: true,
         };
-        let (site, programs) = (
-            args.operation.site_or_none(context)?,
-            set_objects::locate_programs(args.programs.as_deref(), context),
-        );
-        match set_objects::print_manifests((&site, &set), &selection, &programs, context) {
+        let site = args.operation.site_or_none(context)?;
+        let programs = set_objects::locate_programs(args.programs.as_deref(), context);
+        match set_objects::print_manifests(&site, &set, &selection, &programs, context) {
             Err(why) if !context.cancel.is_cancelled() => {
                 for fault in why.faults {
                     StderrProgress.warn(
@@ -169,6 +180,7 @@ pub(super) fn cat(args: &CatArgs, context: &CommandContext) -> Result<u8, CliFai
             printed => return printed,
         }
     }
+
     let document = document(&entry);
     match context.format {
         OutputFormat::Json => context.print_json(&document)?,
@@ -181,6 +193,7 @@ pub(super) fn cat(args: &CatArgs, context: &CommandContext) -> Result<u8, CliFai
     Ok(0)
 }
 
+/// Describes an etcd entry as JSON, decoded as far as is possible without an API server.
 fn document(entry: &LatestEntry) -> Json {
     let mut document = json!({
         "key": String::from_utf8_lossy(&entry.key),
@@ -188,6 +201,7 @@ fn document(entry: &LatestEntry) -> Json {
         "created_revision": entry.created,
         "version": entry.version,
     });
+
     if let Some(object) = kube_object::object(&entry.value) {
         document["object"] = json!(object);
         if object.data.is_empty() {
@@ -200,11 +214,13 @@ fn document(entry: &LatestEntry) -> Json {
         }
         return document;
     }
+
     if let Some(how) = encryption_provider(&entry.value) {
         document["encrypted"] = json!(how);
         document["raw"] = json!(STANDARD.encode(&entry.value));
         return document;
     }
+
     // Custom resources are JSON.
     match serde_json::from_slice::<Json>(&entry.value) {
         Ok(value) if value.is_object() => document["object"] = value,
@@ -213,7 +229,7 @@ fn document(entry: &LatestEntry) -> Json {
     document
 }
 
-/// Text as it is, other bytes by their base64.
+/// Returns text as a JSON string, and other bytes as `{"base64": …}`.
 fn text(bytes: &[u8]) -> Json {
     match std::str::from_utf8(bytes) {
         Ok(text) if !text.contains('\0') => json!(text),
@@ -221,7 +237,8 @@ fn text(bytes: &[u8]) -> Json {
     }
 }
 
-/// `aescbc v1 key1` of `k8s:enc:aescbc:v1:key1:…`.
+/// Returns `aescbc v1 key1` for a value that begins with `k8s:enc:aescbc:v1:key1:`, or `None` if
+/// the value is not encrypted.
 fn encryption_provider(value: &[u8]) -> Option<String> {
     let rest = value.strip_prefix(b"k8s:enc:")?;
     let words: Vec<String> = rest

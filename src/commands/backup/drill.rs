@@ -1,4 +1,4 @@
-//! `kopsrun backup drill`: proves that a set can be restored.
+//! `kopsrun backup drill`: verifies that a backup set can be restored.
 
 use super::full_drill::FullDrill;
 use super::{begin, set_not_found};
@@ -69,7 +69,9 @@ pub(super) struct DrillArgs {
 
 pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
-    let name = (args.set.as_ref())
+    let name = args
+        .set
+        .as_ref()
         .map(|name| args.operation.resolve_set(name, context))
         .transpose()?;
     let set = block_on(context, async {
@@ -87,10 +89,14 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         )
         .hint("create one: kopsrun backup create"),
     })?;
+
     let wanted = set_objects::locate_programs(args.programs.as_deref(), context);
-    let inputs = (&set, args.bundle.as_deref());
-    let full = (args.full).then(|| FullDrill::prepare(&site, inputs, &args.operation, context));
+    let bundle = args.bundle.as_deref();
+    let full = args
+        .full
+        .then(|| FullDrill::prepare(&site, &set, bundle, &args.operation, context));
     let full = full.transpose()?;
+
     let record = begin("backup drill", &args.operation, context)?;
     block_on(context, async {
         let name = &set.manifest.set;
@@ -99,15 +105,16 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         } else {
             DrillDepth::ApiServer(&context.cancel)
         };
-        let proven = Box::pin(drill::verify_set(&site, &set, (&wanted, depth), &record)).await;
+        let proven = Box::pin(drill::verify_set(&site, &set, &wanted, depth, &record)).await;
         let proven = match (proven, &full) {
             (Ok(mark), Some(full)) => {
-                let measured = measure_recovery(full, &site, (&set, mark), &record).await;
+                let measured = measure_recovery(full, &site, &set, mark, &record).await;
                 measured.map_err(|why| ("is VERIFIED, but the full drill failed", why))
             }
             (proven, _) => proven.map_err(|why| ("is NOT verified", why)),
         };
         let mut result = proven.map(|mark| sentence(&set, &mark));
+
         if let (Ok(verified), Some(version)) = (&result, args.to) {
             let wait = WaitControl {
                 sink: &record,
@@ -118,6 +125,7 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
                 Err(why) => Err(("is VERIFIED, but the trial start failed", why)),
             };
         }
+
         let (end, exit_code, message, next) = match &result {
             Ok(text) => (RunEnd::Done, 0, text.clone(), Vec::new()),
             Err((state, why)) => (
@@ -145,11 +153,13 @@ fn parse_version(text: &str) -> Result<ReleaseVersion, &'static str> {
     version.ok_or("expected a full version such as v1.35.1")
 }
 
-/// A failure removes an earlier recovery time, but not the verification: it may be the lab's or the bundle's fault.
+/// Runs the full drill, and stores the recovery time in the set's verification. A failure removes
+/// an earlier recovery time, but not the verification: the lab or the bundle may be at fault.
 async fn measure_recovery(
     full: &FullDrill<'_>,
     site: &ClusterSite,
-    (set, mut mark): (&BackupSet, DrillVerification),
+    set: &BackupSet,
+    mut mark: DrillVerification,
     sink: &dyn EventSink,
 ) -> Result<DrillVerification, StepFailure> {
     let measured = full.run(sink).await;
@@ -161,6 +171,7 @@ async fn measure_recovery(
     measured.map(|_| mark)
 }
 
+/// Describes a successful restore drill for the final message of the run.
 fn sentence(set: &BackupSet, mark: &DrillVerification) -> String {
     let hash = if mark.hash_compared {
         "hash matches"
@@ -178,7 +189,8 @@ fn sentence(set: &BackupSet, mark: &DrillVerification) -> String {
     )
 }
 
-/// What was checked beyond etcd's data, to follow the sentence about those.
+/// Describes what the drill checked beyond etcd's data, as a suffix for the sentence about that
+/// data. The text is empty or begins with "; ".
 pub(super) fn describe_depth(set: &BackupSet, mark: &DrillVerification) -> String {
     let mut text = match &mark.api_server {
         None if set.manifest.has_kubernetes() => "; etcd only, no API server read it".to_owned(),
@@ -195,8 +207,10 @@ pub(super) fn describe_depth(set: &BackupSet, mark: &DrillVerification) -> Strin
             }
         ),
     };
+
     if let Some(time) = mark.recovery {
-        let (took, nodes) = (format_duration(time.seconds), count_of(time.nodes, "node"));
+        let took = format_duration(time.seconds);
+        let nodes = count_of(time.nodes, "node");
         let _infallible = write!(text, "; recovery time {took} for {nodes}");
     }
     text

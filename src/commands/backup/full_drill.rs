@@ -1,7 +1,9 @@
-//! `kopsrun backup drill --full`: `kopsrun rebuild` on two machines of the lab, and how long that takes.
+//! `kopsrun backup drill --full`: runs `kopsrun rebuild` on two lab machines, and measures how long
+//! that takes.
 //!
-//! The rebuild is a process of its own, in the lab's network and with its own state: it can't reach the cluster or the stores, and
-//! leaves no trace among the controller's clusters and runs. `lab/drill.sh` has the machines.
+//! The rebuild is a separate process, in the lab's network and with its own state: it can't reach
+//! the cluster or the stores, and leaves no trace among the controller's clusters and runs.
+//! `lab/drill.sh` creates the machines.
 
 use crate::backup::{BackupSet, RecoveryTime};
 use crate::cli::context::CommandContext;
@@ -35,10 +37,11 @@ pub(super) struct FullDrill<'a> {
 }
 
 impl<'a> FullDrill<'a> {
-    /// Refuses before anything is started.
+    /// Checks the requirements of a full drill, so that it is refused before anything is started.
     pub(super) fn prepare(
         site: &ClusterSite,
-        (set, bundle): (&'a BackupSet, Option<&Path>),
+        set: &'a BackupSet,
+        bundle: Option<&Path>,
         operation: &'a OperationArgs,
         context: &'a CommandContext,
     ) -> Result<Self, CliFailure> {
@@ -48,15 +51,20 @@ impl<'a> FullDrill<'a> {
             return Err(refusal(why.to_owned())
                 .hint("run it in a virtual machine that reaches a backup store"));
         }
-        let (name, version) = (&set.manifest.set, &set.manifest.kubernetes_version);
-        let Some(version) = version.as_ref().filter(|_| set.manifest.has_kubernetes()) else {
-            return Err(refusal(format!(
-                "a full drill needs a complete set of a kubeadm cluster, and {name} is not one"
-            ))
-            .hint(format!(
-                "verify it without --full: kopsrun backup drill {name}"
-            )));
+
+        let name = &set.manifest.set;
+        let version = match &set.manifest.kubernetes_version {
+            Some(version) if set.manifest.has_kubernetes() => version,
+            _ => {
+                return Err(refusal(format!(
+                    "a full drill needs a complete set of a kubeadm cluster, and {name} is not one"
+                ))
+                .hint(format!(
+                    "verify it without --full: kopsrun backup drill {name}"
+                )));
+            }
         };
+
         let make = format!("create one on the controller: kopsrun bundle --to {version}");
         let bundle = match bundle {
             Some(path) => Some(context.path(path)),
@@ -69,6 +77,7 @@ impl<'a> FullDrill<'a> {
         let bundle = fs::canonicalize(&bundle).map_err(|error| {
             CliFailure::new(ExitKind::Input, format!("{}: {error}", bundle.display())).hint(&make)
         })?;
+
         let in_set = |host: &str| set.manifest.node(host).is_some();
         Ok(Self {
             hosts: choose_hosts(
@@ -84,11 +93,14 @@ impl<'a> FullDrill<'a> {
         })
     }
 
+    /// Creates the lab, rebuilds the cluster in it, and removes the lab, also after a failure.
     pub(super) async fn run(&self, sink: &dyn EventSink) -> Result<RecoveryTime, StepFailure> {
         let mut machines = self.lab_command();
         machines.arg("_drill").args(&self.hosts);
         let mut machines = machines.spawn().map_err(lab_failure)?;
-        let (input, output) = (machines.stdin.take(), machines.stdout.take());
+        let input = machines.stdin.take();
+        let output = machines.stdout.take();
+
         let future = async {
             let measured = self
                 .context
@@ -100,6 +112,7 @@ impl<'a> FullDrill<'a> {
             measured.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))
         };
         let (measured, ()) = tokio::join!(future, relay_lines(machines.stderr.take(), sink));
+
         let ended = machines.wait().await.map_err(lab_failure)?;
         match measured {
             Ok(_) if !ended.success() => Err(StepFailure::new(
@@ -113,7 +126,8 @@ impl<'a> FullDrill<'a> {
         }
     }
 
-    /// In a process group of its own: Ctrl-C must not interrupt the removal of the lab.
+    /// Returns a command for the lab script. It gets its own process group, because Ctrl-C must not
+    /// interrupt the removal of the lab.
     fn lab_command(&self) -> Command {
         let mut command = Command::new(&self.script);
         command.env("LAB", lab_name()).env("PATH", PATH);
@@ -122,6 +136,8 @@ impl<'a> FullDrill<'a> {
         command
     }
 
+    /// Waits until the lab script prints its directory on `machines`, then runs and times the
+    /// rebuild.
     async fn rebuild(
         &self,
         machines: Option<ChildStdout>,
@@ -140,6 +156,7 @@ impl<'a> FullDrill<'a> {
             return Err(StepFailure::new("the lab's machines could not be created")
                 .hint("see what the lab needs: kopsrun util lab help"));
         }
+
         let mut command = self.rebuild_command(directory).map_err(lab_failure)?;
         let begin = Instant::now();
         let mut rebuild = command.kill_on_drop(true).spawn().map_err(lab_failure)?;
@@ -147,6 +164,7 @@ impl<'a> FullDrill<'a> {
             relay_lines(rebuild.stdout.take(), sink),
             relay_lines(rebuild.stderr.take(), sink)
         );
+
         if rebuild.wait().await.map_err(lab_failure)?.success() {
             Ok(RecoveryTime {
                 at: Timestamp::now(),
@@ -160,9 +178,11 @@ impl<'a> FullDrill<'a> {
         }
     }
 
-    /// `directory` is the home of the rebuild, and goes with the lab.
+    /// Prepares `directory` as the home directory of the rebuild, and returns the command to run.
+    /// The directory is removed with the lab.
     fn rebuild_command(&self, directory: &Path) -> io::Result<Command> {
-        let (name, state) = (&self.set.manifest.set, directory.join("kopsrun"));
+        let name = &self.set.manifest.set;
+        let state = directory.join("kopsrun");
         fs::create_dir_all(state.join("backups"))?;
         symlink(
             fs::canonicalize(&self.set.dir)?,
@@ -174,8 +194,9 @@ impl<'a> FullDrill<'a> {
         )?;
         symlink(self.context.state().join("signing"), state.join("signing"))?;
         symlink(&self.bundle, directory.join("bundle"))?;
+
         let mut command = self.lab_command();
-        // Variables of kopsrun and of Ansible are about the real cluster.
+        // Clear the environment: the variables of kopsrun and Ansible refer to the real cluster.
         command.args(["in", "env", "-i", &format!("PATH={PATH}")]);
         for variable in ["HOME", "XDG_STATE_HOME"] {
             command.arg(format!("{variable}={}", directory.display()));
@@ -188,8 +209,10 @@ impl<'a> FullDrill<'a> {
             "--yes",
             "--isolated",
         ]);
-        // Applications lack their images and volumes here, so to wait for them would only measure the timeout.
+        // Applications lack their images and volumes in the lab, so waiting for them would only
+        // measure the timeout.
         command.arg("--workload-timeout=0");
+
         let identities = self
             .operation
             .identities
@@ -201,11 +224,13 @@ impl<'a> FullDrill<'a> {
                 .arg(option)
                 .arg(std::path::absolute(self.context.path(file))?);
         }
+
         command.current_dir(directory).stdin(Stdio::null());
         Ok(command)
     }
 }
 
+/// Returns the `kube_bundle` of the first control-plane host, or `None` if there is none.
 fn declared_bundle(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
     let Some(host) = groups::control_plane_hosts(site).into_iter().next() else {
         return Ok(None);
@@ -222,7 +247,8 @@ fn lab_failure(error: impl std::fmt::Display) -> StepFailure {
     StepFailure::new(format!("the lab can't be used: {error}"))
 }
 
-/// Old names where there are some: such a node keeps its labels and pods.
+/// Returns the names of the lab's control-plane node and worker node. Names from the set are
+/// preferred, because such a node keeps its labels and pods.
 fn choose_hosts(
     control_plane_hosts: &[String],
     workers: &[String],
@@ -237,8 +263,11 @@ fn choose_hosts(
 }
 
 fn emit_line(sink: &dyn EventSink, text: String) {
-    let (level, host) = (MessageLevel::Info, None);
-    sink.emit(RunEvent::Note { level, text, host });
+    sink.emit(RunEvent::Note {
+        level: MessageLevel::Info,
+        text,
+        host: None,
+    });
 }
 
 async fn relay_lines(stream: Option<impl AsyncRead + Unpin>, sink: &dyn EventSink) {
@@ -258,7 +287,7 @@ mod tests {
 
     #[test]
     fn the_two_machines_get_names_of_the_set() {
-        let names = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
+        let names = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let choose = |control_plane_hosts, workers| {
             choose_hosts(&names(control_plane_hosts), &names(workers), |host| {
                 host != "new"

@@ -1,4 +1,4 @@
-//! `kopsrun backup import`: a snapshot of `etcdctl` or kubespray becomes a backup set.
+//! `kopsrun backup import`: turns a snapshot from `etcdctl` or kubespray into a backup set.
 
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -39,6 +39,7 @@ pub(super) fn run(args: &ImportSnapshotArgs, context: &CommandContext) -> Result
     let set = block_on(context, async {
         Ok(snapshot::import(&site, context.path(&args.file), seal).await?)
     })?;
+
     let name = &set.manifest.set;
     match context.format {
         OutputFormat::Json => context.print_json(&serde_json::json!(set.manifest))?,

@@ -1,4 +1,4 @@
-//! `kopsrun backup list`, `show` and `fetch`: what there is, what is in it, and out with it.
+//! `kopsrun backup list`, `show` and `fetch`: list backup sets, describe one, and extract one.
 
 use super::{find_set, open, report_damaged, set_not_found};
 use crate::backup::manifest::{SetRecipients, SnapshotManifest};
@@ -61,14 +61,14 @@ pub(super) struct FetchBackupArgs {
     operation: OperationArgs,
 }
 
-/// A set, the places where it lies, and where it is proven.
+/// A backup set, the locations that have it, and its verification from any of them.
 struct CatalogueEntry<'a> {
     set: &'a BackupSet,
     places: Vec<&'a str>,
     mark: Option<DrillVerification>,
 }
 
-/// Every set once, the oldest first.
+/// Merges the listings into one entry per backup set, the oldest first.
 fn entries(listings: &[LocationListing]) -> Vec<CatalogueEntry<'_>> {
     let mut entries: Vec<CatalogueEntry<'_>> = Vec::new();
     for location_listing in listings {
@@ -91,7 +91,7 @@ fn entries(listings: &[LocationListing]) -> Vec<CatalogueEntry<'_>> {
     entries
 }
 
-/// The manifest, with the proof of the set and where it lies.
+/// Returns the set's manifest as JSON, with its verification and its locations added.
 fn document(entry: &CatalogueEntry<'_>) -> Result<serde_json::Value, CliFailure> {
     let mut document = serde_json::to_value(&entry.set.manifest).map_err(CliFailure::internal)?;
     document["verified"] = serde_json::to_value(&entry.mark).map_err(CliFailure::internal)?;
@@ -105,6 +105,7 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
         Ok(backup_locations::list_locations(&places).await?)
     })?;
     let entries = entries(&listings);
+
     if context.format == OutputFormat::Json {
         let all: Result<Vec<_>, _> = entries.iter().map(document).collect();
         context.print_json(&all?.into())?;
@@ -112,10 +113,13 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
         let mut report = draw_list(&entries);
         if entries.is_empty()
             && closed.is_empty()
-            && listings.iter().all(|one| one.found.damaged.is_empty())
+            && listings
+                .iter()
+                .all(|listing| listing.found.damaged.is_empty())
         {
             report.line(LineTone::Plain, "no backup sets yet");
         }
+
         let known = crate::backup::KnownClusters::read(&places.here).unwrap_or_default();
         for CatalogueEntry { set, .. } in &entries {
             if let Some((then, now)) =
@@ -130,6 +134,7 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
         }
         context.print_report(&report)?;
     }
+
     drop(entries);
     let damaged = listings
         .into_iter()
@@ -143,6 +148,7 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
     if entries.is_empty() {
         return report;
     }
+
     let mut table = TextTable::new([
         "SET",
         "AGE",
@@ -171,6 +177,7 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
         table.set_tone("STATE", tone);
     }
     report.table(&table);
+
     for manifest in entries.iter().map(|entry| &entry.set.manifest) {
         if manifest
             .gaps
@@ -196,6 +203,7 @@ fn describe_state(set: &BackupSet, mark: &DrillVerification) -> String {
     }
 }
 
+/// Applies `figure` to the set's snapshot. Returns an empty string if the set has no snapshot.
 fn of_snapshot(set: &BackupSet, figure: impl Fn(&SnapshotManifest) -> String) -> String {
     set.manifest
         .snapshot
@@ -210,6 +218,7 @@ pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8
         Ok(backup_locations::list_locations(&places).await?)
     })?;
     let entries = entries(&listings);
+
     let wanted = args.operation.resolve_set(&args.set, context)?;
     let Some(entry) = entries.iter().find(|e| e.set.manifest.set == wanted) else {
         drop(entries);
@@ -220,6 +229,7 @@ pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8
         open(closed)?;
         return Err(set_not_found(&args.set));
     };
+
     match context.format {
         OutputFormat::Json => context.print_json(&document(entry)?)?,
         OutputFormat::Text => {
@@ -229,10 +239,12 @@ pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8
     Ok(0)
 }
 
+/// Builds the text of `backup show`. `here` is the controller's directory of backup sets.
 fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Error> {
     let manifest = &entry.set.manifest;
     let mut out = String::new();
     let line = |out: &mut String, name: &str, value: String| writeln!(out, "{name:<12}{value}");
+
     line(&mut out, "set", manifest.set.clone())?;
     line(&mut out, "taken", manifest.taken.to_string())?;
     for place in &entry.places {
@@ -251,6 +263,7 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
             Some(SetRecipients::Passphrase) => "with a passphrase".to_owned(),
         },
     )?;
+
     if let Some(print) = &manifest.cluster {
         line(&mut out, "cluster", print.etcd_cluster_id.clone())?;
         if let Some(uid) = &print.kube_system_uid {
@@ -263,6 +276,7 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
     if let Some(version) = &manifest.kubernetes_version {
         line(&mut out, "kubernetes", version.clone())?;
     }
+
     if let Some(s) = &manifest.snapshot {
         line(
             &mut out,
@@ -298,6 +312,7 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
             },
         )?;
     }
+
     for node in &manifest.nodes {
         line(
             &mut out,
@@ -317,6 +332,7 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
             line(&mut out, "", format!("for its etcd: {file}"))?;
         }
     }
+
     for gap in &manifest.gaps {
         line(&mut out, "INCOMPLETE", gap.to_string())?;
     }

@@ -1,4 +1,4 @@
-//! `kopsrun backup`: takes backup sets, keeps them, proves them.
+//! `kopsrun backup`: creates, stores and verifies backup sets.
 
 mod copy;
 mod create;
@@ -95,6 +95,7 @@ pub(super) fn run(args: &BackupArgs, context: &CommandContext) -> Result<u8, Cli
     }
 }
 
+/// Runs `backup certs`.
 fn take(args: &BackupCertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     let hosts = hosts(&site, &args.operation)?;
@@ -104,6 +105,7 @@ fn take(args: &BackupCertsArgs, context: &CommandContext) -> Result<u8, CliFailu
         args.paths.clone()
     };
     let key = args.encryption.choose_key(&args.operation, context)?;
+
     let record = begin("backup", &args.operation, context)?;
     block_on(context, async {
         let taken = async {
@@ -122,13 +124,14 @@ fn take(args: &BackupCertsArgs, context: &CommandContext) -> Result<u8, CliFailu
     })
 }
 
-/// Hosts of the inventory that `--limit` leaves; without one that only keeps copies and is no part of the cluster.
+/// Returns the hosts of the inventory that `--limit` selects, except those that only serve as a
+/// store and are not part of the cluster.
 fn hosts(site: &ClusterSite, operation: &OperationArgs) -> Result<Vec<String>, CliFailure> {
     let limit = operation.hosts.limit.as_deref();
     let chosen = site
         .inventory
         .select("all", limit, UnknownNamePolicy::Fault)?;
-    let keeps = |host: &str| {
+    let is_store_only = |host: &str| {
         let store = site.stores.iter().any(|store| store.host() == Some(host));
         store
             && site
@@ -138,10 +141,10 @@ fn hosts(site: &ClusterSite, operation: &OperationArgs) -> Result<Vec<String>, C
                 .all(|group| &**group == "ungrouped")
     };
     let hosts = chosen.hosts.iter().map(ToString::to_string);
-    Ok(hosts.filter(|host| !keeps(host)).collect())
+    Ok(hosts.filter(|host| !is_store_only(host)).collect())
 }
 
-/// The record of a run of `verb`.
+/// Creates the run record for the command `verb`.
 fn begin(
     verb: &str,
     operation: &OperationArgs,
@@ -151,13 +154,14 @@ fn begin(
     run_record::create(verb, &context.typed, &sources, &operation.records, context)
 }
 
-/// The file of a run that says where the set is that it has taken.
+/// Name of the file in the run record that holds the path of the backup set that the run created.
 pub(super) const TAKEN: &str = "set";
-/// A file of the run. It is there when all stores have the set, and its snapshot can be restored, even if some hosts are missing.
+/// Name of a marker file in the run record. It exists if all stores have the set and its snapshot
+/// can be restored, even if some hosts are missing.
 pub(super) const USABLE: &str = "set-is-usable";
 
-/// Copy the new set into the stores, and write the end into the record. A set that lacks nodes or keys, or isn't in every store, is
-/// a failure that leaves something.
+/// Copies the new set to the stores, records the end of the run, and returns the exit code. If the
+/// set lacks nodes or keys, or isn't in every store, the run fails but the set is kept.
 async fn finish(
     context: &CommandContext,
     record: &RecordedRun,
@@ -171,6 +175,7 @@ async fn finish(
             let place = set.dir.display().to_string();
             let kept = record.write_file(TAKEN, place.as_bytes());
             kept.map_err(run_record::unwritable)?;
+
             // A new set is plain only with --plain.
             let is_plain = set.manifest.encryption().is_none();
             let (copies, everywhere) = describe_copies(
@@ -180,6 +185,7 @@ async fn finish(
                 let plain = if is_plain { " --plain" } else { "" };
                 next.push(format!("kopsrun backup copy {}{plain}", set.manifest.set));
             }
+
             let missing = backup::manifest::describe_missing(&set.manifest.missing);
             let mut message = match missing.as_slice() {
                 [] => sentence(set),
@@ -198,6 +204,7 @@ async fn finish(
                     more => format!("{message}; INCOMPLETE: {gap} (and {more} more)"),
                 };
             }
+
             if set.manifest.lacks_keys() {
                 next.push("include the control-plane nodes, or name their encryption configuration: kopsrun backup create --path FILE".to_owned());
             }
@@ -210,6 +217,7 @@ async fn finish(
                     .write_file(USABLE, b"")
                     .map_err(run_record::unwritable)?;
             }
+
             if missing.is_empty() && is_usable {
                 (RunEnd::Done, 0, message)
             } else if !everywhere && context.cancel.is_cancelled() {
@@ -224,6 +232,7 @@ async fn finish(
             (end, exit_code, error.message.clone())
         }
     };
+
     let finished = RunEvent::RunFinished {
         end,
         exit_code,
@@ -236,11 +245,11 @@ async fn finish(
     Ok(exit_code)
 }
 
-/// Where copies are and where not; and whether they are everywhere.
+/// Describes the result of the copy to each store. The flag is true if all copies succeeded.
 fn describe_copies(
     copies: &[(String, Result<CopyOutcome, engine::StepFailure>)],
 ) -> (String, bool) {
-    let well = copies.iter().all(|(_, copied)| copied.is_ok());
+    let is_everywhere = copies.iter().all(|(_, copied)| copied.is_ok());
     let lines: Vec<String> = copies
         .iter()
         .map(|(store, copied)| match copied {
@@ -254,10 +263,10 @@ fn describe_copies(
             }
         })
         .collect();
-    (lines.join("; "), well)
+    (lines.join("; "), is_everywhere)
 }
 
-/// The set of this name; one that is in a store only is brought here.
+/// Finds a backup set by name. A set that is only in a store is first copied to the controller.
 fn find_set(
     operation: &OperationArgs,
     name: &str,
@@ -277,7 +286,8 @@ fn set_not_found(name: &str) -> CliFailure {
         .hint("to use a snapshot file, import it first: kopsrun backup import FILE")
 }
 
-/// Stores that couldn't be looked into, reported after what the others have.
+/// Fails with the errors of the stores that could not be listed, if there are any. Call it after
+/// the results of the other stores are printed.
 fn open(closed: Vec<engine::StepFailure>) -> Result<u8, CliFailure> {
     if closed.is_empty() {
         return Ok(0);
@@ -291,13 +301,15 @@ fn open(closed: Vec<engine::StepFailure>) -> Result<u8, CliFailure> {
     })
 }
 
-/// Sets that can't be read are reported after those that can.
+/// Fails with the errors of the sets that can't be read, if there are any. Call it after the
+/// readable sets are printed.
 fn report_damaged(damaged: Vec<(String, BackupError)>) -> Result<u8, CliFailure> {
     if damaged.is_empty() {
         return Ok(0);
     }
+
     let messages = damaged.into_iter().map(|(name, error)| match error {
-        // It isn't known who has made it.
+        // The set's author is unknown, which is not the same as damage.
         BackupError::Refused { message, hints } => hints
             .into_iter()
             .fold(Diagnostic::new(message), Diagnostic::hint),

@@ -67,6 +67,7 @@ pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u
         monthly: args.keep_monthly,
         verified: args.keep_verified,
     };
+
     block_on(context, async {
         let (all, closed) = prune::plan_prune(&site, &policy).await?;
         show(&all, context)?;
@@ -76,12 +77,13 @@ pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u
         if args.dry_run || nothing {
             return open(closed);
         }
+
         let record = begin("backup prune", &args.operation, context)?;
         let removed = prune::remove(&site, &all, &LockHolder::from_run(record.meta())).await;
         let (end, exit_code, message) = match &removed {
             Ok(places) => {
-                let (well, lines) = describe_removed(places);
-                if well {
+                let (is_all_removed, lines) = describe_removed(places);
+                if is_all_removed {
                     (RunEnd::Done, 0, lines)
                 } else {
                     (RunEnd::Failed, ExitKind::Failed.code(), lines)
@@ -89,6 +91,7 @@ pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u
             }
             Err(why) => (RunEnd::Failed, ExitKind::Failed.code(), why.message.clone()),
         };
+
         let finished = RunEvent::RunFinished {
             end,
             exit_code,
@@ -103,7 +106,8 @@ pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u
     })
 }
 
-/// What went and what was refused, by place; and whether nothing was refused.
+/// Returns whether no removal was refused, and a description of the removed and the refused sets of
+/// each location.
 fn describe_removed(places: &[PruneResult]) -> (bool, String) {
     let mut lines = Vec::new();
     for place in places {
@@ -124,6 +128,7 @@ fn describe_removed(places: &[PruneResult]) -> (bool, String) {
     )
 }
 
+/// Prints for each set in each location whether it is kept or removed, and why.
 fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
     let word = |fate: &RetentionDecision| match fate {
         RetentionDecision::Keep(_) | RetentionDecision::Foreign => "keep",
@@ -155,6 +160,7 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
             )
         })
     });
+
     if context.format == OutputFormat::Json {
         let rows: Vec<_> = rows
             .map(|(set, place, state, fate, why)| {
@@ -163,6 +169,7 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
             .collect();
         return context.print_json(&rows.into());
     }
+
     let mut table = TextTable::new(["SET", "LOCATION", "STATE", "ACTION", "REASON"]);
     for (set, place, state, fate, why) in rows {
         table.row([
@@ -173,6 +180,7 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
             why,
         ]);
     }
+
     let mut text = table.text();
     for pruning in all {
         for (name, _) in &pruning.location_listing.found.damaged {

@@ -1,4 +1,4 @@
-//! `kopsrun backup trust`: whose sets are accepted.
+//! `kopsrun backup trust`: shows and changes which signing keys and backup sets are trusted.
 
 use super::set_not_found;
 use crate::backup::manifest::SetManifest;
@@ -100,6 +100,7 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
                     format!("the manifest of {set} can't be read: {error}"),
                 )
             })?;
+
             let has_key =
                 !args.operation.identities.is_empty() || args.operation.passphrase_file.is_some();
             if has_key && manifest.encryption().is_none() {
@@ -109,6 +110,7 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
                 return Err(CliFailure::new(ExitKind::Refused, why)
                     .hint("if you took it with --plain, run this command without the key"));
             }
+
             signer.trust_set(set, &text).map_err(backup_failure)?;
             if context.format == OutputFormat::Text {
                 let nodes: Vec<&str> = manifest.nodes.iter().map(|n| n.node.as_str()).collect();
@@ -120,15 +122,15 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
             }
         }
     }
-    let (own, mut trusted) = (
-        signer.fingerprint().map_err(backup_failure)?,
-        signer.list_trusted().map_err(backup_failure)?,
-    );
+
+    let own = signer.fingerprint().map_err(backup_failure)?;
+    let mut trusted = signer.list_trusted().map_err(backup_failure)?;
     let named = signer
         .list_named_by_keys()
         .into_iter()
         .filter(|(key, _)| *key != own);
     trusted.extend(named.map(|(key, file)| format!("{key}  named by {}", file.display())));
+
     match context.format {
         OutputFormat::Json => context.print_json(&json!({ "key": own, "trusted": trusted }))?,
         OutputFormat::Text => {

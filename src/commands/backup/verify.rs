@@ -1,4 +1,5 @@
-//! `kopsrun backup verify`: is every file of a set still what was written down, here and in stores?
+//! `kopsrun backup verify`: compares the files of backup sets with their recorded checksums, on the
+//! controller and in the stores.
 
 use super::{open, report_damaged, set_not_found};
 use crate::cli::block_on;
@@ -25,10 +26,10 @@ pub(super) struct VerifyBackupArgs {
     operation: OperationArgs,
 }
 
-/// A set of a place, and what was found.
+/// The result of checking one backup set in one location.
 struct VerifiedSet {
     set: String,
-    /// None: here.
+    /// The name of the store, or `None` for the controller.
     store: Option<String>,
     verdict: SnapshotVerdict,
 }
@@ -38,9 +39,11 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
     let places = args.operation.places(context)?;
     let sets = args.operation.resolve_sets(&args.sets, context)?;
     let wanted = |name: &str| sets.is_empty() || sets.iter().any(|set| set == name);
+
     let (lines, damaged, closed) = block_on(context, async {
         let (listings, mut closed) = backup_locations::list_locations(&places).await?;
-        let (mut lines, mut damaged) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut damaged = Vec::new();
         for location_listing in listings {
             for set in &location_listing.found.sets {
                 if !wanted(&set.manifest.set) {
@@ -75,6 +78,7 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
         }
         Ok((lines, damaged, closed))
     })?;
+
     let known = |name: &String| {
         lines.iter().any(|line| line.set == *name) || damaged.iter().any(|(set, _)| set == name)
     };
@@ -82,6 +86,7 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
         open(closed)?;
         return Err(set_not_found(name));
     }
+
     show(&lines, context)?;
     let bad = lines.iter().any(|line| !line.verdict.wrong.is_empty());
     report_damaged(damaged)?;
@@ -100,6 +105,7 @@ fn show(lines: &[VerifiedSet], context: &CommandContext) -> Result<(), CliFailur
             .collect();
         return context.print_json(&document.into());
     }
+
     for VerifiedSet {
         set,
         store,

@@ -1,4 +1,4 @@
-//! `kopsrun certs check`: do a node's certificates serve a member at its addresses?
+//! `kopsrun certs check`: checks that a node's certificates are valid for its addresses.
 
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -39,9 +39,11 @@ pub(super) fn run(args: &CheckCertsArgs, context: &CommandContext) -> Result<u8,
     if !site.inventory.has_host(&args.node) {
         return Err(CliFailure::unknown_host(&args.node, &site.inventory));
     }
+
     block_on(context, async {
         let check = check_certs::check(&site, &args.node, args.set.as_deref());
         let checked = slow_hosts::with_notice(&site, context, check).await??;
+
         match context.format {
             OutputFormat::Json => {
                 let document = serde_json::to_value(&checked).map_err(CliFailure::internal)?;
@@ -67,6 +69,7 @@ pub(super) fn run(args: &CheckCertsArgs, context: &CommandContext) -> Result<u8,
                 context.print(&text)?;
             }
         }
+
         Ok(if checked.has_problems() {
             ExitKind::Failed.code()
         } else {

@@ -1,4 +1,4 @@
-//! `kopsrun certs diff`: what has changed since a backup.
+//! `kopsrun certs diff`: shows which certificates and keys have changed since a backup.
 
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -35,6 +35,7 @@ pub(super) fn run(args: &DiffCertsArgs, context: &CommandContext) -> Result<u8, 
         .inventory
         .select("all", limit, UnknownNamePolicy::Fault)?;
     let hosts: Vec<String> = chosen.hosts.iter().map(ToString::to_string).collect();
+
     block_on(context, async {
         let compared = check_certs::diff(&site, &hosts, args.set.as_deref()).await?;
         let code = if compared.differences.is_empty() && compared.unread.is_empty() {
@@ -42,6 +43,7 @@ pub(super) fn run(args: &DiffCertsArgs, context: &CommandContext) -> Result<u8, 
         } else {
             ExitKind::Failed.code()
         };
+
         match context.format {
             OutputFormat::Json => {
                 let document = serde_json::to_value(&compared).map_err(CliFailure::internal)?;
@@ -49,12 +51,12 @@ pub(super) fn run(args: &DiffCertsArgs, context: &CommandContext) -> Result<u8, 
             }
             OutputFormat::Text => {
                 let mut text = String::new();
-                for one in &compared.differences {
+                for difference in &compared.differences {
                     text.push_str(&format!(
                         "{}: {}: {}\n",
-                        one.node,
-                        one.path,
-                        one.what.join("; ")
+                        difference.node,
+                        difference.path,
+                        difference.what.join("; ")
                     ));
                 }
                 for cause in list_certs::describe_unread(&compared.unread) {

@@ -1,4 +1,4 @@
-//! `kopsrun certs list`: what there is, how long it lasts, and whether keys fit.
+//! `kopsrun certs list`: lists the certificates, when they expire, and whether their keys match.
 
 use crate::backup::find_certificates::KeyState;
 use crate::cli::block_on;
@@ -36,7 +36,8 @@ The exit code is 2 if:
 - a process still serves an old certificate
 - a node can't be read";
 
-/// The summary names this many certificates that need attention. In a kubeadm cluster all expire on one day.
+/// The most certificates that the summary lists as needing attention. There is a limit because in a
+/// kubeadm cluster all of them expire on the same day.
 const MOST_URGENT: usize = 10;
 
 /// Show when the certificates of all nodes expire
@@ -74,6 +75,7 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
         warning: days(args.warning),
         critical: days(args.critical),
     };
+
     block_on(context, async {
         let read = list_certs::list(&site, &hosts, &args.paths, limits);
         let mut listing = slow_hosts::with_notice(&site, context, read).await?;
@@ -82,6 +84,7 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
         } else {
             0
         };
+
         match context.format {
             OutputFormat::Json => {
                 if args.bad {
@@ -112,6 +115,7 @@ fn draw(listing: &CertificateListing, args: &ListCertsArgs) -> ReportText {
         hidden = shown.len().saturating_sub(MOST_URGENT);
         shown.truncate(MOST_URGENT);
     }
+
     if !shown.is_empty() {
         let mut table = certificate_table(&shown);
         if is_summary {
@@ -126,6 +130,7 @@ fn draw(listing: &CertificateListing, args: &ListCertsArgs) -> ReportText {
             &format!("and {hidden} more: kopsrun certs list --bad"),
         );
     }
+
     report.gap();
     draw_problems(&mut report, listing);
     if !listing.certificates.is_empty() {
@@ -148,12 +153,13 @@ fn describe_state(line: &CertificateLine) -> (LineTone, &'static str) {
     }
 }
 
-/// Each node with its worst state. The node whose certificate expires first comes first.
+/// Builds a table of the nodes with their worst state, ordered by their first expiry.
 fn node_table(listing: &CertificateListing) -> TextTable {
     let mut nodes: IndexMap<&str, Vec<&CertificateLine>> = IndexMap::new();
     for line in &listing.certificates {
         nodes.entry(&line.node).or_default().push(line);
     }
+
     let mut table = TextTable::new(["NODE", "CERTIFICATES", "STATE", "FIRST EXPIRY", "DAYS"]);
     for (node, lines) in nodes {
         let first = lines[0];

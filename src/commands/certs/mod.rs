@@ -1,4 +1,4 @@
-//! `kopsrun certs`: looks at certificates and makes them anew.
+//! `kopsrun certs`: inspects, renews and rotates certificates.
 
 mod check;
 mod diff;

@@ -1,4 +1,4 @@
-//! `kopsrun certs renew`: certificates made anew, one node at a time.
+//! `kopsrun certs renew`: renews certificates, one node at a time.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -75,6 +75,7 @@ pub(super) fn run(args: &RenewCertsArgs, context: &CommandContext) -> Result<u8,
         plan_only: args.plan,
         yes: args.yes,
     };
+
     if args.ca {
         let options = RotateCertsOptions {
             goal: RotationGoal::Extend,
@@ -90,6 +91,7 @@ pub(super) fn run(args: &RenewCertsArgs, context: &CommandContext) -> Result<u8,
         };
         return args.operation.execute(options, mode, &site, context);
     }
+
     let limit = args.operation.hosts.limit.as_deref();
     let chosen = site
         .inventory

@@ -1,4 +1,4 @@
-//! `kopsrun certs rotate`: new CAs and a new service account key.
+//! `kopsrun certs rotate`: replaces the CAs and the service account key.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -93,6 +93,7 @@ pub(super) fn run(args: &RotateCertsArgs, context: &CommandContext) -> Result<u8
         RotationScope::FrontProxy => KeyPurpose::FrontProxy,
         RotationScope::ServiceAccount => KeyPurpose::ServiceAccount,
     };
+
     let options = RotateCertsOptions {
         goal: match (args.commit, args.back) {
             (true, _) => RotationGoal::Commit,
@@ -112,6 +113,7 @@ pub(super) fn run(args: &RotateCertsArgs, context: &CommandContext) -> Result<u8
             ..RollingOptions::default()
         },
     };
+
     args.operation.execute(
         options,
         RunMode {

@@ -1,4 +1,5 @@
-//! `doctor --report`. The file is made of the fields that are listed here, so nothing gets into it by being added elsewhere.
+//! `kopsrun doctor --report`. The report has only the fields that this file lists, so a field that
+//! is added elsewhere can't leak into it.
 
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::journal::{self, RunEvent, RunSummary};
@@ -10,11 +11,12 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 
+/// The number of most recent runs in the report.
 const RUNS: usize = 10;
 /// When one of these checks fails, its message quotes variables: a user, an address, options of ssh.
 const ACCESS_CHECKS: [&str; 3] = ["inventory", "ssh", "root"];
 
-/// Only its owner can read the file. An existing one is not replaced.
+/// Writes the report to a file that only its owner can read. Fails if the file exists.
 pub(super) fn write_report(
     path: &Path,
     site: &ClusterSite,
@@ -44,35 +46,38 @@ fn build_report(site: &ClusterSite, findings: &[DoctorFinding]) -> Json {
             variables.extend(all.keys().map(ToString::to_string));
         }
     }
-    // In an INI file, the last line of a pasted key is the name of a variable.
+    // Drop unusual names: in an INI file, the last line of a pasted key is read as a variable name.
     variables.retain(|name| !name.contains(|c: char| !matches!(c, 'a'..='z' | '0'..='9' | '_')));
-    let closed = findings
-        .iter()
-        .filter(|one| ACCESS_CHECKS.contains(&one.what) && one.state != FindingState::Fine);
-    let mut closed = BTreeSet::from_iter(closed.map(|one| one.about.as_str()));
+
+    let closed = findings.iter().filter(|finding| {
+        ACCESS_CHECKS.contains(&finding.what) && finding.state != FindingState::Fine
+    });
+    let mut closed: BTreeSet<_> = closed.map(|finding| finding.about.as_str()).collect();
     // Findings about the whole cluster repeat why hosts were unreachable.
     if !closed.is_empty() {
         closed.insert(CLUSTER);
     }
-    let findings = findings.iter().map(|one| {
-        let message = (one.what != "fence" && !closed.contains(one.about.as_str()))
-            .then(|| journal::scrub(std::slice::from_ref(&one.message)).concat());
-        json!({ "about": one.about, "what": one.what, "state": one.state, "message": message })
+    let findings = findings.iter().map(|finding| {
+        let message = (finding.what != "fence" && !closed.contains(finding.about.as_str()))
+            .then(|| journal::scrub(std::slice::from_ref(&finding.message)).concat());
+        json!({ "about": finding.about, "what": finding.what, "state": finding.state, "message": message })
     });
+
     let runs = journal::list(&site.runs).unwrap_or_default();
     let runs = runs
         .iter()
         .rev()
         .take(RUNS)
         .map(|run| describe_run(site, run));
+
     json!({
         "kopsrun": env!("CARGO_PKG_VERSION"),
         "controller": [std::env::consts::OS, std::env::consts::ARCH],
         "at": jiff::Timestamp::now(),
         "groups": { "kube_control_plane": groups::control_plane_hosts(site), "etcd": groups::etcd_hosts(site), "kube_node": groups::workers(site) },
         "variables": variables,
-        "findings": Json::from_iter(findings),
-        "runs": Json::from_iter(runs),
+        "findings": findings.collect::<Json>(),
+        "runs": runs.collect::<Json>(),
     })
 }
 
@@ -91,6 +96,6 @@ fn describe_run(site: &ClusterSite, run: &RunSummary) -> Json {
         "command": run.meta.command,
         "plan_only": run.meta.only_plans(),
         "state": run.state.name(),
-        "steps": Json::from_iter(steps),
+        "steps": steps.collect::<Json>(),
     })
 }

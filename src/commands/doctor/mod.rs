@@ -1,4 +1,4 @@
-//! `kopsrun doctor`: is everything there that the other verbs will need?
+//! `kopsrun doctor`: checks that the hosts and the cluster have what the other commands need.
 
 mod bug_report;
 
@@ -48,22 +48,24 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
     block_on(context, async {
         let checks = doctor::run_checks(&site);
         let findings = slow_hosts::with_notice(&site, context, checks).await?;
+
         match context.format {
             OutputFormat::Json => {
-                let each = findings.iter().map(|finding| {
+                let objects = findings.iter().map(|finding| {
                     let mut object = serde_json::json!(finding);
                     object["commands"] = serde_json::json!(
                         crate::operations::hint_commands::find_commands(&finding.advice)
                     );
                     object
                 });
-                context.print_json(&each.collect())?;
+                context.print_json(&objects.collect())?;
             }
             OutputFormat::Text if args.all || context.verbosity > 0 => {
                 context.print_report(&draw(&findings, context.verbosity > 0))?;
             }
             OutputFormat::Text => context.print_report(&draw_short(&findings))?,
         }
+
         if let Some(path) = &args.report {
             bug_report::write_report(&context.absolute_path(path), &site, &findings)?;
             if context.format == OutputFormat::Text {
@@ -73,6 +75,7 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
                 ))?;
             }
         }
+
         let bad = findings
             .iter()
             .any(|finding| finding.state == FindingState::Bad);
@@ -80,21 +83,26 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
     })
 }
 
-/// In at most [`MOST_LINES`]. Hints go before problems do, and each check gives up lines before any check is left out.
+/// Draws the findings in at most [`MOST_LINES`] lines. Hints are dropped before problems, and every
+/// check is shortened before any check is left out.
 fn draw_short(findings: &[DoctorFinding]) -> ReportText {
     let mut report = draw(findings, false);
     if report.lines.len() <= MOST_LINES {
         return report;
     }
+
     let mut head = ReportText::default();
     head.line(LineTone::Plain, &summarize(findings));
     head.line(LineTone::Dim, "not everything is shown; to see it: --all");
     head.gap();
+
     let room = MOST_LINES.saturating_sub(head.lines.len());
-    let problems = findings.iter().filter(|one| one.state > FindingState::Fine);
-    let problems = Vec::from_iter(problems.cloned());
-    for most in [(10, 3), (10, 1), (10, 0), (3, 0), (1, 0)] {
-        report = draw_checks(&problems, false, most);
+    let problems = findings
+        .iter()
+        .filter(|finding| finding.state > FindingState::Fine);
+    let problems: Vec<_> = problems.cloned().collect();
+    for (most_causes, most_hints) in [(10, 3), (10, 1), (10, 0), (3, 0), (1, 0)] {
+        report = draw_checks(&problems, false, most_causes, most_hints);
         if report.lines.len() <= room {
             break;
         }
@@ -104,17 +112,19 @@ fn draw_short(findings: &[DoctorFinding]) -> ReportText {
 }
 
 fn draw(findings: &[DoctorFinding], with_passed: bool) -> ReportText {
-    let mut report = draw_checks(findings, with_passed, (usize::MAX, usize::MAX));
+    let mut report = draw_checks(findings, with_passed, usize::MAX, usize::MAX);
     report.gap();
     report.line(LineTone::Plain, &summarize(findings));
     report
 }
 
-/// Each cause once, with all hosts that have it and its advice below it. The limits are for one check.
+/// Draws each cause once, with all hosts that have it, and the hints below the causes of each
+/// check. `most_causes` and `most_hints` are limits per check.
 fn draw_checks(
     findings: &[DoctorFinding],
     with_passed: bool,
-    (most_causes, most_hints): (usize, usize),
+    most_causes: usize,
+    most_hints: usize,
 ) -> ReportText {
     let mut checks: IndexMap<(&str, bool, FindingState), Vec<&DoctorFinding>> = IndexMap::new();
     for finding in findings {
@@ -127,6 +137,7 @@ fn draw_checks(
             checks.entry(key).or_default().push(finding);
         }
     }
+
     let check_width = checks.keys().map(|(check, ..)| check.len()).max();
     let check_width = check_width.unwrap_or_default().max("hint".len()) + 2;
     let mut report = ReportText::default();
@@ -137,6 +148,7 @@ fn draw_checks(
             FindingState::Warning => (LineTone::ATTENTION, "warning"),
             FindingState::Bad => (LineTone::Bad, "BAD"),
         };
+
         let mut causes = group_by_cause(same_check.iter().map(|f| (&*f.about, &*f.message)));
         let mut more = Vec::new();
         if causes.len() > most_causes {
@@ -157,6 +169,7 @@ fn draw_checks(
             ];
             report.paragraph(lead, LineTone::Plain, &text);
         }
+
         let hints = merge_hints(same_check.iter().flat_map(|finding| &finding.advice));
         for hint in hints.into_iter().take(most_hints) {
             let lead = format!("{:STATE_WIDTH$}{:<check_width$}", "", "hint");
@@ -196,7 +209,7 @@ mod tests {
             advice: vec![format!("repair w{number}")],
         };
         let clocks = (0..2000).map(|number| finding(number, "clock"));
-        let findings = Vec::from_iter(clocks.chain([finding(7, "disk")]));
+        let findings: Vec<_> = clocks.chain([finding(7, "disk")]).collect();
         let text = draw_short(&findings).paint(AnsiPainter { on: false });
         assert!(text.lines().count() <= MOST_LINES, "{text}");
         assert!(

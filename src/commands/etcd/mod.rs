@@ -1,4 +1,4 @@
-//! `kopsrun etcd`: looks at etcd, takes snapshots, changes its members and keeps it small.
+//! `kopsrun etcd`: inspects etcd, takes snapshots, changes its members and frees database space.
 
 pub(super) mod members;
 mod snapshot;

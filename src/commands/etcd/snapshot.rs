@@ -1,4 +1,4 @@
-//! `kopsrun etcd snapshot`: takes one, and reads it back.
+//! `kopsrun etcd snapshot`: takes an etcd snapshot, and reads it back.
 
 use crate::backup::BackupSet;
 use crate::cli::block_on;
@@ -47,6 +47,7 @@ pub(super) fn run(args: &SnapshotArgs, context: &CommandContext) -> Result<u8, C
         &operation.records,
         context,
     )?;
+
     block_on(context, async {
         let taken = async { snapshot::take(&site, &key.encryption(&run)?, &run).await };
         let taken = run_record::stop_at_signal(&site, &run, context, taken).await;
@@ -68,6 +69,7 @@ pub(super) fn run(args: &SnapshotArgs, context: &CommandContext) -> Result<u8, C
     })
 }
 
+/// Describes a new snapshot for the final message of the run.
 fn sentence(set: &BackupSet, key: &KeyChoice) -> String {
     let Some(snapshot) = &set.manifest.snapshot else {
         return set.dir.display().to_string();

@@ -1,4 +1,4 @@
-//! `kopsrun etcd status`: members, leader, health, what can be lost.
+//! `kopsrun etcd status`: shows the members, the leader, their health and the failure tolerance.
 
 use super::tolerance;
 use crate::cli::block_on;
@@ -66,6 +66,7 @@ pub(super) fn run(args: &StatusArgs, context: &CommandContext) -> Result<u8, Cli
         } else {
             None
         };
+
         match context.format {
             OutputFormat::Json => {
                 context.print_json(&to_json(&status, args.failures, hashes.as_ref())?)?;
@@ -81,6 +82,7 @@ pub(super) fn run(args: &StatusArgs, context: &CommandContext) -> Result<u8, Cli
                 context.print_report(&report)?;
             }
         }
+
         let is_healthy = status.view.members.iter().all(ObservedMember::healthy)
             && status.view.alarms.is_empty()
             && status.split.is_none()
@@ -96,7 +98,8 @@ pub(super) fn run(args: &StatusArgs, context: &CommandContext) -> Result<u8, Cli
     })
 }
 
-/// A failure is a part of the result, so that the rest of the status is still shown.
+/// Compares the members' data hashes. A failure is part of the result, so that the rest of the
+/// status is still shown.
 async fn compare_hashes(site: &ClusterSite) -> HashComparison {
     match members::compare_hashes(site).await {
         Ok((revision, same, members)) => HashComparison::Compared {
@@ -172,6 +175,7 @@ fn member_table(view: &ClusterView) -> TextTable {
         "PEER URLS",
         "CLIENT URLS",
     ]);
+
     for seen in &view.members {
         let (version, revision, size) =
             seen.status
@@ -214,6 +218,7 @@ fn draw(status: &EtcdStatus, with_addresses: bool) -> ReportText {
         let text = "this member list is not confirmed by a quorum and may be out of date";
         report.line(LineTone::ATTENTION, text);
     }
+
     let unhealthy = view.members.iter().filter_map(|seen| match &seen.health {
         MemberHealth::Sick { reason } => Some((seen.member.label().to_owned(), reason)),
         _ => None,
@@ -227,9 +232,11 @@ fn draw(status: &EtcdStatus, with_addresses: bool) -> ReportText {
             &format!("no access to etcd through {cause}"),
         );
     }
+
     report.gap();
     let voters = view.voters();
-    let (quorum, spare) = (voters.quorum(), voters.tolerance());
+    let quorum = voters.quorum();
+    let spare = voters.tolerance();
     let healthy = format!(
         "{} of {} healthy",
         voters.healthy,
@@ -255,6 +262,7 @@ fn draw(status: &EtcdStatus, with_addresses: bool) -> ReportText {
             "recover with the least data loss: kopsrun recover",
         );
     }
+
     for alarm in &view.alarms {
         report.line(LineTone::Bad, &format!("ALARM: {alarm}"));
     }
@@ -272,7 +280,7 @@ fn state(seen: &ObservedMember) -> (LineTone, &'static str) {
         (MemberHealth::Healthy { .. }, _) => (LineTone::Good, "healthy"),
         (MemberHealth::Learning, _) => (LineTone::ATTENTION, "learning"),
         (MemberHealth::Unstarted, _) => (LineTone::ATTENTION, "not started"),
-        // It runs, and lacks the others or doesn't keep up.
+        // The member runs, but can't reach the other members or lags behind them.
         (MemberHealth::Sick { .. }, Some(_)) => (LineTone::Bad, "NOT SERVING"),
         (MemberHealth::Sick { .. }, None) => (LineTone::Bad, "DEAD"),
     }

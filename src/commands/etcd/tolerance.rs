@@ -6,7 +6,8 @@ use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
 
-/// The smallest sets of up to `most` healthy voters whose failure costs the quorum.
+/// Returns the smallest sets of up to `most` healthy voters whose failure loses the quorum, each as
+/// `a + b`. The list is empty if there is no such set, or if the quorum is already lost.
 pub(super) fn list_fatal_failures(view: &ClusterView, most: u8) -> Vec<String> {
     let members = view.members.iter();
     let voters = members.filter(|seen| seen.healthy() && !seen.member.learner);
@@ -26,6 +27,7 @@ fn find_fatal_sets(healthy: &[&str], voters: VoterCount, most: usize) -> Vec<Str
             found.push(members);
         }
     }
+
     let smallest = found.iter().map(Vec::len).min().unwrap_or_default();
     found.retain(|set| set.len() == smallest);
     let names = |set: &Vec<usize>| {
@@ -37,14 +39,17 @@ fn find_fatal_sets(healthy: &[&str], voters: VoterCount, most: usize) -> Vec<Str
     found.iter().map(names).filter(|n| !n.is_empty()).collect()
 }
 
-/// Adds nothing if the quorum is lost already.
+/// Adds the failures that lose the quorum, and the failure tolerance after each step of a member
+/// replacement. Adds nothing if the quorum is already lost.
 pub(super) fn draw(report: &mut ReportText, view: &ClusterView, failures: u8) {
     let voters = view.voters();
     if !voters.has_quorum() {
         return;
     }
+
     let describe = |voters: VoterCount| {
-        let (healthy, all) = (voters.healthy, count_of(voters.total, "voter"));
+        let healthy = voters.healthy;
+        let all = count_of(voters.total, "voter");
         let count = format!("{healthy} of {all} healthy, {} needed", voters.quorum());
         match voters.tolerance() {
             ..0 => (LineTone::Bad, format!("{count}: QUORUM IS LOST")),
@@ -52,12 +57,14 @@ pub(super) fn draw(report: &mut ReportText, view: &ClusterView, failures: u8) {
             spare => (LineTone::Good, format!("{count}, {spare} more may fail")),
         }
     };
+
     report.gap();
     let outlook = match list_fatal_failures(view, failures).as_slice() {
         [] => format!("the quorum survives the failure of any {failures} of the healthy members"),
         fatal => format!("the quorum is lost if these fail: {}", fatal.join(", ")),
     };
     report.line(LineTone::Plain, &outlook);
+
     report.line(LineTone::Plain, "after each step of a member replacement:");
     let dead = voters.dead() > 0;
     let mut now = voters;
@@ -91,10 +98,14 @@ mod tests {
                 };
                 for most in 1..=3 {
                     let found = find_fatal_sets(&names[..healthy], voters, most);
-                    // Needed to lose it: one more than may fail.
+                    // The quorum is lost after one failure more than the failure tolerance.
                     let needed = usize::try_from(voters.tolerance() + 1).unwrap_or_default();
-                    let there = (1..=most).contains(&needed);
-                    assert_eq!(!found.is_empty(), there, "{healthy} of {total}, {most}");
+                    let is_expected = (1..=most).contains(&needed);
+                    assert_eq!(
+                        !found.is_empty(),
+                        is_expected,
+                        "{healthy} of {total}, {most}"
+                    );
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! `kopsrun etcd upgrade`: etcd to a newer version, one member at a time.
+//! `kopsrun etcd upgrade`: upgrades etcd to a newer version, one member at a time.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;

@@ -1,4 +1,4 @@
-//! The daemon itself, one round of it, and its reasons.
+//! `kopsrun heal`: runs the daemon or a single reconcile loop, and explains its decisions.
 
 use super::{HealAgentArgs, HealExplainArgs, HealRunArgs};
 use crate::cli::block_on;
@@ -30,14 +30,23 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Names of DigitalOcean's token and cluster in the environment: the seed systems have both spellings.
+/// Environment variables for DigitalOcean's token and, below, its cluster ID. Digital Mobius has
+/// both spellings.
 const TOKENS: [&str; 2] = ["DIGITALOCEAN_TOKEN", "DIGITAL_OCEAN_TOKEN"];
 const CLUSTERS: [&str; 2] = ["DIGITALOCEAN_CLUSTER_ID", "DIGITAL_OCEAN_CLUSTER_ID"];
 const PASSWORDS: [&str; 2] = ["OS_PASSWORD", "OS_APPLICATION_CREDENTIAL_SECRET"];
-/// A lease of a daemon that has died is respected for 20 s.
+/// Timeout for learning who the leader is. The lease of a dead daemon stays valid for 20 s.
 const SETTLED: Duration = Duration::from_secs(45);
-/// Between two tries to reach the cluster when the daemon starts.
+/// Pause between two attempts to reach the cluster when the daemon starts.
 const AGAIN: Duration = Duration::from_secs(5);
+
+/// Limits on what a healer may do.
+struct HealerScope {
+    /// The only node to heal, or `None` for all nodes.
+    own: Option<String>,
+    /// True if the healer only evaluates, and changes nothing.
+    plan_only: bool,
+}
 
 pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let Some(config) = &args.config else {
@@ -50,6 +59,7 @@ pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, Cl
     if args.plan {
         return plan(settings, &args.operation, context);
     }
+
     log(context);
     let site = args.operation.site_or_none(context)?;
     block_on(context, async {
@@ -57,12 +67,14 @@ pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, Cl
             heal_beside(settings, &site, &args.operation, None, None, context).await?;
             return Ok(0);
         }
+
         let mut started = open(settings, &site, &args.operation, None, false, context).await?;
         let settled = tokio::time::timeout(SETTLED, started.wait_leader_known()).await;
         if settled.is_err() {
             let why = "cannot determine the leader: the API server does not answer";
             return Err(CliFailure::new(ExitKind::Failed, why));
         }
+
         let code = match started.healer.reconcile_once().await {
             Some(_) => 0,
             None => ExitKind::Failed.code(),
@@ -76,7 +88,7 @@ pub(super) fn agent(args: &HealAgentArgs, context: &CommandContext) -> Result<u8
     let settings = read(&args.config, context)?;
     log(context);
     let mut operation = args.operation.clone();
-    // Its own machine is reached without SSH.
+    // The agent reaches its own machine without SSH.
     operation.hosts.inventory = vec![format!("{},", args.node).into()];
     operation.connection.connection = Some("local".to_owned());
     let site = operation.site(context)?;
@@ -87,6 +99,7 @@ pub(super) fn agent(args: &HealAgentArgs, context: &CommandContext) -> Result<u8
     })
 }
 
+/// Reads the settings file. A DigitalOcean cloud without `cluster` gets it from the environment.
 pub(crate) fn read(path: &Path, context: &CommandContext) -> Result<HealSettings, CliFailure> {
     let file = context.path(path);
     let text = fs::read_to_string(&file).map_err(|error| {
@@ -107,12 +120,14 @@ pub(crate) fn read(path: &Path, context: &CommandContext) -> Result<HealSettings
     Ok(settings)
 }
 
+/// Returns the value of the first of these environment variables that is set.
 fn first(names: &[&str], context: &CommandContext) -> Option<String> {
     let mut values = names.iter().filter_map(|name| context.variable(name));
     values.next().map(str::to_owned)
 }
 
-/// Heal until cancelled, also beside other work. `own`: only this node.
+/// Heals until cancelled, and can run concurrently with other work. If `own` is set, only that node
+/// is healed.
 pub(crate) async fn heal_beside(
     settings: HealSettings,
     site: &ClusterSite,
@@ -122,12 +137,13 @@ pub(crate) async fn heal_beside(
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
     tokio::select! {
-        // It ends only where nothing is to be revived.
+        // `restart_api_servers` returns only if it has nothing to do, which must not stop healing.
         () = async { restart_api_servers(site, &settings).await; std::future::pending().await } => Ok(()),
         ended = heal(&settings, site, operation, own, evaluations, context) => ended,
     }
 }
 
+/// Runs the healer until cancelled, and starts it again whenever it has lost the cluster.
 async fn heal(
     settings: &HealSettings,
     site: &ClusterSite,
@@ -136,14 +152,16 @@ async fn heal(
     evaluations: Option<&EvaluationSender>,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
-    let (mut has_run, notifier) = (false, open_notifier(&settings.notify).await?);
+    let mut has_run = false;
+    let notifier = open_notifier(&settings.notify).await?;
     loop {
-        let (settings, own) = (settings.clone(), own.clone());
+        let settings = settings.clone();
+        let own = own.clone();
         let mut started =
-            match start_with_retries(settings, site, operation, (own, &notifier), context).await {
+            match start_with_retries(settings, site, operation, own, &notifier, context).await {
                 Ok(Some(started)) => started,
                 Ok(None) => return Ok(()),
-                // What was right once will be again: a port is in use for a moment, or a disk is full.
+                // It has started before, so the cause is temporary: a port in use, or a full disk.
                 Err(why) if has_run => {
                     let first_fault = why.faults.first().map(|fault| fault.message.clone());
                     tracing::error!(
@@ -156,6 +174,7 @@ async fn heal(
                 }
                 Err(why) => return Err(why),
             };
+
         has_run = true;
         started.healer.evaluations = evaluations.cloned();
         started.healer.run(&context.cancel).await;
@@ -167,7 +186,7 @@ async fn heal(
     }
 }
 
-/// A daemon's log goes to standard error: a line for people, or an object for machines.
+/// Sends the daemon's log to standard error, as lines of text or as JSON objects.
 pub(crate) fn log(context: &CommandContext) {
     let level = match context.verbosity {
         0 => "kopsrun=info",
@@ -185,17 +204,20 @@ pub(crate) fn log(context: &CommandContext) {
     };
 }
 
-/// The cluster may be what is unhealthy: a daemon waits for it.
+/// Starts the healer once the cluster is reachable: it may be down, so the daemon waits for it.
+/// Returns `None` if cancelled first.
 async fn start_with_retries(
     settings: HealSettings,
     site: &ClusterSite,
     operation: &OperationArgs,
-    (own, notifier): (Option<String>, &Arc<Notifier>),
+    own: Option<String>,
+    notifier: &Arc<Notifier>,
     context: &CommandContext,
 ) -> Result<Option<StartedHealer>, CliFailure> {
     if settings.mode == HealMode::Plan {
         tracing::warn!("plan mode: nothing is healed until you set `mode: act` in the settings");
     }
+
     loop {
         let kube = tokio::select! {
             kube = kube(site) => kube,
@@ -203,15 +225,11 @@ async fn start_with_retries(
         };
         match kube {
             Ok(kube) => {
-                let parts = parts(
-                    site,
-                    kube,
-                    operation,
-                    (own, notifier),
-                    false,
-                    &settings,
-                    context,
-                )?;
+                let scope = HealerScope {
+                    own,
+                    plan_only: false,
+                };
+                let parts = parts(site, kube, operation, scope, notifier, &settings, context)?;
                 return start_healer(settings, parts).await.map(Some);
             }
             Err(why) => {
@@ -223,6 +241,7 @@ async fn start_with_retries(
                 notifier.note_outage();
             }
         }
+
         tokio::select! {
             () = tokio::time::sleep(AGAIN) => {}
             () = context.cancel.cancelled() => return Ok(None),
@@ -230,6 +249,7 @@ async fn start_with_retries(
     }
 }
 
+/// Starts the healer. Fails at once if the cluster is unreachable.
 async fn open(
     settings: HealSettings,
     site: &ClusterSite,
@@ -240,15 +260,8 @@ async fn open(
 ) -> Result<StartedHealer, CliFailure> {
     let kube = kube(site).await?;
     let notifier = open_notifier(if plan_only { &[] } else { &settings.notify }).await?;
-    let parts = parts(
-        site,
-        kube,
-        operation,
-        (own, &notifier),
-        plan_only,
-        &settings,
-        context,
-    )?;
+    let scope = HealerScope { own, plan_only };
+    let parts = parts(site, kube, operation, scope, &notifier, &settings, context)?;
     start_healer(settings, parts).await
 }
 
@@ -265,7 +278,8 @@ async fn start_healer(
     started.map_err(|error| CliFailure::new(ExitKind::Input, error.to_string()))
 }
 
-/// Through the control plane's hosts, with a kubeconfig, or as a pod of the cluster.
+/// Connects to the API server: through the control-plane hosts, with a kubeconfig, or as a pod of
+/// the cluster.
 pub(super) async fn kube(site: &ClusterSite) -> Result<KubeClient, CliFailure> {
     if site.kubeconfig.is_some() || !groups::control_plane_hosts(site).is_empty() {
         return Ok(node::open(site).await?);
@@ -279,12 +293,13 @@ pub(super) async fn kube(site: &ClusterSite) -> Result<KubeClient, CliFailure> {
     })
 }
 
+/// Collects the healer's dependencies, with the cloud credentials from the environment.
 fn parts(
     site: &ClusterSite,
     kube: KubeClient,
     operation: &OperationArgs,
-    (own, notifier): (Option<String>, &Arc<Notifier>),
-    plan_only: bool,
+    scope: HealerScope,
+    notifier: &Arc<Notifier>,
     settings: &HealSettings,
     context: &CommandContext,
 ) -> Result<HealerDependencies, CliFailure> {
@@ -305,12 +320,13 @@ fn parts(
         notifier: Arc::clone(notifier),
         holder: LockHolder::from_run(&meta),
         tokens: tokens.collect(),
-        own,
-        plan_only,
+        own: scope.own,
+        plan_only: scope.plan_only,
     })
 }
 
-/// Playbooks and operations run as processes of their own, which end with the step that wanted them.
+/// Returns a function that runs a playbook or an operation as a child process. The process is
+/// killed when the step that started it ends.
 fn launch(
     operation: &OperationArgs,
     context: &CommandContext,
@@ -328,9 +344,10 @@ fn launch(
             if output.status.success() {
                 return Ok(());
             }
-            let said = [output.stdout, output.stderr].concat();
-            let said = String::from_utf8_lossy(&said);
-            let lines: Vec<&str> = said
+
+            let printed = [output.stdout, output.stderr].concat();
+            let printed = String::from_utf8_lossy(&printed);
+            let lines: Vec<&str> = printed
                 .lines()
                 .filter(|line| !line.trim().is_empty())
                 .collect();
@@ -358,7 +375,7 @@ fn plan(
     Ok(if any { ExitKind::Failed.code() } else { 0 })
 }
 
-/// One round that changes nothing.
+/// Evaluates all nodes once in plan mode, which changes nothing.
 fn evaluate_once(
     mut settings: HealSettings,
     operation: &OperationArgs,
@@ -380,6 +397,7 @@ fn evaluate_once(
     })
 }
 
+/// Describes the node's next remediation step, or returns `None` if there is none.
 fn step(settings: &HealSettings, decision: &NodeDecision) -> Option<String> {
     match &decision.next_action {
         NextAction::Do { record, act } => Some(describe(settings, record, *act)),
@@ -437,6 +455,7 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
         return Err(CliFailure::new(ExitKind::Input, failure)
             .hint(format!("the rules match these nodes: {}", known.join(", "))));
     };
+
     if context.format == OutputFormat::Json {
         let one = Evaluation {
             decisions: vec![decision.clone()],
@@ -445,6 +464,7 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
         context.print_json(&document(&settings, &one)["nodes"][0])?;
         return Ok(0);
     }
+
     let rule = &settings.rules[decision.rule];
     let mut text = format!("{}: {}\n", args.node, decision.verdict);
     text.push_str(&format!("rule      {}\n", rule.name));
@@ -469,6 +489,7 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
     if settings.mode == HealMode::Plan && read(&args.config, context)?.mode == HealMode::Plan {
         text.push_str("mode      plan: nothing is healed until you set `mode: act`\n");
     }
+
     context.print(&text)?;
     Ok(0)
 }

@@ -1,4 +1,4 @@
-//! `kopsrun heal import`: settings of other healers as ours.
+//! `kopsrun heal import`: converts the settings of other auto-healers to `heal.yml`.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -29,6 +29,7 @@ pub(super) fn run(args: &ImportArgs, context: &CommandContext) -> Result<u8, Cli
     let text = import_settings::environment(&text).map_or(text, |value| value.to_string());
     let file: Arc<Path> = Arc::from(path.as_path());
     let root = yaml::parse_one(&text, &file, &mut Vec::new())?;
+
     let Some(imported) = import_settings::import(&root) else {
         let why = format!(
             "{}: not the settings of a supported auto-healer",
@@ -37,6 +38,7 @@ pub(super) fn run(args: &ImportArgs, context: &CommandContext) -> Result<u8, Cli
         return Err(CliFailure::new(ExitKind::Input, why)
             .hint("supported: magnum-auto-healer, the node service checker and Digital Mobius"));
     };
+
     let mut text = format!(
         "# Imported from {} ({}).\n",
         imported.from,

@@ -1,4 +1,4 @@
-//! `kopsrun heal manifests`: the daemon for a cluster.
+//! `kopsrun heal manifests`: generates the manifests that run the healing daemon in a cluster.
 
 use super::daemon::read;
 use crate::cli::context::CommandContext;
@@ -44,6 +44,7 @@ pub(super) fn run(args: &ManifestsArgs, context: &CommandContext) -> Result<u8, 
     check_namespace(&settings, &wanted).map_err(|why| {
         CliFailure::new(ExitKind::Input, format!("{}: {why}", args.config.display()))
     })?;
+
     let yaml = |objects: &[serde_json::Value]| -> Result<String, CliFailure> {
         let mut text = Vec::new();
         for object in objects {
@@ -55,10 +56,13 @@ pub(super) fn run(args: &ManifestsArgs, context: &CommandContext) -> Result<u8, 
         context.print(&yaml(&manifests(&settings, &wanted))?)?;
         return Ok(0);
     };
+
     let dir = context.path(dir);
     for (name, objects) in chart(&settings, &wanted, env!("CARGO_PKG_VERSION")) {
-        let (path, text) = (dir.join(name), yaml(&objects)?);
-        // People edit the values. A copy of our own template would be rendered beside the new one.
+        let path = dir.join(name);
+        let text = yaml(&objects)?;
+        // Users edit the values, so keep a copy if they differ. Keep no copy of an earlier kopsrun
+        // template: Helm would render it together with the new one.
         let mark = if path.ends_with("values.yaml") {
             &text
         } else {
@@ -73,6 +77,7 @@ pub(super) fn run(args: &ManifestsArgs, context: &CommandContext) -> Result<u8, 
             CliFailure::new(ExitKind::Input, format!("{}: {error}", path.display()))
         })?;
     }
+
     if needs_own_namespace(&settings, &wanted) {
         let (key, value) = POD_SECURITY;
         context.print(&format!(

@@ -1,4 +1,5 @@
-//! What healing has written down in the cluster, and what people write there for it. The daemon needn't run.
+//! `kopsrun heal status`, `pause`, `resume` and `now`: read and change the healing state that is
+//! stored in the cluster. The daemon doesn't need to run.
 
 use super::daemon::kube;
 use crate::cli::block_on;
@@ -91,7 +92,8 @@ fn scope(node: Option<&String>, rule: Option<&String>) -> Option<PauseScope> {
     node.map(|node| PauseScope::Node(node.clone())).or(rule)
 }
 
-/// Changes the ledger, where `node` is one of the cluster. Returns how healing stands then.
+/// Applies `change` to the stored healing state, and returns the status afterwards. Refuses a
+/// `node` that is not in the cluster.
 fn change(
     fleet: &FleetArgs,
     node: Option<&String>,
@@ -105,13 +107,14 @@ fn change(
             namespace: fleet.namespace.clone(),
             agent_of: None,
         };
+
         if let Some(node) = node {
             let all = healing_store
                 .kube
                 .nodes()
                 .await
                 .map_err(crate::operations::engine::StepFailure::from)?;
-            if !all.iter().any(|one| node::name(one) == node) {
+            if !all.iter().any(|known| node::name(known) == node) {
                 let names: Vec<&str> = all.iter().map(node::name).collect();
                 return Err(
                     CliFailure::new(ExitKind::Input, format!("node {node} not found"))
@@ -119,6 +122,7 @@ fn change(
                 );
             }
         }
+
         let failed = |why| CliFailure::new(ExitKind::Failed, why);
         if !healing_store.is_in_use().await.map_err(failed)? {
             let text = format!(
@@ -144,10 +148,12 @@ pub(super) fn pause(args: &PauseArgs, context: &CommandContext) -> Result<u8, Cl
         why: args.message.clone(),
         by: run_record::user(context),
     };
+
     let found = change(&args.fleet, args.node.as_ref(), context, |fleet_state| {
         fleet_state.pause(&pause);
     })?;
     context.print(&format!("{}\n", describe_pause(&pause)))?;
+
     for (node, record) in &found.incidents {
         if let IncidentPhase::Acting { step } = record.phase
             && pause.covers(node, &record.rule)
@@ -187,13 +193,14 @@ pub(super) fn resume(args: &ResumeHealingArgs, context: &CommandContext) -> Resu
         );
     })?;
     let (was_paused, left) = pauses.into_inner().unwrap_or_else(PoisonError::into_inner);
+
     let what = scope.unwrap_or(PauseScope::Fleet);
     context.print(&if was_paused {
         format!("healing resumed for {what}\n")
     } else {
         format!("nothing changed: there is no pause for {what}\n")
     })?;
-    // One of them may still cover the node.
+    // Show the remaining pauses: one of them may still cover the node.
     for pause in left {
         context.print(&format!("note: {pause}\n"))?;
     }
@@ -201,14 +208,17 @@ pub(super) fn resume(args: &ResumeHealingArgs, context: &CommandContext) -> Resu
 }
 
 pub(super) fn heal_now(args: &HealNowArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let wish = HealRequest {
+    let request = HealRequest {
         force: args.force,
         by: run_record::user(context),
         at: Timestamp::now(),
     };
     let found = change(&args.fleet, Some(&args.node), context, |fleet_state| {
-        fleet_state.requests.insert(args.node.clone(), wish.clone());
+        fleet_state
+            .requests
+            .insert(args.node.clone(), request.clone());
     })?;
+
     let node = &args.node;
     let unless = if args.force {
         ""
@@ -265,12 +275,14 @@ fn draw(found: &Found, now: Timestamp) -> ReportText {
     for cause in group_by_cause(found.held.iter().map(|(node, why)| (&**node, &**why))) {
         report.field("UNHEALTHY", LineTone::Bad, &cause.to_string());
     }
+
     if found.incidents.is_empty() {
         if found.held.is_empty() {
             report.field("incidents", LineTone::Plain, "none");
         }
         return report;
     }
+
     let mut table = TextTable::new(["NODE", "STATE", "SINCE (UTC)", "RULE", "WHY"]);
     for (node, record) in &found.incidents {
         let (tone, state) = match &record.phase {
@@ -326,6 +338,7 @@ mod tests {
             asked: false,
             replaced: false,
         };
+
         let found = Found {
             held: Default::default(),
             leader: Some("ops@one_1".to_owned()),

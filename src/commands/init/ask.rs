@@ -1,4 +1,4 @@
-//! What `init` finds out by itself, and what it asks a person.
+//! Input for `init`: detects the files of installers, and asks the user.
 
 use super::{InstallerKind, read};
 use crate::cli::context::CommandContext;
@@ -8,9 +8,10 @@ use crate::output::result_text::escape_control;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// The files of another tool in this directory.
+/// Finds the files of RKE, kubespray or k0sctl in `dir`. Returns `None` if there are none.
 pub(super) fn find_installer_files(dir: &Path) -> Option<(InstallerKind, PathBuf)> {
-    let (cluster, inventories) = (dir.join("cluster.yml"), dir.join("inventory"));
+    let cluster = dir.join("cluster.yml");
+    let inventories = dir.join("inventory");
     if read(&cluster, import::rke, "nodes").is_ok() {
         return Some((InstallerKind::Rke, cluster));
     }
@@ -23,7 +24,7 @@ pub(super) fn find_installer_files(dir: &Path) -> Option<(InstallerKind, PathBuf
     Some((InstallerKind::K0sctl, file))
 }
 
-/// Which machines there are, from who sits at the terminal.
+/// Asks the user at the terminal for the hosts and their roles.
 pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInventory, CliFailure> {
     if !context.interactive {
         return Err(CliFailure::new(
@@ -34,6 +35,7 @@ pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInven
             "specify the tool that installed the cluster: --from kubeadm, kubespray, rke or k0sctl",
         ));
     }
+
     context.print("Enter SSH host names or NAME=ADDRESS, separated by spaces.\n")?;
     let control_plane_hosts = loop {
         let control_plane_hosts = answer("Control-plane nodes: ")?
@@ -58,6 +60,7 @@ pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInven
     } else {
         members
     };
+
     let mut machines: Vec<ImportedMachine> = Vec::new();
     for word in [&control_plane_hosts, &members, &workers]
         .into_iter()
@@ -90,7 +93,7 @@ pub(super) fn prompt_for_hosts(context: &CommandContext) -> Result<ImportedInven
     })
 }
 
-/// Progress and choices go where the questions go.
+/// Prints progress or choices on standard error, where the questions are printed too.
 pub(super) fn show(text: &str) {
     let _closed = write!(io::stderr(), "{}", escape_control(text));
 }
@@ -120,6 +123,7 @@ mod tests {
         let is = |from: Option<(InstallerKind, PathBuf)>| from.map(|(from, _)| format!("{from:?}"));
         let write =
             |name: &str, text: &str| std::fs::write(dir.path().join(name), text).expect("written");
+
         assert_eq!(is(find_installer_files(dir.path())), None);
         write("k0sctl.yaml", "spec: {}\n");
         assert_eq!(

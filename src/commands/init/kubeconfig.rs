@@ -1,6 +1,7 @@
-//! The operator's own kubeconfig, and which of its clusters is meant.
+//! Reads the operator's own kubeconfig, and chooses one of its contexts.
 //!
-//! It is used as kubectl uses it, so it is looked for only where kubectl looks, and never in the current directory.
+//! The file is used as kubectl uses it, so it is searched for only where kubectl searches, and
+//! never in the current directory.
 
 use super::{InitArgs, ask};
 use crate::cli::context::CommandContext;
@@ -13,13 +14,15 @@ use std::path::PathBuf;
 /// A kubeconfig whose current context is the one to read.
 pub(super) struct ChosenContext {
     pub config: Kubeconfig,
-    /// `context admin@prod (https://10.0.0.11:6443)`
+    /// A description for messages, such as `context admin@prod (https://10.0.0.11:6443)`.
     pub label: String,
 }
 
-/// None: there is no kubeconfig, or the person wants none of its clusters.
+/// Chooses the context to read. Returns `None` if there is no kubeconfig, or if the user wants none
+/// of its clusters.
 ///
-/// `is_wanted`: the command line asks for a running cluster. Otherwise even a single context is only offered.
+/// `is_wanted` is true if the command line asks for a running cluster. Otherwise even a single
+/// context is only offered.
 pub(super) fn choose_context(
     args: &InitArgs,
     is_wanted: bool,
@@ -34,6 +37,7 @@ pub(super) fn choose_context(
                 .hint("read the cluster over SSH instead: kopsrun init --host ADDRESS")
         })?;
     }
+
     let chosen = match (&args.context, config.contexts.as_slice()) {
         (Some(name), all) => {
             let found = all.iter().find(|entry| entry.name == *name);
@@ -43,7 +47,7 @@ pub(super) fn choose_context(
         (None, []) => None,
         (None, [only]) if is_wanted => Some(only),
         (None, _) if context.interactive => prompt_for_context(&config)?,
-        // The current context is whichever was used last.
+        // Don't default to the current context: it is only the one that was used last.
         (None, all) => {
             let unclear = format!("the kubeconfig has {} contexts", all.len());
             return Err(refusal(unclear, &config));
@@ -52,6 +56,7 @@ pub(super) fn choose_context(
     let Some(chosen) = chosen.cloned() else {
         return Ok(None);
     };
+
     let label = format!("context {} ({})", chosen.name, server(&config, &chosen));
     config.current_context = Some(chosen.name);
     Ok(Some(ChosenContext { config, label }))
@@ -86,7 +91,8 @@ fn refusal(message: String, config: &Kubeconfig) -> CliFailure {
     choices.fold(CliFailure::new(ExitKind::Usage, message), CliFailure::hint)
 }
 
-/// There is no default answer: Enter alone must not choose a cluster.
+/// Asks which context to read. Returns `None` if the user wants none. There is no default answer:
+/// Enter alone must not choose a cluster.
 fn prompt_for_context(config: &Kubeconfig) -> Result<Option<&NamedContext>, CliFailure> {
     let mut table = TextTable::new(["", "CONTEXT", "SERVER"]);
     for (index, entry) in config.contexts.iter().enumerate() {
@@ -102,6 +108,7 @@ fn prompt_for_context(config: &Kubeconfig) -> Result<Option<&NamedContext>, CliF
         ]);
     }
     ask::show(&format!("Clusters in your kubeconfig:\n{}", table.text()));
+
     loop {
         let answer = ask::answer("Cluster to read (number or name, 0 for none): ")?;
         if answer == "0" {

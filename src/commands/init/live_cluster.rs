@@ -1,4 +1,4 @@
-//! The hosts of a running cluster: read through one control-plane node, or through a kubeconfig.
+//! Reads the hosts of a running cluster, through one control-plane node or through a kubeconfig.
 
 use super::kubeconfig::ChosenContext;
 use super::logins::{self, HostLogins};
@@ -34,7 +34,8 @@ pub(super) fn read_through_host(
     })
 }
 
-/// Also connects to every node, because etcd is read over SSH: so one question covers all host keys.
+/// Reads the hosts through a kubeconfig context. etcd is read over SSH, so this also connects to
+/// all nodes at once: one question then covers all host keys.
 pub(super) fn read_through_kubeconfig(
     args: &InitArgs,
     chosen: ChosenContext,
@@ -52,6 +53,7 @@ pub(super) fn read_through_kubeconfig(
         let kube = KubeClient::from_kubeconfig(config).await;
         let kube = kube.map_err(unreadable)?;
         let nodes = kube.nodes().await.map_err(unreadable)?;
+
         let mut site = temporary_site(args, &discover::machines(&nodes, &[]), context)?;
         site.kubeconfig = None;
         logins.try_new_hosts(&site).await;
@@ -61,7 +63,8 @@ pub(super) fn read_through_kubeconfig(
     })
 }
 
-/// Otherwise the inventory would lack the etcd members, and be in the way of a second try. Managed clusters have no such nodes.
+/// Fails if no control-plane node is reachable over SSH: the inventory would lack the etcd members,
+/// and its file would block a second attempt. A managed cluster has no such nodes, and passes.
 fn require_control_plane(site: &ClusterSite, logins: &HostLogins) -> Result<(), CliFailure> {
     let control_plane_hosts = groups::control_plane_hosts(site);
     let errors: Option<Vec<_>> = control_plane_hosts
@@ -78,7 +81,8 @@ fn require_control_plane(site: &ClusterSite, logins: &HostLogins) -> Result<(), 
         .hint(USE_HOST))
 }
 
-/// Private addresses repeat: from the controller, those of the nodes may lead to another cluster.
+/// Refuses if SSH and the kubeconfig lead to different clusters. Private addresses are not unique,
+/// so from the controller the nodes' addresses may belong to another cluster.
 async fn require_same_cluster(
     site: &ClusterSite,
     nodes: &[Node],
@@ -96,6 +100,7 @@ async fn require_same_cluster(
     if theirs.iter().any(is_shared) {
         return Ok(());
     }
+
     let message =
         format!("{label}: its node addresses lead to another cluster; nothing was written");
     Err(CliFailure::new(ExitKind::Refused, message)
@@ -112,7 +117,8 @@ async fn read_hosts(
     let mut draft = discover::discover(site, kube, site_of)
         .await
         .map_err(failure)?;
-    // Later commands connect in the same way.
+
+    // Store the connection options, so that later commands connect in the same way.
     let way = &args.operation.connection;
     let key = way.private_key.as_deref();
     let key = key.map(|key| context.directory.join(context.path(key)));
@@ -131,7 +137,8 @@ async fn read_hosts(
     Ok(draft)
 }
 
-/// etcd is looked for on the control-plane nodes.
+/// Builds a site from `machines`, without an inventory file. The control-plane nodes are also put
+/// in the etcd group, so that etcd is searched for on them.
 fn temporary_site(
     args: &InitArgs,
     machines: &[ImportedMachine],

@@ -1,4 +1,4 @@
-//! The first contact: an SSH login on all hosts side by side. Nothing is run or copied there.
+//! Tries an SSH login on all hosts concurrently. Nothing is run on them or copied to them.
 
 use super::ask;
 use crate::connection::LinkError;
@@ -9,7 +9,8 @@ use futures::future::join_all;
 use indexmap::IndexMap;
 use std::mem::{Discriminant, discriminant};
 
-/// The hosts that were tried, each once: nobody is asked again about a key that was refused.
+/// The hosts that were tried, each with its error if the login failed. A host is tried only once,
+/// so that the user isn't asked again about a host key that they refused.
 #[derive(Default)]
 pub(super) struct HostLogins(IndexMap<String, Option<LinkFailure>>);
 
@@ -38,14 +39,14 @@ impl HostLogins {
         self.0.get(host)?.as_ref()
     }
 
-    /// None: no host was tried.
+    /// Describes on how many hosts the login works. Returns `None` if no host was tried.
     pub(super) fn summary(&self) -> Option<String> {
         let reachable = self.0.values().filter(|error| error.is_none()).count();
         let tried = count_of(self.0.len(), "host");
         (!self.0.is_empty()).then(|| format!("login works on {reachable} of {tried}"))
     }
 
-    /// Each cause once, with its hosts and the error of the first.
+    /// Groups the failed hosts by cause. Each group has the error of its first host.
     pub(super) fn failures_by_cause(&self) -> Vec<(Vec<&str>, &LinkFailure)> {
         let mut causes: IndexMap<Option<Discriminant<LinkError>>, (Vec<&str>, &LinkFailure)> =
             IndexMap::new();
@@ -65,7 +66,7 @@ impl HostLogins {
     }
 }
 
-/// The message, then its hints.
+/// Returns the error's message, followed by its hints.
 pub(super) fn explain(error: &LinkFailure) -> Vec<String> {
     let StepFailure { message, hints } = error.clone().into();
     [vec![message], hints].concat()

@@ -1,4 +1,4 @@
-//! `kopsrun init`: the first inventory, from a cluster that is there already.
+//! `kopsrun init`: creates the first inventory for an existing cluster.
 
 mod ask;
 mod kubeconfig;
@@ -74,6 +74,7 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
             Err(CliFailure::new(ExitKind::Refused, what).hint("choose another file: --to FILE"))
         }
     };
+
     let path = args.path.as_deref().map(|path| context.path(path));
     let (tool, path) = match args.from {
         Some(from) => (Some(from), path),
@@ -85,6 +86,7 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
     if !matches!(tool, Some(InstallerKind::Kubespray)) {
         must_be_free()?;
     }
+
     let path = path.as_deref().unwrap_or(Path::new(""));
     let mut logins = HostLogins::default();
     let (draft, from) = match tool {
@@ -101,26 +103,30 @@ pub(super) fn run(args: &InitArgs, context: &CommandContext) -> Result<u8, CliFa
             path.display().to_string(),
         ),
     };
-    // To read a cluster takes its time.
+
+    // Check again: the file may have been created while the cluster was read.
     must_be_free()?;
     let inventory = write_inventory(&draft, &from, &to)?;
+
     // A login needs no privilege escalation, and its password may have been asked for already.
     let mut operation = args.operation.clone();
     operation.escalation.ask_become_pass = false;
     let site = operation.site_of(Arc::new(inventory), "init".to_owned(), context)?;
-    // A script that converts a file may have no way to the hosts.
+    // Skip the logins if a script converts a file: it may have no access to the hosts.
     if context.interactive || matches!(tool, Some(InstallerKind::Kubeadm)) {
         until_interrupt(context, async {
             logins.try_new_hosts(&site).await;
             Ok(())
         })?;
     }
+
     let file = args.to.display().to_string();
-    context.print(&summary::text(&site, (&file, &from), &draft.notes, &logins))?;
+    context.print(&summary::text(&site, &file, &from, &draft.notes, &logins))?;
     Ok(0)
 }
 
-/// The hosts where no tool's file has them, and their source in words. `is_wanted`: a running cluster was asked for.
+/// Gets the hosts from a running cluster or from the user, and describes that source. `is_wanted`
+/// is true if the command line asks for a running cluster.
 fn read_cluster(
     args: &InitArgs,
     is_wanted: bool,
@@ -131,6 +137,7 @@ fn read_cluster(
         let draft = live_cluster::read_through_host(args, host, context)?;
         return Ok((draft, format!("the cluster of {host}")));
     }
+
     let chosen = if is_wanted || context.interactive {
         kubeconfig::choose_context(args, is_wanted, context)?
     } else {
@@ -152,7 +159,7 @@ fn read_cluster(
     }
 }
 
-/// `init` changes nothing on hosts, so Ctrl-C waits for nothing.
+/// Runs `future`, and stops it at once on Ctrl-C. That is safe because `init` changes no host.
 fn until_interrupt<T>(
     context: &CommandContext,
     future: impl Future<Output = Result<T, CliFailure>>,
@@ -188,6 +195,7 @@ fn write_inventory(
         )
         .hint("give each machine a unique hostname"));
     }
+
     host::files::write(to, draft.text(from).as_bytes(), FileAttributes::default())
         .map_err(|error| file_failure(to, &error.to_string()))?;
     let is_complete = |read: &Inventory| {
@@ -196,6 +204,7 @@ fn write_inventory(
     if let Some(read) = Inventory::load(&[to.to_owned()]).ok().filter(is_complete) {
         return Ok(read);
     }
+
     fs::remove_file(to).map_err(|error| file_failure(to, &error.to_string()))?;
     let why = format!("{from}: the resulting inventory is not valid; nothing was written");
     Err(CliFailure::new(ExitKind::Input, why).hint(
@@ -203,7 +212,7 @@ fn write_inventory(
     ))
 }
 
-/// What another tool's file says.
+/// Converts another tool's file with `tool`. `key` is named in the error if that finds no hosts.
 fn read(
     path: &Path,
     tool: fn(&YamlNode) -> Option<ImportedInventory>,
@@ -214,7 +223,7 @@ fn read(
     tool(&root).ok_or_else(|| file_failure(path, &format!("there is no `{key}` in it")))
 }
 
-/// Its inventories work as they are: says which there are.
+/// Lists the kubespray inventories at `path`. They work unchanged, so nothing is written.
 fn kubespray(path: &Path, context: &CommandContext) -> Result<u8, CliFailure> {
     const NAMES: [&str; 5] = [
         "hosts.yaml",
@@ -227,6 +236,7 @@ fn kubespray(path: &Path, context: &CommandContext) -> Result<u8, CliFailure> {
         let mut files = NAMES.iter().map(|name| dir.join(name));
         files.find(|file| file.is_file())
     };
+
     let named = path.is_file().then(|| path.to_owned());
     let mut found: Vec<PathBuf> = named.or_else(|| beside(path)).into_iter().collect();
     let below = fs::read_dir(path.join("inventory")).into_iter().flatten();
@@ -238,6 +248,7 @@ fn kubespray(path: &Path, context: &CommandContext) -> Result<u8, CliFailure> {
             "specify the kubespray checkout, or the directory with its hosts.yaml or inventory.ini",
         ));
     }
+
     for file in &found {
         let hosts = Inventory::load(std::slice::from_ref(file))?.hosts().len();
         let file = file.display();

@@ -1,4 +1,4 @@
-//! What `init` has written, as later commands will read it.
+//! The summary of the inventory that `init` has written, as later commands will read it.
 
 use super::logins::{self, HostLogins};
 use crate::operations::engine::cluster_site::ClusterSite;
@@ -6,18 +6,21 @@ use crate::operations::engine::groups;
 use crate::operations::engine::variables;
 use crate::operations::wording::count_of;
 
-/// More names than these are counted.
+/// The most host names that one line lists. Further hosts are only counted.
 const NAMES: usize = 6;
 
-/// `site` is made from the file, not from what was meant to be in it.
+/// Builds the summary. `site` is loaded from the written `file`, so the summary shows what the file
+/// really contains. `from` describes the source of the hosts.
 pub(super) fn text(
     site: &ClusterSite,
-    (file, from): (&str, &str),
+    file: &str,
+    from: &str,
     notes: &[String],
     logins: &HostLogins,
 ) -> String {
     let hosts = site.inventory.hosts();
     let mut text = format!("{file}: {}, from {from}\n", count_of(hosts.len(), "host"));
+
     let mut line = |name: &str, value: &str| text.push_str(&format!("  {name:<15}{value}\n"));
     let members = site
         .inventory
@@ -40,6 +43,7 @@ pub(super) fn text(
     if let Some(summary) = logins.summary() {
         line("SSH", &summary);
     }
+
     for (hosts, error) in logins.failures_by_cause() {
         text += &format!("No SSH login on {}:\n", list_names(&hosts));
         for line in logins::explain(error) {

@@ -1,4 +1,4 @@
-//! `kopsrun node diff`: how two nodes differ.
+//! `kopsrun node diff`: shows the differences between two nodes.
 
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -34,23 +34,26 @@ pub(super) struct DiffNodesArgs {
 pub(super) fn run(args: &DiffNodesArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     let hosts = [args.node.as_str(), &args.peer];
+
     block_on(context, async {
-        let found = diff_nodes(&site, hosts).await?;
+        let differences = diff_nodes(&site, hosts).await?;
         match context.format {
             OutputFormat::Json => {
-                context.print_json(&json!({ "nodes": hosts, "differences": found }))?;
+                context.print_json(&json!({ "nodes": hosts, "differences": differences }))?;
             }
             OutputFormat::Text => {
-                for one in &found {
-                    let ([node, peer], [own, other]) = (hosts, &one.values);
+                let [node, peer] = hosts;
+                for difference in &differences {
+                    let [node_value, peer_value] = &difference.values;
                     context.print(&format!(
-                        "{}\n  {node}: {own}\n  {peer}: {other}\n",
-                        one.what
+                        "{}\n  {node}: {node_value}\n  {peer}: {peer_value}\n",
+                        difference.what
                     ))?;
                 }
             }
         }
-        Ok(if found.is_empty() {
+
+        Ok(if differences.is_empty() {
             0
         } else {
             ExitKind::Failed.code()

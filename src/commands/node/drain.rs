@@ -1,4 +1,4 @@
-//! `kopsrun node drain`: moves the pods of a node as their budgets allow.
+//! `kopsrun node drain`: evicts the pods of a node, as far as their PodDisruptionBudgets allow.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;

@@ -1,4 +1,4 @@
-//! `kopsrun node cordon`, `uncordon`, `label` and `taint`: single changes of nodes.
+//! `kopsrun node cordon`, `uncordon`, `label` and `taint`: small changes to node objects.
 
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -51,6 +51,7 @@ pub(super) struct TaintArgs {
     operation: OperationArgs,
 }
 
+/// Cordons the nodes if `on` is true. Otherwise uncordons them.
 pub(crate) fn cordon(
     args: &NodesArgs,
     on: bool,
@@ -62,6 +63,7 @@ pub(crate) fn cordon(
         run_record::user(context),
         RunMeta::new("", &[], Vec::new()).host
     );
+
     block_on(context, async {
         let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
         let all = addresses::list_nodes(&site, &kube).await?;
@@ -70,11 +72,12 @@ pub(crate) fn cordon(
             .iter()
             .map(|node| node::require_node(&site, &all, node).map(node::name))
             .collect();
+
         for node in chosen? {
             if on {
                 kube.cordon(node, &by).await.map_err(kube_failure)?;
             } else {
-                // With all that a run has left on it which nobody goes on with.
+                // Also remove the load balancer label that an abandoned run may have left.
                 maintenance_cordon::release(&kube, node).await?;
                 kube.uncordon(node).await.map_err(kube_failure)?;
             }
@@ -88,6 +91,7 @@ pub(crate) fn cordon(
 pub(super) fn label(args: &LabelArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let labels = parse_labels::labels(&args.labels)?;
     let site = args.operation.site(context)?;
+
     block_on(context, async {
         let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
         let all = addresses::list_nodes(&site, &kube).await?;
@@ -99,19 +103,22 @@ pub(super) fn label(args: &LabelArgs, context: &CommandContext) -> Result<u8, Cl
 }
 
 pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    // What is wrong with the words shows before anything is connected.
+    // Report invalid arguments before any connection is opened.
     parse_labels::taints(&[], &args.taints)?;
     let site = args.operation.site(context)?;
+
     block_on(context, async {
         let kube = slow_hosts::with_notice(&site, context, node::open(&site)).await??;
         let all = addresses::list_nodes(&site, &kube).await?;
         let node = node::require_node(&site, &all, &args.node)?;
+
         let change = |now: &[_]| parse_labels::taints(now, &args.taints);
         let taints = retaint(&kube, node::name(node), change).await?;
-        let each = taints.iter().map(ToString::to_string).collect::<Vec<_>>();
-        let now = match each.as_slice() {
+
+        let texts = taints.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let now = match texts.as_slice() {
             [] => "no taints".to_owned(),
-            each => each.join(", "),
+            texts => texts.join(", "),
         };
         context.print(&format!("{} has {now}\n", node::name(node)))?;
         Ok(0)

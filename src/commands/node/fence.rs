@@ -37,15 +37,18 @@ pub(crate) struct FenceArgs {
     operation: OperationArgs,
 }
 
+/// Fences the node if `is_fence` is true. Otherwise unfences it.
 pub(super) fn run(
     args: &FenceArgs,
     is_fence: bool,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
-    let (site, node) = (args.operation.site(context)?, args.node.clone());
+    let site = args.operation.site(context)?;
+    let node = args.node.clone();
     if !site.inventory.has_host(&node) {
         return Err(CliFailure::unknown_host(&node, &site.inventory));
     }
+
     let request: OperationRequest = if is_fence {
         FenceOptions {
             node,

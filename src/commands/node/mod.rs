@@ -1,4 +1,4 @@
-//! `kopsrun node`: changes and comparisons of nodes that stay in the cluster.
+//! `kopsrun node`: changes and compares nodes that stay in the cluster.
 
 mod diff;
 mod drain;

@@ -89,6 +89,7 @@ pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8
             .variable("PATH")
             .map_or_else(Vec::new, |path| std::env::split_paths(path).collect()),
     };
+
     let site = args.operation.site(context)?;
     block_on(context, async {
         Ok(backup_locations::fetch(
@@ -99,6 +100,7 @@ pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8
         )
         .await?)
     })?;
+
     let mode = RunMode {
         plan_only: args.plan,
         yes: args.yes,
@@ -106,20 +108,23 @@ pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8
     args.operation.execute(options, mode, &site, context)
 }
 
+/// Deletes the old etcd data that restores have moved aside, after a confirmation.
 pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let site = args.operation.site(context)?;
     let sources = context.sources(&args.operation.hosts)?;
+
     block_on(context, async {
-        let asides = restore_etcd::find_old_data(&site).await?;
-        if asides.is_empty() {
+        let old_data = restore_etcd::find_old_data(&site).await?;
+        if old_data.is_empty() {
             context.print("no old etcd data to delete\n")?;
             return Ok(0);
         }
-        let line = |aside: &OldData| {
-            let mib = aside.size as f64 / 1_048_576.0;
-            format!("{}: {} ({mib:.1} MiB)", aside.host, aside.path)
+
+        let describe = |data: &OldData| {
+            let mib = data.size as f64 / 1_048_576.0;
+            format!("{}: {} ({mib:.1} MiB)", data.host, data.path)
         };
-        let lines: Vec<String> = asides.iter().map(line).collect();
+        let lines: Vec<String> = old_data.iter().map(describe).collect();
         let question = "Permanently delete this old etcd data?".to_owned();
         if !args.yes && !site.confirm(question, lines.clone()).await {
             return Err(CliFailure::new(
@@ -131,10 +136,13 @@ pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, 
             )
             .hint("--yes skips the confirmation"));
         }
+
         let operation = &args.operation;
         let verb = "restore commit";
         let run = run_record::create(verb, &context.typed, &sources, &operation.records, context)?;
-        let removed = restore_etcd::commit(&site, &asides, &LockHolder::from_run(run.meta())).await;
+        let removed =
+            restore_etcd::commit(&site, &old_data, &LockHolder::from_run(run.meta())).await;
+
         let (end, exit_code, message) = match &removed {
             Ok(()) => (RunEnd::Done, 0, format!("removed {}", lines.join("; "))),
             Err(why) => (RunEnd::Failed, ExitKind::Failed.code(), why.message.clone()),

@@ -1,4 +1,4 @@
-//! `kopsrun restore`: puts archives back.
+//! `kopsrun restore`: restores objects, etcd or certificates from a backup set.
 
 mod etcd;
 mod objects;
@@ -13,7 +13,7 @@ use crate::cli::slow_hosts;
 use crate::cli::stderr_progress::StderrProgress;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
 use crate::operations::tools::backup::backup_locations;
-use crate::operations::tools::backup_certs::{self, RestoreCertsOptions as Wanted, RestoreFailure};
+use crate::operations::tools::backup_certs::{self, RestoreCertsOptions, RestoreFailure};
 use crate::operations::wording::count_of;
 use clap::{Args, Subcommand};
 
@@ -76,12 +76,14 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
     if !site.inventory.has_host(&args.node) {
         return Err(CliFailure::unknown_host(&args.node, &site.inventory));
     }
-    // Without a name, it takes the newest set that has the node.
+
+    // Without a name, the newest set that has the node is used.
     let set = args.set.as_deref().filter(|name| *name != "latest");
     block_on(context, async {
-        // In the same runtime as the restore: the connections that it opens end with their runtime.
+        // Fetch in the same runtime as the restore, because connections end with their runtime.
         let fetch = backup_locations::fetch(&site, set, &args.node, &StderrProgress);
         slow_hosts::with_notice(&site, context, fetch).await??;
+
         let sources = context.sources(&args.operation.hosts)?;
         let record = run_record::create(
             "restore",
@@ -90,7 +92,8 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
             &args.operation.records,
             context,
         )?;
-        let wanted = Wanted {
+
+        let request = RestoreCertsOptions {
             node: args.node.clone(),
             set: set.map(str::to_owned),
             options: RestoreOptions {
@@ -104,11 +107,12 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
         };
         let restored = backup_certs::restore(
             &site,
-            &wanted,
+            &request,
             &LockHolder::from_run(record.meta()),
             &record,
         )
         .await;
+
         let (end, exit_code, message) = match &restored {
             Ok(done) if done.declined => (
                 RunEnd::Refused,
@@ -137,6 +141,7 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
                 (end, kind.code(), error.failure().message.clone())
             }
         };
+
         let finished = RunEvent::RunFinished {
             end,
             exit_code,
@@ -152,6 +157,7 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
     })
 }
 
+/// Returns the recorded end and the exit code for a failed restore of certificates.
 fn restore_end(error: &RestoreFailure) -> (RunEnd, ExitKind) {
     match error {
         RestoreFailure::Refused(_) => (RunEnd::Refused, ExitKind::Refused),

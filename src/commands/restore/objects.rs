@@ -81,10 +81,12 @@ pub(super) struct RestoreObjectsArgs {
 }
 
 impl RestoreObjectsArgs {
-    /// The backup set, and the objects.
+    /// Splits the positional arguments into the backup set and the object names. Refuses names that
+    /// are not `TYPE/NAME`, and options that do not fit the arguments.
     fn split_words(&self) -> Result<(Option<&String>, &[String]), CliFailure> {
         let set = self.words.first().filter(|first| !first.contains('/'));
         let names = &self.words[usize::from(set.is_some())..];
+
         let is_object = |word: &&String| matches!(word.split('/').collect::<Vec<_>>()[..], [kind, name] if !kind.is_empty() && !name.is_empty());
         let only_lists = self.deleted
             && !(self.print
@@ -93,6 +95,7 @@ impl RestoreObjectsArgs {
                 || self.empty_volumes
                 || self.trust_namespace)
             && self.skip.is_empty();
+
         let (message, hint) = match names.iter().find(|word| !is_object(word)) {
             Some(word) => (
                 format!("'{word}' is not TYPE/NAME"),
@@ -128,6 +131,7 @@ pub(super) fn run(args: &RestoreObjectsArgs, context: &CommandContext) -> Result
         is_deleted: args.deleted,
         is_exact: false,
     };
+
     let find = async {
         if let Some(name) = &name {
             return backup_locations::require_set(&site.places(), name, &StderrProgress).await;
@@ -142,13 +146,16 @@ pub(super) fn run(args: &RestoreObjectsArgs, context: &CommandContext) -> Result
     let set = block_on(context, async {
         Ok(slow_hosts::with_notice(&site, context, Box::pin(find)).await??)
     })?;
+
     if names.is_empty() && !args.all {
         return list_deletions(&site, &set, args.namespace.as_ref(), context);
     }
+
     let programs = set_objects::locate_programs(args.programs.as_deref(), context);
     if args.print {
-        return set_objects::print_manifests((&site, &set), &selection, &programs, context);
+        return set_objects::print_manifests(&site, &set, &selection, &programs, context);
     }
+
     let options = RestoreObjectsOptions {
         set: set.manifest.set,
         selection,
@@ -170,34 +177,38 @@ pub(super) fn run(args: &RestoreObjectsArgs, context: &CommandContext) -> Result
     )
 }
 
+/// Prints the deletions in the etcd history of `set`. With `namespace`, prints only that namespace
+/// and the objects in it.
 fn list_deletions(
     site: &ClusterSite,
     set: &BackupSet,
     namespace: Option<&String>,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
-    let mut all = block_on(context, async {
+    let mut deletions = block_on(context, async {
         Ok(deleted::list_deletions(site, set).await?)
     })?;
-    all.retain(|one| {
+    deletions.retain(|deletion| {
         namespace.is_none_or(|name| {
-            one.key.namespace.as_ref() == Some(name)
-                || one.contents.is_some() && one.key.name == *name
+            deletion.key.namespace.as_ref() == Some(name)
+                || deletion.contents.is_some() && deletion.key.name == *name
         })
     });
+
     let name = &set.manifest.set;
     if context.format == OutputFormat::Json {
-        context.print_json(&json!({ "set": name, "deleted": all }))?;
-    } else if all.is_empty() {
+        context.print_json(&json!({ "set": name, "deleted": deletions }))?;
+    } else if deletions.is_empty() {
         context.print("etcd's history has no deleted object, apart from those with an owner\nto search the backup sets, name it: kopsrun restore objects --deleted TYPE/NAME\n")?;
     } else {
         let mut table = TextTable::new(["DELETED (NEWEST FIRST)", "OBJECTS IN IT", "NOW"]);
-        for one in &all {
+        for deletion in &deletions {
             table.row([
-                one.key.to_string().escape_debug().to_string(),
-                one.contents
+                deletion.key.to_string().escape_debug().to_string(),
+                deletion
+                    .contents
                     .map_or_else(String::new, |count| count.to_string()),
-                if one.exists {
+                if deletion.exists {
                     "created again"
                 } else {
                     "missing"

@@ -1,4 +1,4 @@
-//! `kopsrun runs diff`: what ended otherwise in another run.
+//! `kopsrun runs diff`: shows the tasks and steps whose results differ between two runs.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -24,7 +24,7 @@ pub(super) struct DiffRunsArgs {
     records: RecordArgs,
 }
 
-/// A task and its host, or a step, with how it ended.
+/// The results of a run, by task and host. The key of a step has an empty host.
 type RunEndings = IndexMap<(String, String), String>;
 
 pub(super) fn run(args: &DiffRunsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
@@ -32,6 +32,7 @@ pub(super) fn run(args: &DiffRunsArgs, context: &CommandContext) -> Result<u8, C
     let (one, records) = journal::open(&root, &args.one)?;
     let (other, others) = journal::open(&root, &args.other)?;
     let rows = differences(&run_endings(&records), &run_endings(&others));
+
     if context.format == OutputFormat::Json {
         let row = |[what, place, one, other]: &[String; 4]| serde_json::json!({ "what": what, "where": place, "one": one, "other": other });
         context.print_json(&rows.iter().map(row).collect::<Vec<_>>().into())?;
@@ -41,6 +42,7 @@ pub(super) fn run(args: &DiffRunsArgs, context: &CommandContext) -> Result<u8, C
         context.print("no differences: both runs have the same results\n")?;
         return Ok(0);
     }
+
     let mut table = TextTable::new(["TASK OR STEP", "HOST", one.id.as_str(), other.id.as_str()]);
     for row in rows {
         table.row(row);
@@ -50,8 +52,10 @@ pub(super) fn run(args: &DiffRunsArgs, context: &CommandContext) -> Result<u8, C
 }
 
 fn run_endings(records: &[EventRecord]) -> RunEndings {
-    let (mut ends, mut task) = (RunEndings::new(), String::new());
+    let mut ends = RunEndings::new();
+    let mut task = String::new();
     let mut times: BTreeMap<String, usize> = BTreeMap::new();
+
     for record in records {
         match &record.event {
             RunEvent::TaskStarted { name, role, .. } => {
@@ -93,7 +97,8 @@ fn run_endings(records: &[EventRecord]) -> RunEndings {
     ends
 }
 
-/// What, where, and both ends; `-` where a run didn't come.
+/// Returns a row for each result that differs: the task or step, the host, and both results.
+/// The result is `-` if a run did not reach the task or step.
 fn differences(one: &RunEndings, other: &RunEndings) -> Vec<[String; 4]> {
     let only_other = other.keys().filter(|key| !one.contains_key(*key));
     let all = one.keys().chain(only_other);

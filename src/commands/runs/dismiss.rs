@@ -36,6 +36,7 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
         );
         return Err(CliFailure::new(ExitKind::Refused, why));
     }
+
     let events = || records.iter().map(|record| &record.event);
     let has_steps = events().any(|event| matches!(event, RunEvent::StepStarted { .. }));
     let has_plan = events().any(|event| matches!(event, RunEvent::Plan { .. }));
@@ -49,12 +50,14 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
                 )));
         }
     }
+
     // `Refused` promises that nothing was changed.
     let (end, exit) = if has_plan && !has_steps {
         (RunEnd::Refused, ExitKind::Refused)
     } else {
         (RunEnd::Failed, ExitKind::Failed)
     };
+
     let user = run_record::user(context);
     let mut keys = Vec::new();
     let mut children = journal::list_since(&root, meta.started)?;
@@ -70,6 +73,7 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
         })
         .map_err(run_record::unwritable)?;
     }
+
     match context.format {
         OutputFormat::Text => {
             context.print(&format!(

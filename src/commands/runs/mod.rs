@@ -1,4 +1,4 @@
-//! `kopsrun runs`: what was done, when, by whom, and how it ended.
+//! `kopsrun runs`: lists and shows past runs, with their times, users and results.
 
 mod diff;
 mod dismiss;
@@ -87,7 +87,8 @@ fn list(records: &RecordArgs, context: &CommandContext) -> Result<u8, CliFailure
         context.print_json(&rows.into())?;
         return Ok(0);
     }
-    // The id has the start time in it.
+
+    // The start time needs no column, because the id contains it.
     let mut table = TextTable::new(["RUN", "AGE", "TOOK", "BY", "STATE", "COMMAND"]);
     for run in &runs {
         let took = run.last.duration_since(run.meta.started).as_secs_f64();
@@ -104,6 +105,7 @@ fn list(records: &RecordArgs, context: &CommandContext) -> Result<u8, CliFailure
     if context.verbosity == 0 {
         table.remove_column("BY");
     }
+
     let mut report = ReportText::default();
     if runs.is_empty() {
         report.line(LineTone::Plain, "no runs yet");
@@ -139,6 +141,7 @@ fn show(id: &str, records: &RecordArgs, context: &CommandContext) -> Result<u8, 
         }
         return Ok(0);
     }
+
     context.print(&format!(
         "{}\nby {}@{} at {}\n",
         meta.line(),
@@ -146,6 +149,7 @@ fn show(id: &str, records: &RecordArgs, context: &CommandContext) -> Result<u8, 
         meta.host,
         meta.started.strftime("%Y-%m-%d %H:%M:%S UTC"),
     ))?;
+
     if !meta.is_repeated() {
         let style = OperationStyle {
             needs_plan: true,
@@ -157,13 +161,14 @@ fn show(id: &str, records: &RecordArgs, context: &CommandContext) -> Result<u8, 
         }
         return Ok(0);
     }
-    let mut human = TextRenderer::new(
+
+    let mut renderer = TextRenderer::new(
         io::stdout().lock(),
         Box::new(io::stderr()),
         context.style(false)?,
     );
     for event in &events {
-        if human.draw(event).is_err() {
+        if renderer.draw(event).is_err() {
             break;
         }
     }

@@ -1,4 +1,4 @@
-//! `kopsrun runs prune`: removes old records.
+//! `kopsrun runs prune`: removes old run records.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -31,6 +31,7 @@ pub(super) fn run(args: &PruneRunsArgs, context: &CommandContext) -> Result<u8, 
             journal::remove(&root, &run.meta.id)?;
         }
     }
+
     if context.format == OutputFormat::Json {
         context.print_json(&runs.iter().map(|run| run.meta.id.clone()).collect())?;
         return Ok(0);

@@ -1,4 +1,4 @@
-//! `kopsrun runs report`: a run as one file, for tickets and archives.
+//! `kopsrun runs report`: writes a run as one file, for tickets and archives.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -36,19 +36,22 @@ pub(super) fn run(args: &ReportArgs, context: &CommandContext) -> Result<u8, Cli
             format!("the record of {id} can't be read"),
         )
     })?;
+
     let form = match &args.to {
         Some(file) if file.extension().is_none_or(|end| end != "md") => WrittenReport::Html,
         _ => WrittenReport::Markdown,
     };
     let text = report(&summary, &records, form)
         .map_err(|error| CliFailure::new(ExitKind::Broken, format!("{error:#}")))?;
+
     let Some(file) = &args.to else {
         context.print(&text)?;
         return Ok(0);
     };
+
     let file = context.path(file);
     crate::cli::output_file::keep_other_content(&file, text.as_bytes(), context)?;
-    // What tasks have said isn't for everybody on this machine.
+    // The output of tasks must not be readable by other users of the controller.
     let private = FileAttributes {
         mode: Some(0o600),
         ..FileAttributes::default()

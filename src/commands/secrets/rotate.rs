@@ -1,4 +1,4 @@
-//! `kopsrun secrets rotate`: all Secrets get a new key.
+//! `kopsrun secrets rotate`: encrypts all Secrets with a new key.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -48,7 +48,7 @@ pub(super) fn run(args: &RotateSecretsArgs, context: &CommandContext) -> Result<
         rolling: RollingOptions {
             soak: args.soak,
             ready_timeout: args.ready_timeout.limit(),
-            // A node that somebody else has cordoned is no reason to keep a key that has leaked.
+            // A node that someone else has cordoned must not block the rotation of a leaked key.
             despite_others: true,
             ..RollingOptions::default()
         },

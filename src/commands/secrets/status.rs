@@ -1,4 +1,5 @@
-//! `kopsrun secrets status`: the values in etcd by their key, and the keys of each API server.
+//! `kopsrun secrets status`: counts the values in etcd by encryption key, and lists the keys of
+//! each API server.
 
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -44,25 +45,28 @@ pub(super) fn run(args: &SecretsStatusArgs, context: &CommandContext) -> Result<
 fn draw(status: &SecretsStatus) -> ReportText {
     let mut report = ReportText::default();
     let mut values = TextTable::new(["RESOURCE", "KEY", "VALUES"]);
-    for one in &status.stored {
+    for stored in &status.stored {
         values.row([
-            one.resource.clone(),
-            one.key.clone(),
-            one.values.to_string(),
+            stored.resource.clone(),
+            stored.key.clone(),
+            stored.values.to_string(),
         ]);
     }
+
     let mut servers = TextTable::new(["API SERVER", "WRITES", "ALSO READS"]);
-    for one in &status.api_servers {
+    for server in &status.api_servers {
         servers.row([
-            one.host.clone(),
-            one.keys[0].clone(),
-            one.keys[1..].join(", "),
+            server.host.clone(),
+            server.keys[0].clone(),
+            server.keys[1..].join(", "),
         ]);
     }
+
     for table in [values, servers] {
         report.table(&table);
         report.gap();
     }
+
     for problem in &status.problems {
         report.line(LineTone::Warning, problem);
     }

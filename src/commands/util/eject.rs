@@ -1,4 +1,4 @@
-//! `kopsrun util eject`: the built-in step files, for the operator to edit.
+//! `kopsrun util eject`: writes the built-in step files to a directory, for the operator to edit.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -33,7 +33,9 @@ pub(super) fn run(args: &EjectArgs, context: &CommandContext) -> Result<u8, CliF
         context.print_json(&serde_json::json!({ "directory": dir, "files": files }))?;
         return Ok(0);
     }
-    let (mut written, mut text) = (0, String::new());
+
+    let mut written = 0;
+    let mut text = String::new();
     for (name, state) in &files {
         match state {
             StepFileState::Missing | StepFileState::Outdated => written += 1,
@@ -47,7 +49,9 @@ pub(super) fn run(args: &EjectArgs, context: &CommandContext) -> Result<u8, CliF
             }
         }
     }
-    let (all, dir) = (files.len(), args.dir.display());
+
+    let all = files.len();
+    let dir = args.dir.display();
     context.print(&format!(
         "{text}wrote {written} of {all} step files to {dir}\nto use your edits, add to an operation: --steps {dir}\n"
     ))?;

@@ -1,4 +1,5 @@
-//! `kopsrun util lab`: the scripts that make real machines on this one, for who has only the program.
+//! `kopsrun util lab`: runs the scripts that create test machines on the controller. They are
+//! embedded for users who have only the binary.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -12,9 +13,10 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The path below the lab's directory, the content, and whether the file is executable.
 type EmbeddedFile = (&'static str, &'static [u8], bool);
 
-/// Name below the lab's directory, content, whether it is a program.
+/// The files of the lab, embedded by the build script.
 const FILES: &[EmbeddedFile] = include!(concat!(env!("OUT_DIR"), "/lab.rs"));
 
 /// Run a local test cluster for practice
@@ -35,7 +37,7 @@ pub(crate) struct LabArgs {
     words: Vec<OsString>,
 }
 
-/// The lab's script, unpacked.
+/// Unpacks the lab's files, and returns the path of its main script.
 pub(crate) fn unpack_script(context: &CommandContext) -> Result<PathBuf, CliFailure> {
     if !host::platform::IS_LINUX {
         return Err(CliFailure::new(ExitKind::Input, "the lab needs Linux")
@@ -55,7 +57,7 @@ pub(crate) fn unpack_script(context: &CommandContext) -> Result<PathBuf, CliFail
 pub(super) fn run(args: &LabArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let mut lab = Command::new(unpack_script(context)?);
     lab.args(&args.words);
-    // The machines are to be worked on by this very program.
+    // Commands that are run inside the lab must use this same kopsrun binary.
     if let Ok(program) = std::env::current_exe() {
         lab.env("KOPSRUN_PROGRAM", program);
     }
@@ -66,7 +68,7 @@ pub(super) fn run(args: &LabArgs, context: &CommandContext) -> Result<u8, CliFai
     ))
 }
 
-/// The same for the same scripts, so that a new kopsrun doesn't run old ones.
+/// Returns a hash of the embedded files, so that a new kopsrun does not run old scripts.
 fn version() -> String {
     let mut hash = Sha256::new();
     for (name, content, _) in FILES {
@@ -76,24 +78,27 @@ fn version() -> String {
     hex::encode(&hash.finalize()[..6])
 }
 
-/// All files or none: another process may do the same.
+/// Writes the embedded files to `dir`, unless it exists. The directory appears atomically, because
+/// another process may unpack at the same time.
 fn unpack(dir: &Path) -> io::Result<()> {
     if dir.exists() {
         return Ok(());
     }
+
     let mut new = dir.as_os_str().to_owned();
     new.push(format!(".{}", std::process::id()));
     let new = PathBuf::from(new);
-    for (name, content, runs) in FILES {
+    for (name, content, is_executable) in FILES {
         let path = new.join(name);
         fs::create_dir_all(path.parent().unwrap_or(&new))?;
         fs::write(&path, content)?;
         fs::set_permissions(
             &path,
-            Permissions::from_mode(if *runs { 0o755 } else { 0o644 }),
+            Permissions::from_mode(if *is_executable { 0o755 } else { 0o644 }),
         )?;
     }
-    // The first to come wins.
+
+    // If another process was faster, its directory is used.
     match fs::rename(&new, dir) {
         Err(_) if dir.exists() => fs::remove_dir_all(&new),
         other => other,
@@ -110,9 +115,10 @@ mod tests {
         let dir = home.path().join("lab");
         unpack(&dir).expect("unpacked");
         unpack(&dir).expect("the second time nothing is done");
-        let ran = Command::new(dir.join("lab")).arg("help").output();
-        let said = String::from_utf8_lossy(&ran.expect("it starts").stdout).into_owned();
-        assert!(said.contains("usage: lab"), "{said}");
+
+        let output = Command::new(dir.join("lab")).arg("help").output();
+        let stdout = String::from_utf8_lossy(&output.expect("it starts").stdout).into_owned();
+        assert!(stdout.contains("usage: lab"), "{stdout}");
         assert_eq!(fs::read_dir(home.path()).expect("readable").count(), 1);
     }
 }

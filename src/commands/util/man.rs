@@ -1,4 +1,4 @@
-//! `kopsrun util man`: manual pages, made from the grammar itself.
+//! `kopsrun util man`: generates manual pages from the command line grammar.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -34,7 +34,7 @@ pub(super) fn run(args: &ManArgs, context: &CommandContext) -> Result<u8, CliFai
     Ok(0)
 }
 
-/// What `--help` says of every command.
+/// Returns a Markdown page with the `--help` text of every command.
 fn commands() -> String {
     let mut text =
         "# Commands\n\nThe output of `kopsrun COMMAND --help` for every command.\n".to_owned();
@@ -51,6 +51,7 @@ fn add_commands(command: &mut clap::Command, depth: usize, text: &mut String) {
     *text += &heading;
     *text += command.render_long_help().to_string().trim_end();
     *text += "\n```\n";
+
     for verb in command.get_subcommands_mut() {
         if !verb.is_hide_set() && verb.get_name() != "help" {
             add_commands(verb, depth + 1, text);
@@ -60,10 +61,11 @@ fn add_commands(command: &mut clap::Command, depth: usize, text: &mut String) {
 
 #[cfg(test)]
 mod tests {
-    /// A change of any option or help text shows in a review. `INSTA_UPDATE=always` accepts it.
+    /// Makes every change of an option or a help text visible in a review. `INSTA_UPDATE=always`
+    /// accepts the change.
     #[test]
     fn help_of_all_commands() {
-        // Help shows the values that variables have at the moment.
+        // The help shows the current values of environment variables, which must not be compared.
         let filters = vec![(r"\[env:\s+(\w+)=[^\]]*\]", "[env: $1=]")];
         insta::with_settings!({ filters => filters, snapshot_path => "../../../tests/vectors", prepend_module_to_snapshot => false }, {
             insta::assert_snapshot!("help", super::commands());

@@ -1,4 +1,4 @@
-//! `kopsrun util schema`: what editors need to know of the files that people write.
+//! `kopsrun util schema`: prints JSON Schemas of the files that users write, for editors.
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
@@ -50,23 +50,25 @@ fn schema(of: SchemaKind) -> Value {
     }
 }
 
-/// Settings may stand in a file of their own, or below their name in a larger one.
+/// Returns the schema of the settings `T`. They may fill a file of their own, or be below the key
+/// `name` in a larger file.
 #[cfg(feature = "daemons")]
 fn settings<T: schemars::JsonSchema>(name: &str) -> Value {
     let mut generator = schemars::generate::SchemaSettings::draft07().into_generator();
-    let own = generator.subschema_for::<T>();
+    let subschema = generator.subschema_for::<T>();
     let definitions = generator.take_definitions(true);
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": format!("{name}.yml of kopsrun"),
         "if": { "required": [name] },
-        "then": { "properties": { name: own.clone() } },
-        "else": own,
+        "then": { "properties": { name: subschema.clone() } },
+        "else": subschema,
         "definitions": definitions,
     })
 }
 
-/// Groups of hosts; all else in them is a mistake that Ansible passes over with a warning.
+/// Returns the schema of a YAML inventory. Unknown keys in a group are refused: they are mistakes,
+/// which Ansible skips with a warning.
 fn inventory() -> Value {
     let variables = json!({ "type": ["object", "null"] });
     let hosts = json!({ "type": ["object", "null"], "additionalProperties": variables });

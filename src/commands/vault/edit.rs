@@ -1,4 +1,4 @@
-//! Editing what a vault holds.
+//! `kopsrun vault create` and `vault edit`: edit the plain text of an encrypted file.
 
 use super::files::{self, PrivateFile};
 use super::{OneFileArgs, choose, error, open, secrets, vault_failure};
@@ -16,6 +16,7 @@ pub(super) fn create(args: &OneFileArgs, context: &CommandContext) -> Result<(),
             args.file.display()
         )));
     }
+
     let ring = secrets::for_encryption(&args.secrets, context)?;
     let (key, id) = choose(&ring, args.encrypting.encrypt_vault_id.as_deref(), context)?;
     let plain = run_editor(&args.file, b"", context)?;
@@ -26,19 +27,21 @@ pub(super) fn create(args: &OneFileArgs, context: &CommandContext) -> Result<(),
     files::write(&args.file, text.as_bytes(), context)
 }
 
-/// The file keeps the id and the password that it had, unless `--encrypt-vault-id` names another one.
+/// Edits an encrypted file. It keeps its vault id and password, unless `--encrypt-vault-id` names
+/// another id.
 pub(super) fn edit(args: &OneFileArgs, context: &CommandContext) -> Result<(), CliFailure> {
     let ring = secrets::load(&args.secrets, secrets::WhenNoSecret::IfNone, context)?;
-    let (before, named) = open(&ring, &args.file, context)?;
+    let (before, old_id) = open(&ring, &args.file, context)?;
     let after = run_editor(&args.file, &before, context)?;
     if *after == *before && args.encrypting.encrypt_vault_id.is_none() {
         return Ok(());
     }
+
     let sealed = files::read(&args.file, context)?;
-    let (_, same) = ring.open_with(&sealed).map_err(vault_failure)?;
+    let (_, old_key) = ring.open_with(&sealed).map_err(vault_failure)?;
     let (key, id) = match args.encrypting.encrypt_vault_id.as_deref() {
         Some(id) => choose(&ring, Some(id), context)?,
-        None => (same, named),
+        None => (old_key, old_id),
     };
     let text = key
         .seal(&after, id.as_deref())
@@ -47,7 +50,7 @@ pub(super) fn edit(args: &OneFileArgs, context: &CommandContext) -> Result<(), C
     files::write(&args.file, text.as_bytes(), context)
 }
 
-/// What an editor made of a text.
+/// Opens `before` in the user's editor, in a private temporary file, and returns the edited text.
 fn run_editor(
     name: &Path,
     before: &[u8],
@@ -56,6 +59,7 @@ fn run_editor(
     let failed =
         |why: std::io::Error| error(format!("a private temporary file can't be created: {why}"));
     let private = PrivateFile::new(name, before, context).map_err(failed)?;
+
     let editor = context.config.text("EDITOR");
     let mut words = editor.split_whitespace();
     let program = words.next().unwrap_or("vi");

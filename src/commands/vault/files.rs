@@ -1,4 +1,5 @@
-//! Reading and writing the files of vaults: never half written, never readable by others on the way.
+//! Reads and writes vault files. A file is never left half written, and other users cannot read its
+//! temporary copies.
 
 use super::error;
 use crate::cli::context::CommandContext;
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use zeroize::Zeroizing;
 
-/// All of a file, or of standard input (`-`).
+/// Reads a whole file, or standard input if `file` is `-`.
 pub(super) fn read(
     file: &Path,
     context: &CommandContext,
@@ -28,6 +29,7 @@ pub(super) fn read(
             .map_err(|failed| error(format!("standard input can't be read: {failed}")))?;
         return Ok(bytes);
     }
+
     fs::read(context.path(file))
         .map(Zeroizing::new)
         .map_err(|failed| {
@@ -38,8 +40,8 @@ pub(super) fn read(
         })
 }
 
-/// Writes standard output (`-`), or a file beside which it is made first: with the owner and mode of the file that
-/// was there, else for its owner only.
+/// Replaces a file atomically, or writes to standard output if `file` is `-`. An existing file
+/// keeps its owner and mode. A new file is readable only by its owner.
 pub(crate) fn write(file: &Path, bytes: &[u8], context: &CommandContext) -> Result<(), CliFailure> {
     if file == Path::new("-") {
         let mut out = io::stdout().lock();
@@ -48,14 +50,17 @@ pub(crate) fn write(file: &Path, bytes: &[u8], context: &CommandContext) -> Resu
             .and_then(|()| out.flush())
             .map_err(|failed| error(format!("standard output can't be written: {failed}")));
     }
-    // What a link leads to is replaced, not the link.
+
+    // Replace the target of a symbolic link, not the link itself.
     let path = context.path(file);
     let path = path.canonicalize().unwrap_or(path);
     replace(&path, bytes)
         .map_err(|failed| error(format!("{} can't be written: {failed}", file.display())))
 }
 
-/// The same for `--output-file`, where the operator may have named a file that holds something else. `source` is meant to be replaced.
+/// Like [`write()`], but first keeps a copy of a file with other content, because the operator may
+/// have named the wrong `--output-file`. No copy is kept of `source`, which is meant to be
+/// replaced.
 pub(crate) fn write_output(
     file: &Path,
     source: Option<&Path>,
@@ -72,7 +77,7 @@ pub(crate) fn write_output(
     write(file, bytes, context)
 }
 
-/// A new file is for its owner only; an old one keeps its mode.
+/// Writes a file. A new file gets mode 0600, and an existing one keeps its mode.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     if path.exists() {
         host::files::write(path, bytes, FileAttributes::default())
@@ -81,17 +86,18 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Shows plain text: through a pager on a terminal.
+/// Prints decrypted text. On a terminal, it goes through the pager.
 pub(super) fn show(plain: &[u8], context: &CommandContext) -> Result<(), CliFailure> {
     let mut text = String::from_utf8_lossy(plain).into_owned();
     if !text.ends_with('\n') {
         text.push('\n');
     }
     if !context.terminal {
-        // As it is: this is the operator's own file. A reader that went away has had enough.
+        // Not escaped, because this is the operator's own file. A closed pipe is not an error.
         let _closed = std::io::stdout().lock().write_all(text.as_bytes());
         return Ok(());
     }
+
     let pager = context.config.text("PAGER");
     let child = Command::new("sh")
         .args(["-c", &pager])
@@ -102,7 +108,7 @@ pub(super) fn show(plain: &[u8], context: &CommandContext) -> Result<(), CliFail
         return context.print(&text);
     };
     if let Some(mut input) = child.stdin.take() {
-        // Whoever leaves the pager early has seen enough.
+        // The write fails if the user quits the pager early, which is not an error.
         let _left = input.write_all(plain);
     }
     child
@@ -118,7 +124,8 @@ pub(super) struct PrivateFile {
 }
 
 impl PrivateFile {
-    /// In memory where the system has such a place. The name keeps its extension, for editors.
+    /// Creates the file with the content `plain`, in a memory file system if there is one. It gets
+    /// the file name of `like`, so that editors see the extension.
     pub(super) fn new(like: &Path, plain: &[u8], context: &CommandContext) -> io::Result<Self> {
         let runtime = context.variable("XDG_RUNTIME_DIR").map(PathBuf::from);
         let places = [runtime, Some("/dev/shm".into()), Some(std::env::temp_dir())];
@@ -155,7 +162,8 @@ impl PrivateFile {
 
 impl Drop for PrivateFile {
     fn drop(&mut self) {
-        // Overwritten first: on a disk its blocks would stay readable. Editors may have replaced the file.
+        // Overwrite the file first, or its blocks would stay readable on a disk. It is opened by
+        // its path, because the editor may have replaced it.
         if let Ok(meta) = fs::metadata(&self.file) {
             let length = usize::try_from(meta.len()).unwrap_or(0);
             let _best_effort = fs::OpenOptions::new()

@@ -144,10 +144,13 @@ pub(super) fn run(args: &VaultArgs, context: &CommandContext) -> Result<u8, CliF
     Ok(0)
 }
 
-/// Files that were named; without any, standard input.
+/// Returns the named input files, or `-` if there are none. Refuses misused output options.
 fn sources(args: &ManyFilesArgs, context: &CommandContext) -> Result<Vec<PathBuf>, CliFailure> {
-    let (files, output) = (args.files.as_slice(), &args.writing.output_file);
-    // In ansible-vault, `--output yaml` names a file. Taken as a format, it would let the input be overwritten.
+    let files = args.files.as_slice();
+    let output = &args.writing.output_file;
+
+    // In ansible-vault, `--output yaml` names a file. If it were taken as a format, the input file
+    // would be overwritten.
     let mut options = context.typed.iter().take_while(|word| *word != "--");
     let has_format = options.any(|word| word.starts_with("-o") || word.starts_with("--output"));
     if has_format && output.is_none() && files.iter().any(|file| file != Path::new("-")) {
@@ -164,6 +167,7 @@ fn sources(args: &ManyFilesArgs, context: &CommandContext) -> Result<Vec<PathBuf
             "at most one input file may be used with the --output-file option",
         ));
     }
+
     Ok(match files {
         [] => vec![PathBuf::from("-")],
         files => files.to_vec(),
@@ -178,6 +182,7 @@ fn encrypt(args: &ManyFilesArgs, context: &CommandContext) -> Result<(), CliFail
         args.writing.encrypting.encrypt_vault_id.as_deref(),
         context,
     )?;
+
     for file in &files {
         let plain = files::read(file, context)?;
         if is_encrypted(&plain) {
@@ -229,7 +234,8 @@ fn rekey(args: &RekeyArgs, context: &CommandContext) -> Result<(), CliFailure> {
         let labelled = args.new_vault_id.is_some();
         labelled.then(|| key.id.clone())
     });
-    // All are opened before the first one is written.
+
+    // Decrypt all files before the first is written, so that a wrong password changes none.
     let mut sealed = Vec::new();
     for file in &args.files {
         let (plain, _) = open(&ring, file, context)?;
@@ -238,20 +244,21 @@ fn rekey(args: &RekeyArgs, context: &CommandContext) -> Result<(), CliFailure> {
             key.seal(&plain, id.as_deref()).map_err(vault_failure)?,
         ));
     }
+
     for (file, envelope) in sealed {
         files::write(file, envelope.to_text().as_bytes(), context)?;
     }
     print_text("Rekey successful", context)
 }
 
-/// What an encrypted file holds, and the id that it names.
+/// Returns the plain text of an encrypted file, and the vault id in its header.
 fn open(
     ring: &VaultKeyring,
     file: &Path,
     context: &CommandContext,
 ) -> Result<(zeroize::Zeroizing<Vec<u8>>, Option<String>), CliFailure> {
     let text = files::read(file, context)?;
-    let named = VaultEnvelope::parse(&text).ok().and_then(|vault| vault.id);
+    let id = VaultEnvelope::parse(&text).ok().and_then(|vault| vault.id);
     let plain = ring.open(&text).map_err(|failed| {
         let failure = error(format!("{failed} for {}", file.display()));
         match failed.hint() {
@@ -259,10 +266,10 @@ fn open(
             None => failure,
         }
     })?;
-    Ok((plain, named))
+    Ok((plain, id))
 }
 
-/// The secret to encrypt with, and the id to write down.
+/// Returns the secret to encrypt with, and the vault id to write into the header.
 fn choose<'a>(
     ring: &'a VaultKeyring,
     wanted: Option<&str>,
@@ -271,6 +278,7 @@ fn choose<'a>(
     let configured = context.config.given_value("DEFAULT_VAULT_ENCRYPT_IDENTITY");
     let wanted = wanted.map(str::to_owned).or(configured);
     let ids: Vec<&str> = ring.keys().iter().map(|key| key.id.as_str()).collect();
+
     let key = match (&wanted, ring.keys()) {
         (Some(id), keys) => keys.iter().find(|key| key.id == *id).ok_or_else(|| {
             error(format!(
@@ -292,6 +300,7 @@ fn choose<'a>(
     Ok((key, Some(key.id.clone())))
 }
 
+/// Prints a status message to standard error, but only if the output goes to a terminal.
 fn print_text(text: &str, context: &CommandContext) -> Result<(), CliFailure> {
     if context.terminal {
         eprintln!("{text}");

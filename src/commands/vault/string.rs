@@ -1,4 +1,4 @@
-//! `encrypt-string`: values to be pasted into YAML.
+//! `kopsrun vault encrypt-string`: encrypts values that can be pasted into YAML.
 
 use super::{WriteArgs, choose, error, files, secrets, vault_failure};
 use crate::cli::context::CommandContext;
@@ -8,7 +8,7 @@ use clap::Args;
 use std::io::{self, Read};
 use zeroize::Zeroizing;
 
-/// How deep Ansible indents a ciphertext.
+/// The indentation that Ansible gives to a ciphertext.
 const INDENT: &str = "          ";
 
 #[derive(Debug, Args)]
@@ -34,10 +34,11 @@ pub(super) struct EncryptString {
     writing: WriteArgs,
 }
 
-/// A value, its name, and what is said of it when there are several.
+/// A value to encrypt, with its variable name.
 struct NamedValue {
     name: Option<String>,
     plain: Zeroizing<Vec<u8>>,
+    /// The source of the value, for the comment that is printed if there are several values.
     from: &'static str,
 }
 
@@ -46,22 +47,24 @@ pub(super) fn run(args: &EncryptString, context: &CommandContext) -> Result<(), 
         let message = "The --prompt option is not supported if also reading input from stdin";
         return Err(CliFailure::new(ExitKind::Usage, message));
     }
+
     let ring = secrets::for_encryption(&args.writing.secrets, context)?;
     let (key, id) = choose(
         &ring,
         args.writing.encrypting.encrypt_vault_id.as_deref(),
         context,
     )?;
-    let wanted = collect(args, context)?;
-    let several = wanted.len() > 1;
+    let values = collect_values(args, context)?;
+    let several = values.len() > 1;
+
     let mut text = String::new();
-    for (index, one) in wanted.iter().enumerate() {
+    for (index, value) in values.iter().enumerate() {
         if several {
             let number = index + 1;
-            let from = one.from;
+            let from = value.from;
             eprintln!(
                 "{}",
-                match &one.name {
+                match &value.name {
                     Some(name) => format!(
                         "# The encrypted version of variable (\"{name}\", the string #{number} from {from})."
                     ),
@@ -70,17 +73,22 @@ pub(super) fn run(args: &EncryptString, context: &CommandContext) -> Result<(), 
                 }
             );
         }
-        text.push_str(&yaml(one, key, id.as_deref())?);
+        text.push_str(&encrypt_as_yaml(value, key, id.as_deref())?);
     }
+
     match &args.writing.output_file {
         Some(path) => files::write_output(path, None, text.as_bytes(), context),
         None => context.print(&text),
     }
 }
 
-fn yaml(one: &NamedValue, key: &VaultSecret, id: Option<&str>) -> Result<String, CliFailure> {
-    let sealed = key.seal(&one.plain, id).map_err(vault_failure)?.to_text();
-    let mut text = match &one.name {
+fn encrypt_as_yaml(
+    value: &NamedValue,
+    key: &VaultSecret,
+    id: Option<&str>,
+) -> Result<String, CliFailure> {
+    let sealed = key.seal(&value.plain, id).map_err(vault_failure)?.to_text();
+    let mut text = match &value.name {
         Some(name) => format!("{name}: !vault |\n"),
         None => "!vault |\n".to_owned(),
     };
@@ -92,13 +100,17 @@ fn yaml(one: &NamedValue, key: &VaultSecret, id: Option<&str>) -> Result<String,
     Ok(text)
 }
 
-/// What is asked for, then standard input, then the arguments: as ansible-vault orders them.
-fn collect(args: &EncryptString, context: &CommandContext) -> Result<Vec<NamedValue>, CliFailure> {
-    let mut wanted = Vec::new();
+/// Collects the values in the order of ansible-vault: from the prompt or from standard input, then
+/// from the arguments.
+fn collect_values(
+    args: &EncryptString,
+    context: &CommandContext,
+) -> Result<Vec<NamedValue>, CliFailure> {
+    let mut values = Vec::new();
     let dash = args.strings.iter().any(|text| text == "-");
     if args.prompt {
         let name = args.names.first().cloned();
-        wanted.push(prompt_for_value(name, args.show_input, context)?);
+        values.push(prompt_for_value(name, args.show_input, context)?);
     } else if args.strings.is_empty() || dash || args.stdin_name.is_some() {
         let mut plain = Zeroizing::new(Vec::new());
         if context.terminal {
@@ -112,12 +124,13 @@ fn collect(args: &EncryptString, context: &CommandContext) -> Result<Vec<NamedVa
         if plain.is_empty() {
             return Err(error("stdin was empty, not encrypting".to_owned()));
         }
-        wanted.push(NamedValue {
+        values.push(NamedValue {
             name: args.stdin_name.clone(),
             plain,
             from: "stdin",
         });
     }
+
     let typed = args.strings.iter().filter(|text| *text != "-");
     let names = args
         .names
@@ -132,13 +145,13 @@ fn collect(args: &EncryptString, context: &CommandContext) -> Result<Vec<NamedVa
                     .to_owned(),
             ));
         }
-        wanted.push(NamedValue {
+        values.push(NamedValue {
             name,
             plain: Zeroizing::new(text.as_bytes().to_vec()),
             from: "the command line args",
         });
     }
-    Ok(wanted)
+    Ok(values)
 }
 
 fn ask_line(question: &str) -> Result<String, CliFailure> {
@@ -158,12 +171,14 @@ fn prompt_for_value(
         }
         ask_line(&format!("{text}: ")).map(Zeroizing::new)
     };
+
     let plain = question("String to encrypt")?;
     if plain.is_empty() {
         return Err(error(
             "The plaintext provided from the prompt was empty, not encrypting".to_owned(),
         ));
     }
+
     let name = match name {
         Some(name) => Some(name),
         None => {

@@ -14,17 +14,18 @@ use indexmap::IndexMap;
 use serde_json::Value;
 use std::io::{self, Write};
 
-/// Lines of output of a failed command that are shown to whoever watches.
+/// The number of output lines of a failed command that are shown on a terminal.
 const TAIL: usize = 20;
 
 /// Prints events as they come.
 #[derive(Default)]
 pub(super) struct DefaultCallback {
-    /// The banner of the task under way stands.
+    /// True if the banner of the current task has been printed.
     bannered: bool,
-    /// A run in check mode.
+    /// True if the run is in check mode.
     check: bool,
-    /// The results of items by host, for the one case in which Ansible prints them again.
+    /// The results of loop items by host. Ansible prints them again if a loop ends with an
+    /// unreachable host.
     items: IndexMap<String, Vec<Value>>,
     advice: FailureHints,
 }
@@ -88,7 +89,7 @@ impl DefaultCallback {
                 screen.line(LineTone::Skipped, &line)
             }
             RunEvent::Stats { hosts, custom } => self.recap(hosts, custom, settings, screen),
-            other => stderr_lines(other, settings, screen),
+            other => print_other_event(other, settings, screen),
         }
     }
 
@@ -112,6 +113,7 @@ impl DefaultCallback {
         Ok(())
     }
 
+    /// Prints the banner of the current task, unless it has been printed already.
     fn banner<W: Write>(
         &mut self,
         task: &TaskUnderWay,
@@ -121,14 +123,16 @@ impl DefaultCallback {
         if std::mem::replace(&mut self.bannered, true) {
             return Ok(());
         }
+
         let kind = if task.handler {
             "RUNNING HANDLER"
         } else {
             "TASK"
         };
-        let arguments = task.arguments.as_ref();
-        let arguments = arguments.filter(|_| settings.display_args);
-        let arguments = arguments.map(|text| format!(" {text}")).unwrap_or_default();
+        let arguments = match &task.arguments {
+            Some(text) if settings.display_args => format!(" {text}"),
+            _ => String::new(),
+        };
         let mark = mark(task.check && settings.check_mode_markers);
         screen.banner(&format!("{kind} [{}{arguments}]{mark}", task.title()))?;
         if settings.format.verbosity > 1 {
@@ -160,18 +164,23 @@ impl DefaultCallback {
         else {
             return Ok(());
         };
+
         if item.is_some() {
             let items = self.items.entry(host.clone()).or_default();
             items.push(result.clone());
         }
-        let changes = changes.as_ref().filter(|_| !settings.without_diff);
-        if let (TaskStatus::Changed, Some(changes)) = (status, changes) {
+
+        if !settings.without_diff
+            && *status == TaskStatus::Changed
+            && let Some(changes) = changes
+        {
             let text = diff::draw(changes, settings.format, screen.paint);
             if !text.is_empty() {
                 self.banner(task, settings, screen)?;
                 screen.line(LineTone::Plain, &text)?;
             }
         }
+
         let shown = ShownResult {
             host,
             item: item.as_deref(),
@@ -187,7 +196,8 @@ impl DefaultCallback {
             };
         }
         self.line(shown, task, settings, screen)?;
-        // A person at a terminal sees more; what programs read is what Ansible prints.
+
+        // Extra details are only for terminals. Programs must get exactly what Ansible prints.
         if settings.advice && is_bad(*status) {
             tail(result, screen)?;
             for line in self.advice.new_lines(place.as_deref(), hints) {
@@ -200,6 +210,7 @@ impl DefaultCallback {
         Ok(())
     }
 
+    /// Prints the status line of a result, unless the settings hide results of that status.
     fn line<W: Write>(
         &mut self,
         shown: ShownResult<'_>,
@@ -216,6 +227,7 @@ impl DefaultCallback {
             return Ok(());
         }
         self.banner(task, settings, screen)?;
+
         let mut result = shown.result;
         if let (TaskStatus::Skipped, Some(map)) = (shown.status, result.as_object_mut()) {
             map.shift_remove("results");
@@ -227,13 +239,14 @@ impl DefaultCallback {
         if task.is_module("debug") {
             result = results::of_debug(&result);
         }
+
         let dumped = |result: &Value| {
             settings
                 .format
                 .result(result, shown.detail == ResultDetail::Always, None)
         };
         let bad = is_bad(shown.status);
-        let lost = result.get("unreachable") == Some(&Value::Bool(true));
+        let is_unreachable = result.get("unreachable") == Some(&Value::Bool(true));
         let head = match (shown.status, shown.item) {
             (TaskStatus::Ok, None) => format!("ok: [{label}]"),
             (TaskStatus::Ok, Some(item)) => format!("ok: [{label}] => (item={item})"),
@@ -244,16 +257,18 @@ impl DefaultCallback {
                 format!("skipping: [{}] => (item={item}) ", shown.host)
             }
             (_, Some(item)) => format!("failed: [{label}] (item={item})"),
-            (_, None) if lost => format!("fatal: [{label}]: UNREACHABLE!"),
+            (_, None) if is_unreachable => format!("fatal: [{label}]: UNREACHABLE!"),
             (_, None) => format!("fatal: [{label}]: FAILED!"),
         };
+
         let tone = match shown.status {
             TaskStatus::Ok => LineTone::Good,
             TaskStatus::Changed => LineTone::Changed,
             TaskStatus::Skipped => LineTone::Skipped,
-            _ if lost && shown.item.is_none() => LineTone::Unreachable,
+            _ if is_unreachable && shown.item.is_none() => LineTone::Unreachable,
             _ => LineTone::Bad,
         };
+
         if !bad {
             let verbose = match shown.detail {
                 ResultDetail::Always => true,
@@ -265,8 +280,9 @@ impl DefaultCallback {
             }
             return screen.line(tone, &head);
         }
-        let path = settings.show_task_path_on_failure && settings.format.verbosity < 2;
-        if path && !lost && shown.item.is_none() {
+
+        let shows_path = settings.show_task_path_on_failure && settings.format.verbosity < 2;
+        if shows_path && !is_unreachable && shown.item.is_none() {
             task_path(task, screen)?;
         }
         let line = format!("{head} => {}", dumped(&result));
@@ -276,7 +292,8 @@ impl DefaultCallback {
         screen.line(tone, &line)
     }
 
-    /// The end of a loop: its items have shown nearly all.
+    /// Prints the end of a loop. In most cases the lines of its items have already shown
+    /// everything.
     fn show_loop_end<W: Write>(
         &mut self,
         event: &RunEvent,
@@ -294,6 +311,7 @@ impl DefaultCallback {
         else {
             return Ok(());
         };
+
         let items = self.items.shift_remove(host).unwrap_or_default();
         let whole = |result| ShownResult {
             host,
@@ -303,9 +321,10 @@ impl DefaultCallback {
             delegate,
             detail: ResultDetail::Normal,
         };
-        let lost = result.get("unreachable") == Some(&Value::Bool(true));
+        let is_unreachable = result.get("unreachable") == Some(&Value::Bool(true));
+
         match status {
-            // Without the results of its items it is a result as any other.
+            // A censored result has no item results, so it is printed like any other result.
             _ if result.get("censored").is_some() => {
                 self.line(whole(result.clone()), task, settings, screen)?;
             }
@@ -316,16 +335,16 @@ impl DefaultCallback {
                     Ok(())
                 };
             }
-            // A debug task shows its message alone, and so not that there were items.
+            // A debug task shows only its message, so its result is printed as if it had no items.
             TaskStatus::Failed | TaskStatus::Rescued | TaskStatus::Ignored
-                if task.is_module("debug") && !lost =>
+                if task.is_module("debug") && !is_unreachable =>
             {
                 self.line(whole(result.clone()), task, settings, screen)?;
             }
             TaskStatus::Skipped => {
                 self.line(whole(result.clone()), task, settings, screen)?;
             }
-            _ if lost => {
+            _ if is_unreachable => {
                 let mut result = result.clone();
                 if let Some(map) = result.as_object_mut() {
                     map.insert("results".to_owned(), items.into());
@@ -334,6 +353,7 @@ impl DefaultCallback {
             }
             _ => {}
         }
+
         if *status == TaskStatus::Ignored {
             screen.line(LineTone::Skipped, "...ignoring")?;
         }
@@ -348,13 +368,15 @@ impl DefaultCallback {
         screen: &mut TerminalOutput<W>,
     ) -> io::Result<()> {
         screen.banner("PLAY RECAP")?;
+
         let mut hosts: Vec<_> = hosts.iter().collect();
-        hosts.sort_by(|one, other| one.0.cmp(other.0));
+        hosts.sort_by(|a, b| a.0.cmp(b.0));
         for (host, counts) in hosts {
             let line = recap_line(host, *counts, screen);
             screen.line(LineTone::Plain, &line)?;
         }
         screen.line(LineTone::Plain, "")?;
+
         if settings.show_custom_stats && !custom.is_empty() {
             custom_stats(custom, settings, screen)?;
         }
@@ -376,8 +398,8 @@ fn is_bad(status: TaskStatus) -> bool {
     )
 }
 
-/// Lines that are no result.
-fn stderr_lines<W: Write>(
+/// Prints the events that are not results, such as retries, async polls and notified handlers.
+fn print_other_event<W: Write>(
     event: &RunEvent,
     settings: &CallbackSettings,
     screen: &mut TerminalOutput<W>,
@@ -433,7 +455,7 @@ fn task_path<W: Write>(task: &TaskUnderWay, screen: &mut TerminalOutput<W>) -> i
     }
 }
 
-/// Warnings of a module go to standard error, and not into the result that is shown.
+/// Prints the warnings of a module to standard error. Removes them and deprecations from `result`.
 fn warn<W: Write>(result: &mut Value, screen: &mut TerminalOutput<W>) -> io::Result<()> {
     let Some(map) = result.as_object_mut() else {
         return Ok(());
@@ -459,11 +481,13 @@ fn recap_line<W: Write>(host: &str, c: HostRecap, screen: &TerminalOutput<W>) ->
         (0, _) => LineTone::Changed,
         _ => LineTone::Bad,
     };
+
     let name = if screen.paint.on {
         format!("{:<37}", screen.paint.text(tone, host))
     } else {
         format!("{host:<26}")
     };
+
     let figure = |name: &str, count: u32, tone: LineTone| {
         let text = format!("{name}={count:<4}");
         if count == 0 {
@@ -484,7 +508,7 @@ fn recap_line<W: Write>(host: &str, c: HostRecap, screen: &TerminalOutput<W>) ->
     )
 }
 
-/// What `set_stats` kept: by host, and for the run.
+/// Prints the data of `set_stats`: first by host, then for the whole run.
 fn custom_stats<W: Write>(
     custom: &IndexMap<String, Value>,
     settings: &CallbackSettings,
@@ -495,6 +519,7 @@ fn custom_stats<W: Write>(
         let text = settings.format.format_value(value, false, Some(1));
         text.replace('\n', "")
     };
+
     screen.banner("CUSTOM STATS: ")?;
     let mut names: Vec<&String> = custom.keys().filter(|name| *name != RUN).collect();
     names.sort();
@@ -511,7 +536,7 @@ fn custom_stats<W: Write>(
     screen.line(LineTone::Plain, "")
 }
 
-/// The last lines that a failed command wrote.
+/// Prints the last lines of the stdout and stderr of a failed command.
 fn tail<W: Write>(result: &Value, screen: &mut TerminalOutput<W>) -> io::Result<()> {
     for stream in ["stdout", "stderr"] {
         let text = result.get(stream).and_then(Value::as_str);

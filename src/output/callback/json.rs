@@ -1,4 +1,4 @@
-//! The callback `ansible.posix.json`: one document with all results, when the run ends.
+//! The callback `ansible.posix.json`: prints one document with all results when the run ends.
 
 use super::loop_results::WholeResult;
 use super::{CallbackSettings, TaskUnderWay};
@@ -9,15 +9,16 @@ use crate::output::terminal::TerminalOutput;
 use serde_json::{Map, Value, json};
 use std::io::{self, Write};
 
-/// The document as far as it is known.
+/// The document, which grows as events arrive.
 #[derive(Default)]
 pub(super) struct JsonDocument {
     plays: Vec<Value>,
-    /// Plays and tasks so far, for their ids.
+    /// The number of plays and tasks so far, from which their ids are made.
     count: u64,
 }
 
 impl JsonDocument {
+    /// Adds a record to the document. Prints the document when the recap arrives.
     pub(super) fn take<W: Write>(
         &mut self,
         record: &EventRecord,
@@ -50,6 +51,7 @@ impl JsonDocument {
                         (host.clone(), figures)
                     })
                     .collect();
+
                 let mut custom = if settings.show_custom_stats {
                     custom.clone()
                 } else {
@@ -66,15 +68,17 @@ impl JsonDocument {
             }
             _ => {}
         }
+
         if let Some(whole) = whole {
             self.add(whole, task, &now);
         }
         Ok(())
     }
 
+    /// Returns the description of a play or a task that starts now, with a new id.
     fn head(&mut self, name: &str, place: Option<&str>, now: &str, record: &EventRecord) -> Value {
         self.count += 1;
-        // No two of a run are the same, which is what ids are for.
+        // The id only has to be unique within the run.
         let id = format!(
             "{:08x}-0000-4000-8000-{:012x}",
             record.time.as_second(),
@@ -106,6 +110,7 @@ impl JsonDocument {
                 result.insert("failed".to_owned(), true.into());
             }
         }
+
         let action = task.action.as_deref().or(task.module.as_deref());
         result.insert("action".to_owned(), action.unwrap_or_default().into());
         if let Some(last) = self.tasks().and_then(|tasks| tasks.last_mut()) {

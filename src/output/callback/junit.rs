@@ -1,4 +1,5 @@
-//! The callback `junit`: a file in JUnit's XML for every playbook, with a test case for each task on each host.
+//! The callback `junit`: writes a JUnit XML file for each playbook, with a test case for each task
+//! on each host.
 
 use super::loop_results::WholeResult;
 use super::{CallbackSettings, TaskUnderWay};
@@ -19,11 +20,11 @@ pub(super) struct JunitCallback {
 }
 
 struct JunitCase {
-    /// `setup` and its kin.
+    /// True if the task gathers facts (`setup` or `gather_facts`).
     gathers: bool,
     name: String,
     class: Option<String>,
-    /// Seconds.
+    /// The duration in seconds.
     took: f64,
     end: JunitCaseEnd,
 }
@@ -66,6 +67,7 @@ impl JunitCallback {
             RunEvent::Stats { .. } => return self.write(record.time),
             _ => {}
         }
+
         if let Some(whole) = whole {
             let end = self.end(whole, task, settings);
             self.add(&whole.host, task, record.time, end);
@@ -98,12 +100,14 @@ impl JunitCallback {
             TaskStatus::Ignored => self.settings.fail_on_ignore,
             TaskStatus::Failed | TaskStatus::Rescued | TaskStatus::Unreachable => true,
         };
+
         let title = self.title(task);
         if failed && title.contains("EXPECTED FAILURE") {
             failed = false;
         } else if title.contains("TOGGLE RESULT") {
             failed = !failed;
         }
+
         let output = settings.format.result(result, false, Some(0));
         if !failed {
             return JunitCaseEnd::Ok(output);
@@ -118,8 +122,8 @@ impl JunitCallback {
 
     fn add(&mut self, host: &str, task: &TaskUnderWay, now: Timestamp, end: JunitCaseEnd) {
         let title = self.title(task);
-        let counts = matches!(end, JunitCaseEnd::Failed { .. });
-        if !counts && !title.starts_with(&self.settings.test_case_prefix) {
+        let is_failure = matches!(end, JunitCaseEnd::Failed { .. });
+        if !is_failure && !title.starts_with(&self.settings.test_case_prefix) {
             return;
         }
         let started = self.started.unwrap_or(now);
@@ -152,22 +156,22 @@ impl JunitCallback {
         if !self.settings.include_setup_tasks {
             cases.retain(|case| !case.gathers);
         }
+
         let seconds = now.as_microsecond() as f64 / 1e6;
         std::fs::create_dir_all(&self.settings.dir)?;
         let name = format!("{}-{seconds:.6}.xml", self.playbook);
-        // Whoever collects reports must not find half of one.
-        let (target, fresh) = (
-            self.settings.dir.join(&name),
-            self.settings.dir.join(format!(".{name}.new")),
-        );
-        std::fs::write(&fresh, document(&self.playbook, &cases))?;
-        std::fs::rename(fresh, target)
+        // Write and then rename, so that a collector of reports never finds a partial file.
+        let target = self.settings.dir.join(&name);
+        let temporary = self.settings.dir.join(format!(".{name}.new"));
+        std::fs::write(&temporary, document(&self.playbook, &cases))?;
+        std::fs::rename(temporary, target)
     }
 }
 
-/// One path as seen from another.
+/// Returns `path` relative to the directory `base`.
 fn relative(path: &Path, base: &Path) -> String {
-    let (path, base): (Vec<_>, Vec<_>) = (path.components().collect(), base.components().collect());
+    let path: Vec<_> = path.components().collect();
+    let base: Vec<_> = base.components().collect();
     let common = path.iter().zip(&base).take_while(|(a, b)| a == b).count();
     let up = base[common..].iter().map(|_| "..".into());
     let down = path[common..]
@@ -182,6 +186,7 @@ fn document(playbook: &str, cases: &[JunitCase]) -> String {
     let failures = count(|end| matches!(end, JunitCaseEnd::Failed { .. }));
     let skipped = count(|end| matches!(end, JunitCaseEnd::Skipped(_)));
     let time: f64 = cases.iter().map(|case| case.took).sum();
+
     let head = format!("disabled=\"0\" errors=\"0\" failures=\"{failures}\"");
     let tests = format!("tests=\"{}\" time=\"{time}\"", cases.len());
     let mut out = format!(
@@ -206,6 +211,7 @@ fn write_case(out: &mut String, case: &JunitCase) {
         escape_xml(&case.name),
         case.took
     );
+
     let _ = match &case.end {
         JunitCaseEnd::Ok(output) => {
             writeln!(out, "\t\t\t<system-out>{}</system-out>", escape_xml(output))
@@ -223,7 +229,7 @@ fn write_case(out: &mut String, case: &JunitCase) {
     out.push_str("\t\t</testcase>\n");
 }
 
-/// Text as XML holds it; characters that it can't hold are replaced.
+/// Escapes text for XML. Control characters that XML does not allow become U+FFFD.
 fn escape_xml(text: &str) -> String {
     let mut out = String::new();
     for c in text.chars() {

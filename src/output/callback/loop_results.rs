@@ -1,4 +1,4 @@
-//! Results of whole tasks: those of a loop's items are put together again, for callbacks that print no items.
+//! Joins the results of a loop's items into one task result, for callbacks that print no items.
 
 use crate::journal::{ResultDetail, RunEvent, TaskStatus};
 use indexmap::IndexMap;
@@ -10,7 +10,7 @@ pub(super) struct WholeResult {
     pub status: TaskStatus,
     pub result: Value,
     pub diff: Option<Value>,
-    /// The result is what the task is for.
+    /// True if the result is always shown, because showing it is the purpose of the task (`debug`).
     pub always: bool,
 }
 
@@ -21,7 +21,7 @@ pub(super) struct LoopResultCollector {
 }
 
 impl LoopResultCollector {
-    /// A result that is complete with this event.
+    /// Returns the task result that `event` completes. Returns `None` for items and other events.
     pub(super) fn take(&mut self, event: &RunEvent) -> Option<WholeResult> {
         match event {
             RunEvent::HostResult {
@@ -81,7 +81,7 @@ fn with_lines(result: &Value) -> Value {
     result
 }
 
-/// A failure that has no result of its own says why.
+/// Adds `message` as `msg` to the result of a failure, if the result has no details of its own.
 pub(super) fn with_failure_message(
     result: Value,
     message: Option<&str>,
@@ -95,7 +95,9 @@ pub(super) fn with_failure_message(
         status,
         TaskStatus::Ok | TaskStatus::Changed | TaskStatus::Skipped
     );
-    if let (true, Some(message), Some(map)) = (bad, message, result.as_object_mut())
+    if bad
+        && let Some(message) = message
+        && let Some(map) = result.as_object_mut()
         && map
             .keys()
             .all(|key| matches!(key.as_str(), "changed" | "failed"))

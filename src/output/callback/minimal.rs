@@ -1,4 +1,4 @@
-//! The callback `minimal`: one head a host, and its result below.
+//! The callback `minimal`: prints a heading for each host, followed by its result.
 
 use super::loop_results::WholeResult;
 use super::{CallbackSettings, TaskUnderWay};
@@ -22,12 +22,14 @@ pub(super) fn draw<W: Write>(
         diff: changes,
         ..
     } = whole;
+
     if let (TaskStatus::Changed, Some(changes)) = (status, changes) {
         let text = diff::draw(changes, settings.format, screen.paint);
         if !text.is_empty() {
             screen.line(LineTone::Plain, &text)?;
         }
     }
+
     let result =
         if task.is_module("debug") && matches!(status, TaskStatus::Ok | TaskStatus::Changed) {
             results::of_debug(result)
@@ -41,6 +43,7 @@ pub(super) fn draw<W: Write>(
         _ if is_lost(&result) => ("UNREACHABLE!", LineTone::Unreachable),
         _ => ("FAILED", LineTone::Bad),
     };
+
     let started = result.get("ansible_job_id").is_some();
     if task.is_command() && !started && !is_lost(&result) {
         return screen.line(
@@ -53,11 +56,12 @@ pub(super) fn draw<W: Write>(
     screen.line(tone, &format!("{host} | {word}{mark} => {dumped}"))
 }
 
+/// Returns true if the result reports an unreachable host.
 pub(super) fn is_lost(result: &Value) -> bool {
     result.get("unreachable") == Some(&Value::Bool(true))
 }
 
-/// The exit status of a command, and all that it wrote.
+/// Returns the exit code of a command, followed by its stdout, stderr and error message.
 fn command_output(result: &Value) -> String {
     let part = |name: &str| result.get(name).and_then(Value::as_str).unwrap_or_default();
     let rc = result

@@ -1,4 +1,5 @@
-//! Plays as Ansible's callback plugins print them: one for standard output, and others beside it.
+//! Prints plays as Ansible's callback plugins do. One callback owns standard output, and others can
+//! run in addition.
 
 mod default;
 mod json;
@@ -21,9 +22,9 @@ pub enum StdoutCallbackKind {
     Default,
     Minimal,
     Oneline,
-    /// One document at the end.
+    /// Prints one JSON document at the end.
     Json,
-    /// Nothing.
+    /// Prints nothing.
     Null,
 }
 
@@ -39,30 +40,30 @@ pub struct CallbackSettings {
     pub show_per_host_start: bool,
     pub check_mode_markers: bool,
     pub show_task_path_on_failure: bool,
-    /// Banners show the arguments of tasks.
+    /// Show the arguments of tasks in their banners.
     pub display_args: bool,
-    /// `default_without_diff`.
+    /// Hide diffs, like the callback `default_without_diff`.
     pub without_diff: bool,
     pub timer: bool,
     pub profile: Option<ProfileTasksSettings>,
     pub junit: Option<JunitSettings>,
-    /// A person at a terminal sees more than with Ansible.
+    /// Add output and hints to failures, which Ansible does not print. Set for terminals.
     pub advice: bool,
 }
 
-/// The callback `profile_tasks`.
+/// Settings of the callback `profile_tasks`.
 #[derive(Debug, Clone, Copy)]
 pub struct ProfileTasksSettings {
-    /// How many tasks are listed; None: all.
+    /// The maximum number of tasks that are listed, or `None` for all.
     pub limit: Option<usize>,
     pub order: ProfileSortOrder,
-    /// Without the line before every task.
+    /// Leave out the timing line of each task.
     pub summary_only: bool,
-    /// Where the task was written is listed too.
+    /// Also list the file and line of each task.
     pub paths: bool,
 }
 
-/// How `profile_tasks` sorts.
+/// The order in which `profile_tasks` lists tasks, by their duration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ProfileSortOrder {
     None,
@@ -70,13 +71,13 @@ pub enum ProfileSortOrder {
     Ascending,
 }
 
-/// The callback `junit`, which writes one file for a playbook.
+/// Settings of the callback `junit`, which writes one file for each playbook.
 #[derive(Debug, Clone)]
 pub struct JunitSettings {
     pub dir: PathBuf,
-    /// Cut from the beginning of the paths of tasks.
+    /// The directory that the paths of tasks are made relative to.
     pub relative_to: Option<PathBuf>,
-    /// Suites by the file of the playbook, else one for each role or play.
+    /// Name the class of a test case after its `.yml` file, without the extension and the line.
     pub by_task_class: bool,
     pub fail_on_change: bool,
     pub fail_on_ignore: bool,
@@ -107,7 +108,7 @@ impl Default for CallbackSettings {
     }
 }
 
-/// Everything that prints one run.
+/// All callbacks of one run.
 pub struct CallbackSet {
     settings: CallbackSettings,
     task: TaskUnderWay,
@@ -126,23 +127,23 @@ enum StdoutCallback {
     Null,
 }
 
-/// The task under way.
+/// The task that is currently running.
 #[derive(Debug, Clone, Default)]
 struct TaskUnderWay {
     name: String,
     module: Option<String>,
-    /// The module as it was written.
+    /// The module name as it is written in the task.
     action: Option<String>,
     role: Option<String>,
     handler: bool,
     check: bool,
     arguments: Option<String>,
-    /// `file:line:column`.
+    /// The location of the task, as `file:line:column`.
     place: Option<String>,
 }
 
 impl TaskUnderWay {
-    /// `role : name`, as banners show it.
+    /// Returns the title for banners: `role : name`, or only the name.
     fn title(&self) -> String {
         match &self.role {
             Some(role) => format!("{role} : {}", self.name),
@@ -158,14 +159,14 @@ impl TaskUnderWay {
         self.is_module("include_tasks") || self.is_module("include_role")
     }
 
-    /// Modules whose output matters, not the result.
+    /// Returns true for modules whose output is shown instead of their result.
     fn is_command(&self) -> bool {
         ["command", "shell", "raw", "script"]
             .iter()
             .any(|name| self.is_module(name))
     }
 
-    /// `file:line`.
+    /// Returns the location of the task as `file:line`, or `None` if it is unknown.
     fn path(&self) -> Option<&str> {
         let place = self.place.as_deref()?;
         place.rsplit_once(':').map(|(path, _)| path)
@@ -194,12 +195,12 @@ impl CallbackSet {
         }
     }
 
-    /// The module of the task under way.
+    /// Returns the module of the current task.
     pub fn module(&self) -> Option<&str> {
         self.task.module.as_deref()
     }
 
-    /// Keeps what later events are about.
+    /// Remembers the task that `event` starts, because later events refer to it.
     pub fn follow(&mut self, event: &RunEvent) {
         if let RunEvent::TaskStarted {
             name,
@@ -233,11 +234,13 @@ impl CallbackSet {
         screen: &mut TerminalOutput<W>,
     ) -> io::Result<()> {
         self.follow(&record.event);
-        let (task, settings) = (&self.task, &self.settings);
+        let task = &self.task;
+        let settings = &self.settings;
         let whole = self.collector.take(&record.event);
         if let Some(junit) = &mut self.junit {
             junit.take(record, whole.as_ref(), task, settings)?;
         }
+
         match (&mut self.main, whole) {
             (StdoutCallback::Default(default), _) => {
                 default.draw(&record.event, task, settings, screen)?;
@@ -253,6 +256,7 @@ impl CallbackSet {
             }
             (StdoutCallback::Minimal | StdoutCallback::Oneline | StdoutCallback::Null, _) => {}
         }
+
         if let Some(profile) = &mut self.profile {
             profile.draw(record, task, screen)?;
         }
@@ -263,7 +267,7 @@ impl CallbackSet {
     }
 }
 
-/// The host of a result, with the one that the task is delegated to.
+/// Returns the host of a result, followed by the host that the task is delegated to, if any.
 fn label(host: &str, delegate: &DelegateHost) -> String {
     match (&delegate.name, &delegate.address) {
         (Some(name), Some(address)) if name != host => format!("{host} -> {name}({address})"),

@@ -1,4 +1,4 @@
-//! The callback `oneline`: one line a host.
+//! The callback `oneline`: prints one line for each host.
 
 use super::loop_results::WholeResult;
 use super::minimal::is_lost;
@@ -15,7 +15,8 @@ pub(super) fn draw<W: Write>(
     settings: &CallbackSettings,
     screen: &mut TerminalOutput<W>,
 ) -> io::Result<()> {
-    let (host, result) = (&whole.host, &whole.result);
+    let host = &whole.host;
+    let result = &whole.result;
     let (word, tone) = match whole.status {
         TaskStatus::Ok => ("SUCCESS", LineTone::Good),
         TaskStatus::Changed => ("CHANGED", LineTone::Changed),
@@ -32,6 +33,7 @@ pub(super) fn draw<W: Write>(
         }
         _ => ("FAILED!", LineTone::Bad),
     };
+
     let started = result.get("ansible_job_id").is_some();
     if task.is_command() && !started && word != "FAILED!" {
         return screen.line(
@@ -39,6 +41,7 @@ pub(super) fn draw<W: Write>(
             &format!("{host} | {word} | {}", command_output(result)),
         );
     }
+
     let dumped = settings.format.result(result, whole.always, Some(0));
     screen.line(
         tone,
@@ -46,7 +49,7 @@ pub(super) fn draw<W: Write>(
     )
 }
 
-/// The exit status and both outputs of a command, on one line.
+/// Returns the exit code, stdout and stderr of a command on one line.
 fn command_output(result: &Value) -> String {
     let part = |name: &str| {
         let text = result.get(name).and_then(Value::as_str).unwrap_or_default();

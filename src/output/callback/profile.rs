@@ -1,4 +1,4 @@
-//! The callbacks `profile_tasks` and `timer`: how long tasks and the whole run took.
+//! The callbacks `profile_tasks` and `timer`, which print the durations of tasks and of the run.
 
 use super::{ProfileSortOrder, TaskUnderWay};
 use crate::journal::{EventRecord, RunEvent};
@@ -9,16 +9,16 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use std::io::{self, Write};
 
-/// Columns of a line of stars.
+/// The width in columns of a line that is filled with stars.
 const WIDTH: usize = 79;
 
-/// `profile_tasks`.
+/// The callback `profile_tasks`.
 pub(super) struct ProfileTasksCallback {
     settings: super::ProfileTasksSettings,
     begun: Option<Timestamp>,
     last: Option<Timestamp>,
     current: Option<String>,
-    /// By where they are written: a batch of hosts goes on with the clock of the one before.
+    /// The timings by task location, so that the times of all batches of hosts add up.
     tasks: IndexMap<String, TaskTiming>,
 }
 
@@ -27,7 +27,7 @@ struct TaskTiming {
     name: String,
     path: Option<String>,
     started: Timestamp,
-    /// Seconds.
+    /// The total duration in seconds.
     elapsed: f64,
 }
 
@@ -75,7 +75,7 @@ impl ProfileTasksCallback {
         }
     }
 
-    /// The line with the time, how long the task before took, and how long it all took.
+    /// Prints a line with the current time, the duration of the previous task and the total so far.
     fn clock<W: Write>(
         &mut self,
         now: Timestamp,
@@ -84,6 +84,7 @@ impl ProfileTasksCallback {
         if self.settings.summary_only {
             return Ok(());
         }
+
         let begun = self.begun.unwrap_or(now);
         let last = self.last.replace(now).unwrap_or(begun);
         let zoned = now.to_zoned(TimeZone::system());
@@ -111,11 +112,14 @@ impl ProfileTasksCallback {
             ProfileSortOrder::Ascending => tasks.sort_by(|a, b| a.elapsed.total_cmp(&b.elapsed)),
         }
         tasks.truncate(self.settings.limit.unwrap_or(usize::MAX));
+
         for timing in tasks {
             let width = screen.columns.saturating_sub(9);
             let took = format!(" {:.02}s", timing.elapsed);
             let mut line = format!("{:-<width$}{took:->9}", format!("{} ", timing.name));
-            if let (true, Some(path)) = (self.settings.paths, &timing.path) {
+            if self.settings.paths
+                && let Some(path) = &timing.path
+            {
                 line += &format!(
                     "\n{:-<columns$}",
                     format!("{path} "),
@@ -128,11 +132,13 @@ impl ProfileTasksCallback {
     }
 }
 
-/// `hours:minutes:seconds.milliseconds`.
+/// Formats a duration as `hours:minutes:seconds.milliseconds`.
 fn clock(seconds: f64) -> String {
-    let millis = (seconds.max(0.0) * 1000.0) as u64;
-    let (seconds, millis) = (millis / 1000, millis % 1000);
-    let (minutes, seconds) = (seconds / 60, seconds % 60);
+    let total_millis = (seconds.max(0.0) * 1000.0) as u64;
+    let total_seconds = total_millis / 1000;
+    let millis = total_millis % 1000;
+    let seconds = total_seconds % 60;
+    let minutes = total_seconds / 60;
     format!(
         "{}:{:02}:{seconds:02}.{millis:03}",
         minutes / 60,
@@ -140,7 +146,7 @@ fn clock(seconds: f64) -> String {
     )
 }
 
-/// `timer`.
+/// The callback `timer`.
 #[derive(Default)]
 pub(super) struct TimerCallback {
     begun: Option<Timestamp>,

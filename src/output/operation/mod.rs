@@ -1,7 +1,8 @@
 //! Draws an operation: its plan, one line for each step, and a summary.
 //!
-//! Each step is listed once. On a terminal the steps take the place of the plan's table: the finished ones, a live line,
-//! and those that are still to come. Elsewhere the table is left out if no person decides on it.
+//! Each step is listed once. On a terminal, the plan's table is replaced by the finished steps, a
+//! live line, and the remaining steps. In a log, the table is left out unless a user has to confirm
+//! it.
 
 mod screen;
 mod summary;
@@ -24,11 +25,13 @@ use std::io::Write;
 use summary::OperationSummary;
 use tasks::StepTasks;
 
-/// Log collectors wait for the end of a line. After so many seconds they get the beginning of a step by itself.
+/// Log collectors show only complete lines. The line of a step that is still running is therefore
+/// ended after this many seconds.
 const OPEN_LINE_SECONDS: f64 = 5.0;
-/// A log has no live line. It is told what is waited for, once that has been the same for so many seconds.
+/// A log has no live line. It gets a progress message once that has not changed for this many
+/// seconds.
 const LONG_WAIT_SECONDS: f64 = 15.0;
-/// Less of a step's result than this says nothing.
+/// The message of a step is left out if it would have to be cut to fewer columns than this.
 const USEFUL_COLUMNS: usize = 24;
 const INDENT: &str = "    ";
 
@@ -38,54 +41,57 @@ pub struct TerminalSize {
     pub rows: usize,
 }
 
-/// How operations are drawn.
+/// Options for drawing an operation.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OperationStyle {
     pub color: bool,
-    /// Where lines can be drawn over.
+    /// The size of the terminal, or `None` if lines cannot be redrawn.
     pub terminal: Option<TerminalSize>,
-    /// A person may be asked to confirm the plan, or reads a record.
+    /// Always show the plan's table, because a user may have to confirm it, or reads a run record.
     pub needs_plan: bool,
-    /// Only failures and the end.
+    /// Show only failures and the summary.
     pub quiet: bool,
-    /// 1: the details of the plan, and tasks. 2: their results too.
+    /// 1 shows the details of the plan, and tasks. 2 also shows the results of tasks.
     pub verbosity: u8,
 }
 
 /// A step that runs, or is being undone.
 struct RunningStep {
-    /// Number and title.
+    /// The number and the title of the step.
     head: String,
     since: Timestamp,
-    /// The head was printed.
+    /// True if `head` has been printed.
     is_announced: bool,
 }
 
-/// The part of a plan that its steps replace.
+/// The table of a plan, which is replaced by the lines of the steps.
 enum PlanTable {
-    /// Printed only if no step follows.
+    /// Not printed yet. It is printed only if no step follows.
     Deferred(String),
-    /// The last `rows` on the terminal, questions included; `rows_above` of the plan stay.
+    /// Printed. The last `rows` lines, including questions, can be erased. The `rows_above` lines
+    /// of the plan before them stay.
     Shown { rows: usize, rows_above: usize },
 }
 
-/// Draws one record after the other.
+/// Draws the event records of an operation as they arrive.
 pub struct OperationRenderer<W: Write> {
     screen: LiveScreen<W>,
     style: OperationStyle,
     run: String,
     command: String,
-    /// None when the run has ended.
+    /// The start time of the run, or `None` if the run has ended.
     since: Option<Timestamp>,
-    /// When the plan was made, until its first step: the time at the question doesn't count.
+    /// The time of the plan, until its first step starts. The wait for confirmation is not counted
+    /// in the duration of the run.
     planned_at: Option<Timestamp>,
     planned: Vec<PlannedStep>,
     table: Option<PlanTable>,
     steps_started: usize,
     step: Option<RunningStep>,
-    /// What happens at the moment, for the live line.
+    /// The current activity, for the live line.
     activity: String,
-    /// When `activity` was reported as progress. None: it is something else, or the log has it.
+    /// The time at which `activity` was reported as progress. `None` if it is not a progress
+    /// message, or if it is already in the log.
     progress_at: Option<Timestamp>,
     tasks: StepTasks,
     summary: OperationSummary,
@@ -187,13 +193,14 @@ impl<W: Write> OperationRenderer<W> {
                     .map_or(0.0, |since| seconds_between(since, now));
                 let message = message.as_deref().map(|text| self.strip_step_id(text));
                 let summary = std::mem::take(&mut self.summary);
-                let lines = summary.end_lines((*end, message, next), &self.run, seconds);
+                let lines = summary.end_lines(*end, message, next, &self.run, seconds);
                 self.step = None;
                 self.print_lines(lines);
             }
             event => {
                 if let Some(activity) = self.tasks.follow(event) {
-                    (self.activity, self.progress_at) = (activity, None);
+                    self.activity = activity;
+                    self.progress_at = None;
                 }
                 let style = self.style;
                 let lines = self.tasks.result_lines(event, style.verbosity, style.quiet);
@@ -202,7 +209,7 @@ impl<W: Write> OperationRenderer<W> {
         }
     }
 
-    /// Time has passed. `terminal`: its size now.
+    /// Updates the output as time passes. `terminal` is the current size of the terminal.
     pub fn tick(&mut self, now: Timestamp, terminal: Option<TerminalSize>) {
         self.style.terminal = terminal;
         let is_slow = |step: &RunningStep| seconds_between(step.since, now) >= OPEN_LINE_SECONDS;
@@ -219,7 +226,8 @@ impl<W: Write> OperationRenderer<W> {
         }
     }
 
-    /// Another writer uses the terminal until `resume`. A question takes one line; what else takes, nobody knows.
+    /// Leaves the terminal to another writer until `resume` is called. A question takes one line.
+    /// Other output has an unknown height, so the plan's table can no longer be erased.
     pub fn pause(&mut self, is_question: bool) {
         match &mut self.table {
             Some(PlanTable::Shown { rows, .. }) if is_question => *rows += 1,
@@ -233,12 +241,12 @@ impl<W: Write> OperationRenderer<W> {
         self.screen.resume();
     }
 
-    /// The terminal shows a whole plan, and has room for a question below it.
+    /// Returns true if the terminal shows the whole plan, and has room for a question below it.
     pub fn shows_plan(&self) -> bool {
         matches!(self.table, Some(PlanTable::Shown { rows, rows_above }) if self.has_rows(rows + rows_above + 1))
     }
 
-    /// So many lines above the cursor are still on the terminal.
+    /// Returns true if `rows` lines above the cursor are still visible on the terminal.
     fn has_rows(&self, rows: usize) -> bool {
         self.style.terminal.is_some_and(|size| rows < size.rows)
     }
@@ -253,13 +261,13 @@ impl<W: Write> OperationRenderer<W> {
     fn start_run(&mut self, now: Timestamp, by_whom: &str) {
         self.abandon_run();
         self.since = Some(now);
-        // A log needs the id at once: the process may not live to its summary.
+        // A log needs the run id at once, because the process may be killed before its summary.
         if !self.style.quiet && (self.style.terminal.is_none() || !by_whom.is_empty()) {
             self.print_lines(vec![(LineTone::Dim, format!("run {}{by_whom}", self.run))]);
         }
     }
 
-    /// Shows what has waited for an end that doesn't come.
+    /// Prints the table and the failures that were held back, for a run that has no end event.
     fn abandon_run(&mut self) {
         self.screen.clear();
         self.step = None;
@@ -278,18 +286,22 @@ impl<W: Write> OperationRenderer<W> {
         if style.quiet {
             table = std::mem::take(&mut head) + &table;
         }
+
         self.screen.print(&head);
         if style.terminal.is_none() && !style.needs_plan && style.verbosity == 0 {
             self.table = Some(PlanTable::Deferred(table));
         } else {
             self.screen.print(&table);
-            // Its first line stays: an answer that was typed ahead takes no line, and a note must not be erased for it.
+            // The first line of the table is never erased. An answer that was typed ahead takes no
+            // line, and a note of the plan must not be erased in its place.
             self.table = Some(PlanTable::Shown {
                 rows: table.lines().count().saturating_sub(1),
                 rows_above: head.lines().count() + 1,
             });
         }
-        (self.planned, self.planned_at) = (steps.to_vec(), Some(now));
+
+        self.planned = steps.to_vec();
+        self.planned_at = Some(now);
         self.steps_started = 0;
         self.activity.clear();
     }
@@ -300,6 +312,8 @@ impl<W: Write> OperationRenderer<W> {
         }
     }
 
+    /// Erases the plan's table when a step starts, and takes the wait for confirmation out of the
+    /// duration of the run.
     fn replace_table(&mut self, now: Timestamp) {
         if let Some(PlanTable::Shown { rows, .. }) = self.table.take()
             && self.style.verbosity == 0
@@ -321,7 +335,7 @@ impl<W: Write> OperationRenderer<W> {
         format!("{label:>columns$} {title}")
     }
 
-    /// The spaces behind a head, so that results stand below each other.
+    /// Returns the spaces after `head` that align the results of all steps in one column.
     fn gap_after(&self, head: &str) -> String {
         let titles = self.planned.iter().map(|step| width(&step.title));
         let longest = titles.max().unwrap_or(0).min(plan::TITLE_COLUMNS);
@@ -353,16 +367,22 @@ impl<W: Write> OperationRenderer<W> {
         if self.style.quiet && !matches!(tone, LineTone::Bad | LineTone::Warning) {
             return;
         }
+
         let gap = self.gap_after(&head);
         let mut detail = message.map(|text| format!(": {text}")).unwrap_or_default();
-        if let Some(size) = self.style.terminal.filter(|_| self.style.verbosity == 0) {
-            let room = (size.columns).saturating_sub(width(&head) + gap.len() + result.len());
+        if self.style.verbosity == 0
+            && let Some(size) = self.style.terminal
+        {
+            let room = size
+                .columns
+                .saturating_sub(width(&head) + gap.len() + result.len());
             detail = if width(&detail) <= room || room >= USEFUL_COLUMNS {
                 truncate_line(&detail, room)
             } else {
                 String::new()
             };
         }
+
         let rest = format!(
             "{gap}{}{}",
             self.paint(tone, result),
@@ -371,7 +391,8 @@ impl<W: Write> OperationRenderer<W> {
         if self.screen.is_line_open() {
             self.screen.finish_line(&rest);
         } else {
-            (self.screen).print(&format!("{}{rest}\n", escape_control(&head)));
+            self.screen
+                .print(&format!("{}{rest}\n", escape_control(&head)));
         }
     }
 
@@ -389,14 +410,16 @@ impl<W: Write> OperationRenderer<W> {
         self.print_lines(vec![(tone, format!("{prefix}{host}{text}"))]);
     }
 
-    /// Within a step they stand below its head.
+    /// Prints lines that stay. During a step, they are indented below the step's heading.
     fn print_lines(&mut self, lines: Vec<(LineTone, String)>) {
         if lines.is_empty() {
             return;
         }
         self.print_deferred_table();
         self.screen.finish_line(" ...");
-        let (mut text, mut indent) = (String::new(), "");
+
+        let mut text = String::new();
+        let mut indent = "";
         if let Some(step) = &mut self.step {
             indent = INDENT;
             if !std::mem::replace(&mut step.is_announced, true) {
@@ -409,20 +432,23 @@ impl<W: Write> OperationRenderer<W> {
         self.screen.print(&text);
     }
 
-    /// The record names the step that failed by its id. Here its line stands above.
+    /// Removes the id of the failed step from the start of a message, because the line of that step
+    /// is already shown above.
     fn strip_step_id<'a>(&self, message: &'a str) -> &'a str {
         let is_step = |id: &str| self.planned.iter().any(|step| step.id == id);
         let parts = message.split_once(": ").filter(|(id, _)| is_step(id));
         parts.map_or(message, |(_, rest)| rest)
     }
 
-    /// The step that runs, or the command while there is none, and the steps to come.
+    /// Returns the live lines: the running step (or the command, if no step runs), followed by the
+    /// remaining steps.
     fn live_lines(&self, now: Timestamp, size: TerminalSize) -> Vec<String> {
         let (head, since) = match (&self.step, self.since) {
             (Some(step), _) => (&step.head, step.since),
             (None, Some(since)) => (&self.command, since),
             (None, None) => return Vec::new(),
         };
+
         // A character in the last column makes some terminals begin a new line.
         let columns = size.columns.saturating_sub(1);
         let head = truncate_line(head, columns.saturating_sub(USEFUL_COLUMNS / 2));
@@ -431,16 +457,18 @@ impl<W: Write> OperationRenderer<W> {
         let draw_line =
             |tone, line: &str| self.paint(tone, truncate_line(line, columns).trim_end());
         let mut lines = vec![draw_line(LineTone::Strong, &line)];
-        // The end of the activity is the reason for a wait, so it gets a line of its own before it is cut.
+        // The end of the activity is the reason for a wait. To avoid cutting it off, the activity
+        // gets its own line.
         if width(&line) > columns && size.rows > 4 {
             lines = vec![
                 draw_line(LineTone::Strong, &format!("{head}  {took}")),
                 draw_line(LineTone::Plain, &format!("  {}", self.activity)),
             ];
         }
+
         if self.step.is_some() && self.summary.first_cause().is_none() {
             let to_come = (1..).zip(&self.planned).skip(self.steps_started);
-            // Half of the terminal stays for what has happened.
+            // Keep half of the terminal for the earlier output.
             for (number, step) in to_come.take(size.rows / 2) {
                 let mut line = self.step_head(&self.step_label(number), &step.title);
                 if step.point_of_no_return && !step.done {

@@ -1,7 +1,7 @@
-//! Lines that stay, and below them lines that are drawn again and again.
+//! Terminal output with permanent lines and, below them, live lines that are redrawn.
 //!
-//! The cursor rests at the beginning of the live lines, and everything below it is erased before they change. So nothing
-//! that another writer has put on the terminal is ever erased.
+//! The cursor stays at the start of the live lines, and only the area below it is erased before
+//! they change. So the output of other writers is never erased.
 
 use std::io::Write;
 
@@ -11,11 +11,11 @@ const ERASE_BELOW: &str = "\r\x1b[J";
 pub(super) struct LiveScreen<W> {
     out: W,
     live: Vec<String>,
-    /// The last line has no end yet.
+    /// True if the last line has not been ended yet.
     is_line_open: bool,
-    /// How many others use the terminal now.
+    /// The number of other writers that currently use the terminal.
     pauses: usize,
-    /// Written when they have finished.
+    /// Output that is held back until the other writers have finished.
     deferred: String,
 }
 
@@ -30,13 +30,13 @@ impl<W: Write> LiveScreen<W> {
         }
     }
 
-    /// Whole lines.
+    /// Prints permanent text, which should consist of whole lines.
     pub(super) fn print(&mut self, text: &str) {
         self.clear();
         self.write(text);
     }
 
-    /// The beginning of a line, which `finish_line` or the next `print` ends.
+    /// Prints the start of a line. `finish_line` or the next `print` ends it.
     pub(super) fn open_line(&mut self, text: &str) {
         self.print(text);
         self.is_line_open = true;
@@ -52,7 +52,8 @@ impl<W: Write> LiveScreen<W> {
         }
     }
 
-    /// Each line must be narrower than the terminal, and all of them fewer than its rows.
+    /// Replaces the live lines. Each must be narrower than the terminal, and there must be fewer
+    /// lines than the terminal has rows.
     pub(super) fn show_live(&mut self, lines: Vec<String>) {
         if self.pauses > 0 || lines == self.live {
             return;
@@ -90,14 +91,17 @@ impl<W: Write> LiveScreen<W> {
         if self.pauses > 0 {
             return self.deferred.push_str(text);
         }
-        // A reader that went away must not end an operation half-way.
-        let _closed = (self.out.write_all(text.as_bytes())).and_then(|()| self.out.flush());
+        // A closed pipe must not end an operation half-way.
+        let _closed = self
+            .out
+            .write_all(text.as_bytes())
+            .and_then(|()| self.out.flush());
     }
 }
 
 fn cursor_up(rows: usize) -> String {
     match rows {
-        // Terminals take 0 for 1.
+        // Terminals treat a count of 0 as 1.
         0 => String::new(),
         rows => format!("\x1b[{rows}A"),
     }

@@ -1,4 +1,5 @@
-//! The end of an operation: how it ended and why, what to do next, what was done in which time, and where the record is.
+//! The summary of an operation: its result and the cause, the next steps, the work done and its
+//! duration, and the id of the run record.
 
 use crate::journal::{RunEnd, StepOutcome};
 use crate::operations::wording::{count_of, format_duration};
@@ -6,12 +7,13 @@ use crate::output::color::LineTone;
 
 const UNCHANGED: &str = "nothing was changed";
 
-/// Collects what the end reports.
+/// Collects the data for the summary.
 #[derive(Default)]
 pub(super) struct OperationSummary {
     done: usize,
     undone: usize,
-    /// Causes and hints wait for the end, which names most of them anyway: each is reported once, where people look first.
+    /// Causes and hints are held back until the summary, which repeats most of them anyway. So each
+    /// is reported once, at the end, where users look first.
     causes: Vec<String>,
     hints: Vec<String>,
 }
@@ -34,7 +36,8 @@ impl OperationSummary {
         self.causes.first().map(String::as_str)
     }
 
-    /// The failures that none of these texts mentions. All of them for a run that has no end.
+    /// Returns the lines for the causes and hints that no text in `mentions` contains. For a run
+    /// without an end event, `mentions` is empty and all are returned.
     pub(super) fn failure_lines(&self, mentions: &[&str]) -> Vec<(LineTone, String)> {
         let is_new = |text: &&String| !mentions.iter().any(|other| other.contains(text.as_str()));
         let causes = self.causes.iter().filter(is_new);
@@ -44,9 +47,12 @@ impl OperationSummary {
         causes.chain(hints).collect()
     }
 
+    /// Returns the lines of the summary. `next` lists the next steps for the user.
     pub(super) fn end_lines(
         &self,
-        (end, message, next): (RunEnd, Option<&str>, &[String]),
+        end: RunEnd,
+        message: Option<&str>,
+        next: &[String],
         run: &str,
         seconds: f64,
     ) -> Vec<(LineTone, String)> {
@@ -56,10 +62,12 @@ impl OperationSummary {
             RunEnd::Refused if says_unchanged => ("refused", LineTone::Bad),
             RunEnd::Refused => ("refused, nothing was changed", LineTone::Bad),
             RunEnd::Stuck => ("STUCK half-way, your decision is needed", LineTone::Bad),
-            // Not all is ever taken back: a new machine keeps its packages. The operation's hint says what was.
+            // A rollback never undoes everything: a new machine keeps its packages. The hint of the
+            // operation says what was undone.
             RunEnd::Unwound | RunEnd::Failed => ("failed", LineTone::Bad),
             RunEnd::Interrupted => ("interrupted", LineTone::Warning),
         };
+
         let mentions: Vec<&str> = next.iter().map(String::as_str).chain(message).collect();
         let mut lines = self.failure_lines(&mentions);
         lines.push(match message {
@@ -68,9 +76,14 @@ impl OperationSummary {
         });
         if !next.is_empty() {
             lines.push((LineTone::Plain, "Next steps:".to_owned()));
-            lines.extend((next.iter()).map(|step| (LineTone::Plain, format!("  - {step}"))));
+            lines.extend(
+                next.iter()
+                    .map(|step| (LineTone::Plain, format!("  - {step}"))),
+            );
         }
-        // A task that failed can say the same, of its own file.
+
+        // `says_unchanged` counts only for a successful run: a failed task may use the same words
+        // about a single file.
         if end != RunEnd::Refused && !(end == RunEnd::Done && says_unchanged) {
             let totals = self.describe_work(seconds);
             lines.push((
@@ -82,7 +95,8 @@ impl OperationSummary {
     }
 
     fn describe_work(&self, seconds: f64) -> String {
-        let (done, took) = (count_of(self.done, "step"), format_duration(seconds));
+        let done = count_of(self.done, "step");
+        let took = format_duration(seconds);
         match (self.done, self.undone) {
             (0, 0) => format!("took {took}"),
             (_, 0) => format!("{done} done in {took}"),

@@ -1,4 +1,5 @@
-//! The tasks that a step runs. Plays of several hosts run side by side, so each result names its host and its task.
+//! Draws the tasks that a step runs. Plays for several hosts run concurrently, so each result names
+//! its host and its task.
 
 use crate::journal::{ResultDetail, RunEvent, TaskStatus};
 use crate::operations::wording::count_of;
@@ -12,13 +13,13 @@ use std::collections::BTreeSet;
 #[derive(Default)]
 pub(super) struct StepTasks {
     hosts: BTreeSet<String>,
-    /// Names of `assert` tasks: like `debug` they always have a message, but nobody has asked for it.
+    /// The names of `assert` tasks. Like `debug` they always have a message, but it is not shown.
     assertions: BTreeSet<String>,
     hints: FailureHints,
 }
 
 impl StepTasks {
-    /// What the step does from now on, for its live line.
+    /// Returns the new activity for the step's live line, or `None` if `event` does not change it.
     pub(super) fn follow(&mut self, event: &RunEvent) -> Option<String> {
         match event {
             RunEvent::PlayStarted { hosts, .. } => {
@@ -41,7 +42,8 @@ impl StepTasks {
         }
     }
 
-    /// The lines of a task's result. None of a task that went well, unless it prints on purpose or `verbosity` asks.
+    /// Returns the lines for a task's result. A successful task gives only its warnings, unless it
+    /// prints on purpose (`debug`) or `verbosity` is above 0.
     pub(super) fn result_lines(
         &mut self,
         event: &RunEvent,
@@ -64,29 +66,41 @@ impl StepTasks {
         else {
             return Vec::new();
         };
+
         let (word, tone) = describe_status(*status);
         let delegate = delegate.name.as_ref().filter(|name| *name != host);
         let delegate = delegate.map_or_else(String::new, |name| format!(" -> {name}"));
-        let item = (item.as_ref()).map_or_else(String::new, |item| format!(" (item={item})"));
-        let (who, what) = (format!("{host}{delegate}"), format!("{task}{item}"));
+        let item = item
+            .as_ref()
+            .map_or_else(String::new, |item| format!(" (item={item})"));
+        let who = format!("{host}{delegate}");
+        let what = format!("{task}{item}");
         let head = (tone, format!("{who}: {word}: {what}"));
         let below = |line: String| (LineTone::Plain, format!("  {line}"));
+
         let is_failure = tone == LineTone::Bad || *status == TaskStatus::Ignored && verbosity > 0;
         let is_debug = *detail == ResultDetail::Always
             && matches!(status, TaskStatus::Ok | TaskStatus::Changed)
             && !self.assertions.contains(task);
         let mut lines = Vec::new();
         if is_failure {
-            let message = message.as_ref().filter(|_| result.get("msg").is_none());
+            let message = match result.get("msg") {
+                Some(_) => None,
+                None => message.as_ref(),
+            };
             lines.push(head);
             lines.extend(message.cloned().map(below));
-            // The step file has the script, and its dozens of lines would hide the error.
+
+            // Leave out a script: it is in the step file, and its many lines would hide the error.
             let mut result = result.clone();
             let is_script = |cmd: &Value| cmd.to_string().contains(r"\n");
-            if let Some(fields) = result.as_object_mut().filter(|_| verbosity == 0) {
+            if verbosity == 0
+                && let Some(fields) = result.as_object_mut()
+            {
                 fields.retain(|name, value| name != "cmd" || !is_script(value));
             }
             lines.extend(field_lines(&result).into_iter().map(below));
+
             let mut hints = hints.clone();
             hints.retain(|hint| Some(hint) != message);
             let hints = self.hints.new_lines(place.as_deref(), &hints);
@@ -100,6 +114,7 @@ impl StepTasks {
                 lines.extend(field_lines(result).into_iter().map(below));
             }
         }
+
         let warnings = result["warnings"].as_array().into_iter().flatten();
         let warnings = warnings.filter_map(Value::as_str);
         lines.extend(warnings.map(|text| (LineTone::Warning, format!("warning: {who}: {text}"))));
@@ -127,7 +142,7 @@ fn debug_lines(result: &Value) -> Vec<String> {
     }
 }
 
-/// A result as `name: value`, with the output of programs in its own lines.
+/// Formats a result as `name: value` lines. Text with several lines is indented below its name.
 fn field_lines(result: &Value) -> Vec<String> {
     const SHOWN_ELSEWHERE: [&str; 5] = [
         "changed",

@@ -1,4 +1,5 @@
-//! What needs a clock or two hosts at once. Real runs are in `tests/vectors/messages.snap`.
+//! Tests that need a controlled clock or two concurrent hosts. The output of real runs is in
+//! `tests/vectors/messages.snap`.
 
 use super::*;
 use serde_json::{Value, json};
@@ -49,8 +50,11 @@ impl DrawnRun {
 
     fn draw(&mut self, event: Value) {
         let event = serde_json::from_value(event).expect("an event");
-        let (seq, time) = (0, at(0));
-        self.renderer.draw(&EventRecord { seq, time, event });
+        self.renderer.draw(&EventRecord {
+            seq: 0,
+            time: at(0),
+            event,
+        });
     }
 
     fn draw_task(&mut self, host: &str, status: &str, detail: &str, result: &Value) {
@@ -107,6 +111,7 @@ fn the_live_line_ticks_within_the_terminal_and_leaves_a_question_alone() {
         run.take_text(),
         "\r\x1b[J[1/2] Prepare  12 s\n  25% a [9Ab 界界界界界界界界界界界界…\n[2/2] Join\x1b[2A\r"
     );
+
     run.renderer.pause(true);
     assert_eq!(run.take_text(), "\r\x1b[J");
     run.renderer.tick(at(13), NARROW);

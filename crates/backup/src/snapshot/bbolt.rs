@@ -1,8 +1,9 @@
 //! Reads and validates bbolt files page by page.
 //!
-//! The format is that of go.etcd.io/bbolt (`internal/common/{page,meta,bucket,inode}.go`). All pages have one size. Pages 0 and 1 are meta
-//! pages, and the newer valid one counts. From there, a tree of branch and leaf pages leads to the buckets. All numbers are little-endian.
-//! Pages are read one at a time, so any file needs only a few pages of memory and one bit for each page.
+//! The format is that of go.etcd.io/bbolt (`internal/common/{page,meta,bucket,inode}.go`). All
+//! pages have the same size. Pages 0 and 1 are meta pages, and the newer valid one is used. From
+//! there, a tree of branch and leaf pages leads to the buckets. All numbers are little-endian.
+//! Pages are read one at a time, so any file needs only a few pages of memory and one bit per page.
 
 use super::pages::{self, BoltPage, BranchElement, LeafElement, MetaPage};
 use std::fs::File;
@@ -13,7 +14,7 @@ const DEEPEST: usize = 32;
 /// The largest page that is read, in bytes. etcd's values have at most a few megabytes.
 const LONGEST: u64 = 256 << 20;
 
-/// Why a bbolt file can't be used.
+/// The reason why a bbolt file can't be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BoltError {
     #[error("{0}")]
@@ -32,6 +33,7 @@ impl BoltError {
 pub trait BoltVisitor {
     /// Starts a bucket. The following pairs belong to it.
     fn bucket(&mut self, name: &[u8]);
+    /// Receives one key and its value.
     fn pair(&mut self, key: &[u8], value: &[u8]) -> Result<(), BoltError>;
 }
 
@@ -48,7 +50,7 @@ pub struct BoltFile {
 }
 
 impl BoltFile {
-    /// Open a file of which the first `length` bytes are the store.
+    /// Opens a file whose first `length` bytes are the database.
     ///
     /// # Errors
     /// Neither meta page is valid, or `length` is not the size of the database.
@@ -56,7 +58,8 @@ impl BoltFile {
         Self::open_with(file, length, |used| used == length)
     }
 
-    /// Open the file of a member. bbolt grows it ahead of its pages, by up to 16 MiB (`DB.grow` in bbolt's db.go).
+    /// Opens the database file of an etcd member. It may be longer than its pages, because bbolt
+    /// grows it in advance by up to 16 MiB (`DB.grow` in bbolt's db.go).
     ///
     /// # Errors
     /// Neither meta page is valid, or pages are missing.
@@ -64,11 +67,13 @@ impl BoltFile {
         Self::open_with(file, length, |used| used <= length)
     }
 
+    /// Reads the meta page. `fits` checks the total size of the pages, in bytes.
     fn open_with(file: File, length: u64, fits: impl Fn(u64) -> bool) -> Result<Self, BoltError> {
         let mut head = vec![0; usize::try_from(length.min(128 << 10)).unwrap_or_default()];
         file.read_exact_at(&mut head, 0)
             .map_err(|e| BoltError::Reading(e.to_string()))?;
         let meta = pages::newest_meta(&head)?;
+
         let size = u64::from(meta.page_size);
         if !meta.pages.checked_mul(size).is_some_and(fits) {
             return Err(BoltError::new(format!(
@@ -76,6 +81,7 @@ impl BoltFile {
                 meta.pages
             )));
         }
+
         let words = usize::try_from(meta.pages.div_ceil(64)).unwrap_or(usize::MAX);
         Ok(Self {
             file,
@@ -90,7 +96,7 @@ impl BoltFile {
     /// A page can't be read, the structure is damaged, or `visit` fails.
     pub fn walk(&mut self, visit: &mut dyn BoltVisitor) -> Result<(), BoltError> {
         for page in 0..2 {
-            self.reach(page, 1)?;
+            self.mark_visited(page, 1)?;
         }
         let mut last = None;
         self.tree(self.meta.root, 0, &mut last, &mut |store, leaf| {
@@ -99,10 +105,10 @@ impl BoltFile {
             }
             store.bucket(leaf.key, leaf.value, visit)
         })?;
-        self.free_pages()
+        self.check_free_pages()
     }
 
-    /// Walks one bucket. It has its own tree or, if it is small, a page inside its value.
+    /// Walks one bucket. A bucket has its own tree or, if it is small, a page inside its value.
     fn bucket(
         &mut self,
         name: &[u8],
@@ -120,19 +126,23 @@ impl BoltFile {
             }
             visit.pair(leaf.key, leaf.value)
         };
+
         if root != 0 {
             let mut last = None;
             return self.tree(root, 0, &mut last, &mut |_, leaf| show(leaf, visit));
         }
+
         let page = BoltPage::parse(inline, 0)?;
         let mut last: Option<Vec<u8>> = None;
         for leaf in page.leaf_elements()? {
-            ascending(&mut last, leaf.key, 0)?;
+            check_ascending(&mut last, leaf.key, 0)?;
             show(&leaf, visit)?;
         }
         Ok(())
     }
 
+    /// Walks the tree below page `id`, and calls `show` for each leaf element. `last` is the
+    /// previous key, with which the order of the keys is checked.
     fn tree(
         &mut self,
         id: u64,
@@ -143,17 +153,19 @@ impl BoltFile {
         if depth > DEEPEST {
             return Err(BoltError::new(format!("the tree at page {id} is too deep")));
         }
+
         let bytes = self.read(id)?;
         let page = BoltPage::parse(&bytes, id)?;
         if page.is_leaf() {
             for leaf in page.leaf_elements()? {
-                ascending(last, leaf.key, id)?;
+                check_ascending(last, leaf.key, id)?;
                 show(self, &leaf)?;
             }
             return Ok(());
         }
+
         for BranchElement { key, child } in page.branches()? {
-            // A branch names the first key below it, or an earlier one.
+            // The key of a branch element is the first key of its child, or a smaller one.
             if last.as_deref().is_some_and(|l| l >= key) {
                 return Err(BoltError::new(format!(
                     "the keys of page {id} are out of order"
@@ -176,14 +188,16 @@ impl BoltFile {
                 "page {id} has the wrong id {named} in its header"
             )));
         }
+
         let count = u64::from(overflow) + 1;
-        self.reach(id, count)?;
+        self.mark_visited(id, count)?;
         let length = count * size;
         if length > LONGEST {
             return Err(BoltError::new(format!(
                 "page {id} is too large: {length} bytes"
             )));
         }
+
         let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
         self.get(&mut bytes, id * size)?;
         Ok(bytes)
@@ -205,11 +219,12 @@ impl BoltFile {
         }
     }
 
-    /// Mark pages; each may be reached once.
-    fn reach(&mut self, id: u64, count: u64) -> Result<(), BoltError> {
+    /// Marks `count` pages from `id` as visited. Fails if one of them was already visited.
+    fn mark_visited(&mut self, id: u64, count: u64) -> Result<(), BoltError> {
         self.check_page_range(id, count)?;
         for page in id..id + count {
-            let (word, bit) = (usize::try_from(page / 64).unwrap_or_default(), page % 64);
+            let word = usize::try_from(page / 64).unwrap_or_default();
+            let bit = page % 64;
             if self.seen[word] & (1 << bit) != 0 {
                 return Err(BoltError::new(format!("page {page} is used twice")));
             }
@@ -218,17 +233,18 @@ impl BoltFile {
         Ok(())
     }
 
-    /// If the database has a list of free pages, every page must be either in that list or in the tree.
-    fn free_pages(&mut self) -> Result<(), BoltError> {
+    /// Checks that every page is either in the tree or in the list of free pages, if there is one.
+    fn check_free_pages(&mut self) -> Result<(), BoltError> {
         let Some(list) = self.meta.freelist else {
             return Ok(());
         };
         let bytes = self.read(list)?;
         let page = BoltPage::parse(&bytes, list)?;
         for free in page.free()? {
-            self.reach(free, 1)
+            self.mark_visited(free, 1)
                 .map_err(|e| BoltError::new(format!("in the list of free pages: {e}")))?;
         }
+
         let lost = (0..self.meta.pages).find(|p| {
             self.seen[usize::try_from(p / 64).unwrap_or_default()] & (1 << (p % 64)) == 0
         });
@@ -241,7 +257,8 @@ impl BoltFile {
     }
 }
 
-fn ascending(last: &mut Option<Vec<u8>>, key: &[u8], id: u64) -> Result<(), BoltError> {
+/// Checks that `key` of page `id` is greater than `last`, and stores it in `last`.
+fn check_ascending(last: &mut Option<Vec<u8>>, key: &[u8], id: u64) -> Result<(), BoltError> {
     if last.as_deref().is_some_and(|l| l >= key) {
         return Err(BoltError::new(format!(
             "the keys of page {id} are out of order"

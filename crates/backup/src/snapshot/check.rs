@@ -8,7 +8,8 @@ use std::io::Read;
 use std::path::Path;
 use std::thread::JoinHandle;
 
-/// etcd puts the SHA-256 of the database behind it (etcd server/etcdserver/api/v3rpc, `Snapshot`).
+/// The size in bytes of the SHA-256 checksum that etcd appends to the database in a snapshot (etcd
+/// server/etcdserver/api/v3rpc, `Snapshot`).
 pub(super) const SEAL: u64 = 32;
 /// Page sizes are multiples of this, so the file's size shows whether a checksum follows the pages.
 const SECTOR: u64 = 512;
@@ -21,7 +22,7 @@ pub struct CheckedSnapshot {
     /// The hash of the whole file, in hexadecimal.
     pub sha256: String,
     pub summary: SnapshotSummary,
-    /// Ids of the members that it lists, in hexadecimal without leading zeros.
+    /// The ids of the members that the database lists, in hexadecimal without leading zeros.
     pub members: Vec<String>,
     pub cluster: super::StoredCluster,
 }
@@ -36,7 +37,8 @@ pub fn check(path: &Path) -> Result<CheckedSnapshot, BoltError> {
     ChecksumPass::start(file).check_file(path)
 }
 
-/// The pass that verifies the checksum, on its own thread. It can begin while the snapshot still arrives.
+/// The pass that verifies the checksum, on its own thread. It can begin while the snapshot is still
+/// being received.
 pub(super) struct ChecksumPass(JoinHandle<Result<String, BoltError>>);
 
 impl ChecksumPass {
@@ -44,7 +46,8 @@ impl ChecksumPass {
         Self(std::thread::spawn(|| verify_trailing_hash(content)))
     }
 
-    /// The rest of [`check`], once the file with that content is complete.
+    /// Reads the database and waits for the checksum, as [`check`] does. Call it once the file at
+    /// `path`, whose content was given to [`Self::start`], is complete.
     pub(super) fn check_file(self, path: &Path) -> Result<CheckedSnapshot, BoltError> {
         let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
         let file = File::open(path).map_err(reading)?;
@@ -55,6 +58,7 @@ impl ChecksumPass {
              or a copy of a member's database file"
             )));
         }
+
         let mut reader = KeyspaceReader::default();
         let walked =
             BoltFile::open(file, size - SEAL).and_then(|mut store| store.walk(&mut reader));
@@ -62,6 +66,7 @@ impl ChecksumPass {
         // A wrong checksum is reported first, because structural damage is only its consequence.
         let sha256 = self.0.join().unwrap_or_else(ended)?;
         walked?;
+
         Ok(CheckedSnapshot {
             size,
             sha256,
@@ -76,12 +81,14 @@ impl ChecksumPass {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredDatabase {
     pub revision: i64,
-    /// The raft index up to which entries were applied: changes of members raise it, and not the revision.
+    /// The raft index up to which entries were applied. Membership changes raise this index, but
+    /// not the revision.
     pub applied: Option<u64>,
     /// The member ids of the voters.
     pub voters: Vec<u64>,
     pub learners: Vec<u64>,
-    /// The ids of removed members. A member that lists itself here has no write that the others lack. etcd can't start from its data.
+    /// The ids of removed members. If a member's own id is listed, it has no write that the others
+    /// lack, and etcd can't start from its data.
     pub removed: Vec<u64>,
 }
 
@@ -95,11 +102,13 @@ pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
     let size = file.metadata().map_err(reading)?.len();
     let mut reader = KeyspaceReader::default();
     BoltFile::open_in_use(file, size)?.walk(&mut reader)?;
+
     let ids = reader.cluster.members.iter().map(|member| member.id);
     let (learners, voters) = ids.partition(|id| reader.learners.contains(id));
-    // A restore by etcd 3.4 keeps old removals, and may use an id again.
+    // A restore by etcd 3.4 keeps the old list of removed members, and may reuse an id from it.
     let mut removed = std::mem::take(&mut reader.removed);
     removed.retain(|id| reader.cluster.members.iter().all(|member| member.id != *id));
+
     let summary = reader.finish()?;
     Ok(StoredDatabase {
         voters,
@@ -114,14 +123,16 @@ pub fn read_database(path: &Path) -> Result<StoredDatabase, BoltError> {
 fn verify_trailing_hash(mut content: impl Read) -> Result<String, BoltError> {
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
     let mut sum = Sha256::new();
-    let (mut buffer, mut held) = (vec![0; 256 << 10], 0);
+    let mut buffer = vec![0; 256 << 10];
+    let mut held = 0;
     while let count @ 1.. = content.read(&mut buffer[held..]).map_err(reading)? {
-        // The last bytes so far may be the checksum.
+        // Hold back the last bytes that were read, because they may be the checksum.
         let end = held + count;
         held = end.min(Sha256::output_size());
         sum.update(&buffer[..end - held]);
         buffer.copy_within(end - held..end, 0);
     }
+
     let seal = &buffer[..held];
     if sum.clone().finalize().as_slice() != seal {
         return Err(BoltError::new(

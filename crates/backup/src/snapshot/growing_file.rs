@@ -1,4 +1,5 @@
-//! Reads a file while it is written. The file is the buffer, so a slow reader neither takes memory nor holds up the etcd member.
+//! Reads a file while it is written. The file is the buffer, so a slow reader neither uses memory
+//! nor slows down the etcd member.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -9,11 +10,11 @@ use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// The writer's side. When it is dropped, its readers fail.
+/// The writer's handle of a file that is still being written. When it is dropped, its readers fail.
 #[derive(Default)]
 pub(super) struct GrowingFile(Arc<AtomicBool>);
 
-/// It blocks at the end of the file until the file is complete.
+/// A reader that waits at the end of the file until more data arrives or the file is complete.
 pub(super) struct FileFollower {
     file: File,
     is_complete: Weak<AtomicBool>,
@@ -27,7 +28,7 @@ impl GrowingFile {
         })
     }
 
-    /// All bytes have reached the file.
+    /// Tells the readers that all bytes were written to the file.
     pub(super) fn mark_complete(&self) {
         self.0.store(true, Ordering::Release);
     }
@@ -36,7 +37,8 @@ impl GrowingFile {
 impl Read for FileFollower {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
-            // Asked before the read: the last bytes may come in between.
+            // Check the flag before the read. In the other order, bytes written between the two are
+            // missed.
             let is_complete = self
                 .is_complete
                 .upgrade()
@@ -67,9 +69,12 @@ mod tests {
                 std::thread::sleep(PAUSE * 4);
                 file.write_all(piece).expect("written");
             }
-            let _kept = is_completed
-                .then_some(growing)
-                .inspect(GrowingFile::mark_complete);
+
+            if is_completed {
+                growing.mark_complete();
+            } else {
+                drop(growing);
+            }
             let read = reader.join().expect("it ends");
             assert_eq!(read.as_deref(), is_completed.then_some("ab"));
         }

@@ -1,5 +1,6 @@
-//! When each Kubernetes object in a snapshot existed. The API server compacts etcd every five minutes, up to the revision of the round
-//! before, so a snapshot also has what was deleted five to ten minutes before it.
+//! Finds the revisions at which each Kubernetes object in a snapshot existed. Every five minutes,
+//! the API server compacts etcd up to the revision that it saw five minutes earlier. So a snapshot
+//! also has the objects that were deleted in the five to ten minutes before it.
 
 use super::bbolt::{BoltError, BoltVisitor};
 use super::keyspace::{KEYS, META, read, resource};
@@ -9,24 +10,20 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
-/// An object, as its key in etcd names it.
+/// The identity of a Kubernetes object, parsed from its key in etcd.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct ObjectKey {
     pub namespace: Option<String>,
-    /// See [`resource`].
+    /// The resource name, as [`resource`] returns it.
     pub resource: String,
     pub name: String,
 }
 
 impl ObjectKey {
-    /// None: it is no key of Kubernetes.
+    /// Parses an etcd key. Returns `None` if it is not the key of a Kubernetes object.
     pub fn parse(key: &[u8]) -> Option<Self> {
-        let parts = Vec::from_iter(
-            str::from_utf8(key)
-                .ok()?
-                .strip_prefix("/registry/")?
-                .split('/'),
-        );
+        let path = str::from_utf8(key).ok()?.strip_prefix("/registry/")?;
+        let parts: Vec<_> = path.split('/').collect();
         let depth = if parts[0].contains('.') || parts[0] == "services" {
             2
         } else {
@@ -48,7 +45,7 @@ impl ObjectKey {
     }
 }
 
-/// As it is typed for kubectl.
+/// Formats the key as arguments for kubectl: `RESOURCE/NAME -n NAMESPACE`.
 impl fmt::Display for ObjectKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.resource, self.name)?;
@@ -58,13 +55,14 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// The revisions of one object. A key that was deleted and created again has several.
+/// The range of revisions in which one object existed. A key that was deleted and created again has
+/// several lifetimes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ObjectLifetime {
     pub created: i64,
-    /// When its deletion began: finalizers may have kept it longer.
+    /// The revision at which the deletion began. Finalizers may have kept the object longer.
     pub deleted: Option<i64>,
-    /// None: it is encrypted.
+    /// True if the object has or had an owner reference, or `None` if the object is encrypted.
     pub has_owner: Option<bool>,
 }
 
@@ -74,10 +72,11 @@ impl ObjectLifetime {
     }
 }
 
-/// The oldest lifetime first. Each can be read at its last revision.
+/// The lifetimes of each object, oldest first. The last revision of each lifetime is not compacted,
+/// so the object can be read there.
 pub type ObjectHistory = BTreeMap<ObjectKey, Vec<ObjectLifetime>>;
 
-/// Memory use grows with the keys, not with the values.
+/// Reads the history of all objects in a snapshot. Memory use grows with the keys, not the values.
 ///
 /// # Errors
 /// The file can't be read as a snapshot.
@@ -85,7 +84,7 @@ pub fn read_history(path: &Path) -> Result<ObjectHistory, BoltError> {
     let mut reader = HistoryReader::default();
     super::objects::walk(path, &mut reader)?;
     reader.history.retain(|_, lifetimes| {
-        lifetimes.retain(|one| one.deleted.is_none_or(|end| end > reader.compacted));
+        lifetimes.retain(|lifetime| lifetime.deleted.is_none_or(|end| end > reader.compacted));
         !lifetimes.is_empty()
     });
     Ok(reader.history)
@@ -111,6 +110,7 @@ impl BoltVisitor for HistoryReader {
         {
             self.compacted = self.compacted.max(i64::from_be_bytes(*main));
         }
+
         if self.bucket == KEYS
             && let Some(change) = read(key, value)?
             && let Some(object) = ObjectKey::parse(&change.key)
@@ -119,24 +119,26 @@ impl BoltVisitor for HistoryReader {
             let marks = read_marks(&stored.value);
             let lifetimes = self.history.entry(object).or_default();
             let current = lifetimes.pop_if(|last| last.deleted.is_none());
-            lifetimes.extend(
-                if change.deleted || marks.is_some_and(|marks| marks.is_terminating) {
-                    current.map(|last| ObjectLifetime {
+
+            if change.deleted || marks.is_some_and(|marks| marks.is_terminating) {
+                if let Some(last) = current {
+                    lifetimes.push(ObjectLifetime {
                         deleted: Some(change.revision),
                         ..last
-                    })
-                } else {
-                    // An owner that was deleted with `--cascade=orphan` is taken out of its children.
-                    let has_owner = marks.map(|marks| {
-                        marks.has_owner || current.is_some_and(|last| last.has_owner != Some(false))
                     });
-                    Some(ObjectLifetime {
-                        created: stored.create_revision,
-                        deleted: None,
-                        has_owner,
-                    })
-                },
-            );
+                }
+            } else {
+                // Remember an earlier owner: deleting it with `--cascade=orphan` removes the owner
+                // reference from its dependents.
+                let has_owner = marks.map(|marks| {
+                    marks.has_owner || current.is_some_and(|last| last.has_owner != Some(false))
+                });
+                lifetimes.push(ObjectLifetime {
+                    created: stored.create_revision,
+                    deleted: None,
+                    has_owner,
+                });
+            }
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! A snapshot that another program took becomes a set.
+//! Imports a snapshot that another program took as a backup set.
 
 use super::objects::{self, ObjectLookup};
 use super::{FILE, check};
@@ -13,7 +13,9 @@ use kopsrun_safe_types::foreign::FileName;
 use std::fs::File;
 use std::path::Path;
 
-/// Copies `file` into a new set under `root`. The set's time is that of its Kubernetes data, or else that of the file.
+/// Copies `file` into a new set under `root`. The set's time is the last renewal of the Kubernetes
+/// leader lease in the snapshot, or the file's modification time if that is earlier or there is no
+/// lease.
 ///
 /// A snapshot doesn't contain its cluster id. The id is taken from one of `disks` whose member is in the snapshot.
 ///
@@ -33,19 +35,22 @@ pub fn import(
     let taken = Timestamp::try_from(written)
         .unwrap_or_default()
         .min(Timestamp::now());
-    // Copying gives a file a new time, and an old snapshot would pass for a fresh backup.
+    // Copying a file resets its modification time, so an old snapshot could look like a new backup.
     let taken = kube_object::lease_renew_time(&value(file, kube_object::LEADER_LEASE))
         .map_or(taken, |renewed| renewed.min(taken));
+
     let damaged = |why: super::BoltError| BackupError::Damaged {
         path: file.to_owned(),
         reason: why.to_string(),
     };
     let made = IncompleteSet::new(root, "etcd", taken)?;
-    let (packer, name) = (SetPacker::new(&made, seal), FileName::made_of(FILE));
+    let packer = SetPacker::new(&made, seal);
+    let name = FileName::made_of(FILE);
     let (copy, mut writer) = packer.create_file(&name)?;
     std::io::copy(&mut from, &mut writer).map_err(BackupError::io(&packer.locate_file(&name)))?;
     let checked = check(copy.path()).map_err(damaged)?;
     packer.store_file(&name, &copy)?;
+
     let kube_system_uid = kube_object::uid(&value(copy.path(), kube_object::KUBE_SYSTEM));
     let listed = &checked.cluster.members;
     let disk = disks
@@ -55,6 +60,7 @@ pub fn import(
         || "unknown".to_owned(),
         |disk| format!("{:x}", disk.cluster),
     );
+
     let members = listed.iter().map(|member| MemberThen {
         name: member.name.clone(),
         id: format!("{:x}", member.id),
@@ -79,6 +85,7 @@ pub fn import(
         hash_kv: None,
         comparison: None,
     };
+
     let manifest = SetManifest {
         cluster: Some(ClusterFingerprint {
             etcd_cluster_id: cluster_id,
@@ -90,7 +97,7 @@ pub fn import(
     made.finish(packer.complete_manifest(made.part.clone(), manifest)?)
 }
 
-/// Returns the value of a key, or no bytes if it is missing.
+/// Returns the value of a key, or no bytes if the key is missing or the snapshot can't be read.
 fn value(snapshot: &Path, key: &str) -> Vec<u8> {
     match objects::find(snapshot, &[key.into()]) {
         Ok(ObjectLookup::Found(entry)) => entry.value,

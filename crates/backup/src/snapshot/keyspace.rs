@@ -1,4 +1,4 @@
-//! What etcd keeps in its database: revisions, keys, Kubernetes' resources.
+//! Reads the contents of an etcd database: revisions, keys and Kubernetes resources.
 //!
 //! Every change of a key is a pair in the bucket `key`: its revision (main and sub, big-endian, and a `t` at the end when
 //! the key was deleted) and an mvccpb.KeyValue (etcd server/storage/mvcc, `revision.go` and `kvstore.go`).
@@ -16,24 +16,25 @@ pub(super) const KEYS: &[u8] = b"key";
 pub(super) const META: &[u8] = b"meta";
 const MEMBERS: &[u8] = b"members";
 
-/// The key figures of an etcd database.
+/// Statistics of an etcd database.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotSummary {
     /// The latest revision.
     pub revision: i64,
-    /// Pairs in all buckets, as `etcdutl snapshot status` counts keys.
+    /// The number of pairs in all buckets, which `etcdutl snapshot status` reports as keys.
     pub pairs: u64,
-    /// Keys that exist at the latest revision.
+    /// The number of keys that exist at the latest revision.
     pub keys: u64,
     /// The hash that `etcdutl snapshot status` prints, in hexadecimal.
     pub hash: String,
-    /// The raft index up to which entries were applied, where the file says it.
+    /// The raft index up to which entries were applied, if the database records it.
     pub consistent_index: Option<u64>,
     /// The number of keys for each Kubernetes resource, such as `pods`. All other keys are counted as `other`.
     pub resources: BTreeMap<String, u64>,
 }
 
-/// The member list in a database. etcd 3.6 begins with this one, earlier versions with another that they keep beside it.
+/// The member list in a database. etcd 3.6 reads this list when it starts. Earlier versions read
+/// another list, which they keep outside the database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredCluster {
     /// The version that all members have agreed on, like `3.5.0`.
@@ -57,14 +58,16 @@ pub struct KeyspaceReader {
     summary: SnapshotSummary,
     digest: crc::Digest<'static, u32, Table<16>>,
     bucket: Vec<u8>,
-    /// Hashes of the keys that exist at the revision that was read last; whole keys would be too many for the memory.
+    /// Hashes of the keys that exist at the revision that was read last. Whole keys would need too
+    /// much memory.
     alive: HashSet<u64>,
     hashing: RandomState,
     resources: HashMap<String, u64>,
     /// Ids of the members that the file lists, in hexadecimal.
     members: Vec<String>,
     pub(super) cluster: StoredCluster,
-    /// The learners in raft's own state, since etcd 3.5. The member list may call a voter a learner (etcd#19557).
+    /// The learners in raft's own state, which is stored since etcd 3.5. The member list may
+    /// wrongly mark a voter as a learner (etcd#19557).
     pub(super) learners: Vec<u64>,
     pub(super) removed: Vec<u64>,
 }
@@ -96,8 +99,9 @@ impl BoltVisitor for KeyspaceReader {
         self.digest.update(key);
         self.digest.update(value);
         self.summary.pairs += 1;
+
         match self.bucket.as_slice() {
-            KEYS => self.revision(key, value),
+            KEYS => self.count_change(key, value),
             META if key == b"consistent_index" => {
                 let index = value.try_into().map(u64::from_be_bytes);
                 self.summary.consistent_index = index.ok();
@@ -130,18 +134,21 @@ impl BoltVisitor for KeyspaceReader {
 }
 
 impl KeyspaceReader {
-    /// Members that the file lists so far; etcd names them by their ids.
+    /// Returns the hexadecimal ids of the members that were read so far.
     pub fn members(&self) -> &[String] {
         &self.members
     }
 
-    fn revision(&mut self, revision: &[u8], value: &[u8]) -> Result<(), BoltError> {
+    /// Updates the latest revision and the key counts with one pair of the bucket `key`.
+    fn count_change(&mut self, revision: &[u8], value: &[u8]) -> Result<(), BoltError> {
         let (main, deleted) = parse(revision)?;
         self.summary.revision = main;
         let Some(found) = change(main, deleted, value)? else {
             return Ok(());
         };
-        let (key, deleted) = (&found.key, found.deleted);
+
+        let key = &found.key;
+        let deleted = found.deleted;
         let hash = self.hashing.hash_one(key);
         let changed = if deleted {
             self.alive.remove(&hash)
@@ -177,7 +184,7 @@ pub(super) struct KeyChange<'a> {
     pub(super) revision: i64,
     pub(super) deleted: bool,
     pub(super) key: Vec<u8>,
-    /// mvccpb.KeyValue.
+    /// The encoded `mvccpb.KeyValue` message.
     encoded: &'a [u8],
 }
 
@@ -191,7 +198,7 @@ fn unreadable(revision: i64) -> BoltError {
     BoltError::new(format!("the value at revision {revision} can't be read"))
 }
 
-/// The main revision, and whether the key was deleted with it.
+/// Parses a revision. Returns its main part, and true if it marks the deletion of a key.
 fn parse(revision: &[u8]) -> Result<(i64, bool), BoltError> {
     let wrong = || {
         BoltError::new(format!(
@@ -209,7 +216,8 @@ fn parse(revision: &[u8]) -> Result<(i64, bool), BoltError> {
     Ok((main.map_err(|_| wrong())?, deleted))
 }
 
-/// Returns `None` for a revision without a key. `etcdutl snapshot restore --bump-revision` writes one to raise the revision
+/// Decodes the change of a key. Returns `None` for a revision without a key, which
+/// `etcdutl snapshot restore --bump-revision` writes to raise the revision
 /// (etcdutl/snapshot/v3_snapshot.go, `unsafeBumpBucketsRevision`).
 fn change(revision: i64, deleted: bool, value: &[u8]) -> Result<Option<KeyChange<'_>>, BoltError> {
     if value.is_empty() && !deleted {
@@ -227,7 +235,7 @@ fn change(revision: i64, deleted: bool, value: &[u8]) -> Result<Option<KeyChange
     }))
 }
 
-/// Decodes one pair of the bucket `key`.
+/// Decodes one pair of the bucket `key`. Returns `None` for a revision without a key.
 pub(super) fn read<'a>(
     revision: &[u8],
     value: &'a [u8],

@@ -1,4 +1,4 @@
-//! Single objects of a snapshot, and what differs between two, read from the files alone.
+//! Finds single objects in a snapshot and compares snapshots, without a running etcd.
 
 use super::bbolt::{BoltError, BoltFile, BoltVisitor};
 use super::check::SEAL;
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 
-/// The most similar keys that are suggested when a key is not found.
+/// The maximum number of similar keys that are suggested when a key is not found.
 const NEAR: usize = 8;
 
 /// A key at the latest revision of a snapshot.
@@ -20,7 +20,7 @@ pub struct LatestEntry {
     /// The revision of the last write. `created` is that of the first.
     pub revision: i64,
     pub created: i64,
-    /// How often it was written since it was created.
+    /// The number of writes since the key was created.
     pub version: i64,
     pub value: Vec<u8>,
 }
@@ -51,6 +51,7 @@ pub fn find(path: &Path, wanted: &[Vec<u8>]) -> Result<ObjectLookup, BoltError> 
     })
 }
 
+/// Passes every pair of the snapshot at `path` to `visit`. The checksum is not verified.
 pub(super) fn walk(path: &Path, visit: &mut dyn BoltVisitor) -> Result<(), BoltError> {
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
     let file = File::open(path).map_err(reading)?;
@@ -59,7 +60,7 @@ pub(super) fn walk(path: &Path, visit: &mut dyn BoltVisitor) -> Result<(), BoltE
 }
 
 struct ObjectFinder<'a> {
-    /// The bucket of keys is being read.
+    /// True while the bucket `key` is being read.
     keys: bool,
     wanted: &'a [Vec<u8>],
     found: Vec<Option<LatestEntry>>,
@@ -75,6 +76,7 @@ impl BoltVisitor for ObjectFinder<'_> {
         let Some(change) = (if self.keys { read(key, value)? } else { None }) else {
             return Ok(());
         };
+
         if let Some(index) = self.wanted.iter().position(|wanted| *wanted == change.key) {
             let stored = change.value()?;
             self.found[index] = (!change.deleted).then_some(LatestEntry {
@@ -86,6 +88,7 @@ impl BoltVisitor for ObjectFinder<'_> {
             });
             return Ok(());
         }
+
         let text = String::from_utf8_lossy(&change.key);
         let part = self.wanted.first().map(|w| String::from_utf8_lossy(w));
         if part.is_some_and(|part| text.contains(part.trim_matches('/'))) {
@@ -99,14 +102,14 @@ impl BoltVisitor for ObjectFinder<'_> {
     }
 }
 
-/// How two snapshots differ in one resource of Kubernetes.
+/// The differences between two snapshots in one Kubernetes resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct ResourceDifference {
-    /// Keys that only the first has.
+    /// Keys that only the first snapshot has.
     pub removed: Vec<String>,
-    /// Keys that only the second has.
+    /// Keys that only the second snapshot has.
     pub added: Vec<String>,
-    /// Keys with another value.
+    /// Keys whose values differ.
     pub changed: Vec<String>,
 }
 
@@ -126,7 +129,8 @@ pub fn diff(
     Ok(compare_keys(latest(first, hash)?, latest(second, hash)?))
 }
 
-/// Compares a snapshot with a later state of the same etcd. `now`: each key with the revision of its last write.
+/// Compares a snapshot with a later state of the same etcd. `now` maps each key of that state to
+/// the revision of its last write.
 ///
 /// # Errors
 /// The file can't be read as a snapshot.
@@ -160,10 +164,10 @@ fn compare_keys<T: PartialEq>(
     found
 }
 
-/// What stands for a value in a comparison.
+/// A function that returns what is compared in place of a key's value, such as a hash.
 type ValueDigest<T> = fn(&KeyChange<'_>) -> Result<T, BoltError>;
 
-/// All keys at the latest revision.
+/// Returns all keys that exist at the latest revision, each with its digest.
 fn latest<T>(path: &Path, digest: ValueDigest<T>) -> Result<BTreeMap<Vec<u8>, T>, BoltError> {
     let mut all = LatestKeys {
         keys: false,
@@ -175,6 +179,7 @@ fn latest<T>(path: &Path, digest: ValueDigest<T>) -> Result<BTreeMap<Vec<u8>, T>
 }
 
 struct LatestKeys<T> {
+    /// True while the bucket `key` is being read.
     keys: bool,
     digest: ValueDigest<T>,
     values: BTreeMap<Vec<u8>, T>,
@@ -199,10 +204,10 @@ impl<T> BoltVisitor for LatestKeys<T> {
     }
 }
 
-/// How many objects at the latest revision each key of the API servers has encrypted.
+/// Counts the objects at the latest revision that are encrypted with each of the API servers' keys.
 ///
 /// # Errors
-/// The file is no etcd database.
+/// The file is not an etcd database.
 pub fn count_encrypted(path: &Path) -> Result<BTreeMap<ProviderKey, u64>, BoltError> {
     let mut all = EncryptedObjects::default();
     walk(path, &mut all)?;
@@ -215,6 +220,7 @@ pub fn count_encrypted(path: &Path) -> Result<BTreeMap<ProviderKey, u64>, BoltEr
 
 #[derive(Default)]
 struct EncryptedObjects {
+    /// True while the bucket `key` is being read.
     keys: bool,
     objects: BTreeMap<Vec<u8>, ProviderKey>,
 }
@@ -228,7 +234,7 @@ impl BoltVisitor for EncryptedObjects {
         let Some(change) = (if self.keys { read(key, value)? } else { None }) else {
             return Ok(());
         };
-        // A deletion has no value.
+        // A deletion has no value, so it also removes the key from `objects`.
         match key_of_value(&change.value()?.value) {
             Some(provider) => self.objects.insert(change.key, provider),
             None => self.objects.remove(&change.key),

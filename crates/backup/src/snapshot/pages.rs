@@ -1,5 +1,5 @@
-//! One page of a bbolt file, and the meta page. Offsets are checked before anything is read: files come from disks that
-//! may have failed.
+//! Parses single pages of a bbolt file. Every offset is checked before it is used, because the file
+//! may come from a faulty disk.
 
 use super::bbolt::BoltError;
 
@@ -12,7 +12,7 @@ const FREELIST: u16 = 0x10;
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
-/// Bytes of the meta that its checksum covers.
+/// The number of bytes of a meta page's body that its checksum covers.
 const META_SUMMED: usize = 56;
 /// The page id that means "no list of free pages was written".
 const NO_FREELIST: u64 = u64::MAX;
@@ -25,15 +25,15 @@ const COUNTED_INSIDE: u16 = 0xFFFF;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MetaPage {
     pub page_size: u32,
-    /// The page of the bucket of buckets.
+    /// The id of the page of the root bucket, which holds all other buckets.
     pub root: u64,
     pub freelist: Option<u64>,
-    /// How many pages the file has.
+    /// The number of pages in the database.
     pub pages: u64,
     pub transaction: u64,
 }
 
-/// The bytes of a page with all that overflows from it.
+/// The bytes of a page, including its overflow pages.
 #[derive(Debug, Clone, Copy)]
 pub struct BoltPage<'a> {
     bytes: &'a [u8],
@@ -67,7 +67,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
     Some(u64::from_le_bytes(bytes.get(at..at + 8)?.try_into().ok()?))
 }
 
-/// The id and the overflow of a page, from its header.
+/// Returns a page's id and its number of overflow pages, from its header.
 pub fn span(header: &[u8; HEADER]) -> (u64, u32) {
     (
         u64_at(header, 0).unwrap_or_default(),
@@ -97,10 +97,11 @@ pub fn newest_meta(head: &[u8]) -> Result<MetaPage, BoltError> {
         .ok_or_else(|| BoltError::new("it is not an etcd database: neither meta page is valid"))
 }
 
+/// Parses a meta page. Returns `None` if it is invalid.
 fn meta(page: &[u8]) -> Option<MetaPage> {
     let flags = u16_at(page, 8)?;
     let body = page.get(HEADER..HEADER + META_SUMMED + 8)?;
-    let sound = flags & META != 0
+    let is_valid = flags & META != 0
         && u32_at(body, 0)? == MAGIC
         && u32_at(body, 4)? == VERSION
         && u64_at(body, META_SUMMED)? == fnv1a(&body[..META_SUMMED]);
@@ -112,10 +113,11 @@ fn meta(page: &[u8]) -> Option<MetaPage> {
         transaction: u64_at(body, 48)?,
     };
     let sizes = 512..=1 << 16;
-    (sound && meta.page_size.is_power_of_two() && sizes.contains(&meta.page_size)).then_some(meta)
+    (is_valid && meta.page_size.is_power_of_two() && sizes.contains(&meta.page_size))
+        .then_some(meta)
 }
 
-/// FNV-1a with 64 bits, which is Go's `hash/fnv.New64a`.
+/// Returns the 64-bit FNV-1a hash, as Go's `hash/fnv.New64a` computes it.
 fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)
@@ -127,13 +129,14 @@ fn fnv1a(bytes: &[u8]) -> u64 {
 /// # Errors
 /// The value is truncated.
 pub fn bucket(value: &[u8]) -> Result<(u64, &[u8]), BoltError> {
-    let root = u64_at(value, 0).filter(|_| value.len() >= 16);
-    let root = root.ok_or_else(|| BoltError::new("a bucket's header is truncated"))?;
-    Ok((root, &value[16..]))
+    match u64_at(value, 0) {
+        Some(root) if value.len() >= 16 => Ok((root, &value[16..])),
+        _ => Err(BoltError::new("a bucket's header is truncated")),
+    }
 }
 
 impl<'a> BoltPage<'a> {
-    /// `id` is used only in error messages.
+    /// Parses the header of a page. `id` is used only in error messages.
     ///
     /// # Errors
     /// The page is shorter than its header.
@@ -164,7 +167,7 @@ impl<'a> BoltPage<'a> {
         }
     }
 
-    fn cut(&self) -> BoltError {
+    fn report_out_of_bounds(&self) -> BoltError {
         BoltError::new(format!("an element of page {} is out of bounds", self.id))
     }
 
@@ -175,48 +178,54 @@ impl<'a> BoltPage<'a> {
         self.bytes.get(begin..end)
     }
 
+    /// Returns the keys and values of a leaf page.
+    ///
     /// # Errors
     /// The page is not a leaf, or an element is out of bounds.
     pub fn leaf_elements(self) -> Result<impl Iterator<Item = LeafElement<'a>>, BoltError> {
         self.expect(LEAF, "a leaf")?;
-        let one = move |index: u16| {
+        let parse_element = move |index: u16| {
             let at = HEADER + usize::from(index) * 16;
             let flags = u32_at(self.bytes, at)?;
             let position = u32_at(self.bytes, at + 4)?;
-            let (key, value) = (u32_at(self.bytes, at + 8)?, u32_at(self.bytes, at + 12)?);
+            let key_length = u32_at(self.bytes, at + 8)?;
+            let value_length = u32_at(self.bytes, at + 12)?;
             Some(LeafElement {
-                key: self.slice(at, position, key)?,
-                value: self.slice(at, position.checked_add(key)?, value)?,
+                key: self.slice(at, position, key_length)?,
+                value: self.slice(at, position.checked_add(key_length)?, value_length)?,
                 bucket: flags & BUCKET != 0,
             })
         };
-        let all: Option<Vec<LeafElement<'a>>> = (0..self.count).map(one).collect();
-        all.map(Vec::into_iter).ok_or_else(|| self.cut())
+        let all: Option<Vec<LeafElement<'a>>> = (0..self.count).map(parse_element).collect();
+        all.map(Vec::into_iter)
+            .ok_or_else(|| self.report_out_of_bounds())
     }
 
+    /// Returns the keys and child pages of a branch page.
+    ///
     /// # Errors
     /// The page is not a branch, is empty, or has an element out of bounds.
     pub fn branches(self) -> Result<impl Iterator<Item = BranchElement<'a>>, BoltError> {
         self.expect(BRANCH, "a branch or a leaf")?;
-        let one = move |index: u16| {
+        let parse_element = move |index: u16| {
             let at = HEADER + usize::from(index) * 16;
             Some(BranchElement {
                 key: self.slice(at, u32_at(self.bytes, at)?, u32_at(self.bytes, at + 4)?)?,
                 child: u64_at(self.bytes, at + 8)?,
             })
         };
-        let all: Option<Vec<BranchElement<'a>>> = (0..self.count).map(one).collect();
+        let all: Option<Vec<BranchElement<'a>>> = (0..self.count).map(parse_element).collect();
         match all {
             Some(all) if all.is_empty() => Err(BoltError::new(format!(
                 "the branch page {} is empty",
                 self.id
             ))),
             Some(all) => Ok(all.into_iter()),
-            None => Err(self.cut()),
+            None => Err(self.report_out_of_bounds()),
         }
     }
 
-    /// Ids of free pages.
+    /// Returns the page ids in a list of free pages.
     ///
     /// # Errors
     /// The page is not a list of free pages, or is truncated.
@@ -230,7 +239,7 @@ impl<'a> BoltPage<'a> {
         let bytes = count
             .and_then(|c| begin.checked_add(c.checked_mul(8)?))
             .and_then(|end| self.bytes.get(begin..end))
-            .ok_or_else(|| self.cut())?;
+            .ok_or_else(|| self.report_out_of_bounds())?;
         Ok(bytes.chunks_exact(8).filter_map(|id| u64_at(id, 0)))
     }
 }

@@ -1,4 +1,5 @@
-//! Saves a snapshot as a set of its own. The set gets its name only after the file was read back.
+//! Saves a snapshot as a set of its own. The set gets its final name only after the file was read
+//! back.
 
 use super::check::{CheckedSnapshot, ChecksumPass};
 use super::growing_file::GrowingFile;
@@ -16,7 +17,7 @@ use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::FileName;
 
-/// Name of the file in a set.
+/// The name of the snapshot file in a set.
 pub const FILE: &str = "snapshot.db";
 
 /// The member that a snapshot is taken from, with the cluster's state just before.
@@ -29,6 +30,7 @@ pub struct SnapshotMember {
     pub revision: i64,
     /// The highest raft index of all members.
     pub raft_index: u64,
+    /// True if the cluster had no quorum.
     pub without_majority: bool,
     pub members: Vec<MemberThen>,
     pub comparison: Option<MemberComparison>,
@@ -52,6 +54,7 @@ impl SnapshotMember {
                 host: None,
             });
         };
+
         let found = match etcd.compare_voters(view).await {
             Ok(found) => found,
             Err(why) => {
@@ -62,6 +65,7 @@ impl SnapshotMember {
         let Some(outliers) = found.list_outliers(view.voters().quorum()) else {
             return Err(etcd.describe_difference(&found).await);
         };
+
         let names = |group: &[EtcdMember]| {
             group
                 .iter()
@@ -77,16 +81,20 @@ impl SnapshotMember {
                 equal: names(equal),
                 different: names(&outliers),
             });
-        if let Some(comparison) = comparison.as_ref().filter(|_| !found.is_equal()) {
+        if let Some(comparison) = &comparison
+            && !found.is_equal()
+        {
             warn(format!(
                 "etcd has {comparison}; to repair that: kopsrun recover"
             ));
         }
+
         Ok(Self::choose_best(view, &outliers, comparison))
     }
 
-    /// Prefers the healthy follower that has applied the most entries, to spare the leader. Without a quorum, it takes the running voter
-    /// that has applied the most. Returns `None` if no voter answers.
+    /// Chooses the healthy follower that has applied the most entries, to keep load off the leader.
+    /// Without a quorum, it chooses the running voter that has applied the most. Returns `None` if
+    /// no voter answers.
     fn choose_best(
         view: &ClusterView,
         outliers: &[EtcdMember],
@@ -100,9 +108,11 @@ impl SnapshotMember {
             .max_by_key(|(s, status)| {
                 let follower = view.leader != Some(s.member.id);
                 // During an upgrade, only data of the older version can be restored on every member.
-                let minor = ReleaseVersion::parse(&status.version)
-                    .filter(|_| s.healthy())
-                    .map(|version| version.minor);
+                let minor = if s.healthy() {
+                    ReleaseVersion::parse(&status.version).map(|version| version.minor)
+                } else {
+                    None
+                };
                 (
                     s.healthy(),
                     std::cmp::Reverse(minor),
@@ -111,6 +121,7 @@ impl SnapshotMember {
                 )
             });
         let (seen, status) = best?;
+
         let statuses = || view.members.iter().filter_map(|s| s.status.as_ref());
         Some(Self {
             member: seen.member.clone(),
@@ -139,10 +150,11 @@ pub fn member_entry(seen: &ObservedMember) -> MemberThen {
     }
 }
 
-/// [`take_with_encryption`] for a playbook, whose later tasks read the file: it is not encrypted.
+/// Takes an unencrypted snapshot for a playbook, whose later tasks read the file. See
+/// [`take_with_encryption`].
 ///
 /// # Errors
-/// As for [`take_with_encryption`].
+/// The snapshot fails or is invalid, or the set can't be written.
 pub async fn take(
     root: &SetDirectory,
     etcd: &EtcdCluster,
@@ -181,7 +193,8 @@ pub(crate) async fn receive_snapshot(
     let name = FileName::made_of(FILE);
     let path = packer.locate_file(&name);
     let (plain, file) = packer.create_file(&name)?;
-    // Each write goes to another thread, and etcd sends pieces of 32 KiB.
+    // Buffer the writes: tokio passes each write to another thread, and etcd sends only 32 KiB at
+    // a time.
     let mut file = tokio::io::BufWriter::with_capacity(1 << 20, tokio::fs::File::from_std(file));
     let growing = GrowingFile::default();
     let follow = || {
@@ -195,9 +208,11 @@ pub(crate) async fn receive_snapshot(
         if !packer.is_compressed() {
             return Ok(());
         }
-        let (packer, content) = (packer.clone(), follow()?);
+        let packer = packer.clone();
+        let content = follow()?;
         run_blocking(&path, move || packer.pack_file(&name, content)).await?
     };
+
     let receive = async {
         let meter = ProgressMeter::new(sink, "");
         etcd.snapshot(&source.member, &mut file, &|done, total| {
@@ -206,6 +221,7 @@ pub(crate) async fn receive_snapshot(
         .await
         .map_err(BackupError::Snapshot)?;
         growing.mark_complete();
+
         let sync = async {
             if !packer.is_compressed() {
                 file.get_ref()
@@ -222,10 +238,13 @@ pub(crate) async fn receive_snapshot(
         };
         Ok(tokio::try_join!(describe, sync)?.0)
     };
+
     let (snapshot, ()) = tokio::try_join!(receive, pack)?;
     Ok((snapshot, plain))
 }
 
+/// Returns the manifest entry of a checked snapshot. Fails if the snapshot is invalid, or older
+/// than the revision that the cluster had reached.
 async fn describe_snapshot(
     etcd: &EtcdCluster,
     source: &SnapshotMember,
@@ -236,14 +255,15 @@ async fn describe_snapshot(
         reason,
     };
     let checked = checked.map_err(|why| unsound(why.to_string()))?;
-    // A keyspace without any key begins at revision 1, and nothing in the file says so.
+    // An empty keyspace is at revision 1, but the file doesn't record that revision.
     if checked.summary.revision.max(1) < source.revision {
         return Err(unsound(format!(
             "its latest revision is {}, but the cluster had already reached {}",
             checked.summary.revision, source.revision
         )));
     }
-    let hash_kv = hash(etcd, source, checked.summary.revision).await;
+
+    let hash_kv = fetch_hash_kv(etcd, source, checked.summary.revision).await;
     Ok(SnapshotManifest {
         file: FileName::made_of(FILE),
         size: checked.size,
@@ -262,8 +282,13 @@ async fn describe_snapshot(
     })
 }
 
-/// Returns `None` if the member has compacted the revision since, or can't answer without a quorum.
-async fn hash(etcd: &EtcdCluster, source: &SnapshotMember, revision: i64) -> Option<HashKv> {
+/// Asks the member for the hash of its keys at `revision`. Returns `None` if the request fails, for
+/// example because the member has compacted that revision or has no quorum.
+async fn fetch_hash_kv(
+    etcd: &EtcdCluster,
+    source: &SnapshotMember,
+    revision: i64,
+) -> Option<HashKv> {
     let (hash, compact_revision) = etcd.hash_kv(&source.member, revision).await.ok()?;
     Some(HashKv {
         revision,

@@ -26,6 +26,7 @@ const AT_ONCE: usize = 4;
 /// The result of copying a set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyOutcome {
+    /// The store had no complete copy, and the set was uploaded.
     New,
     /// The store already had an intact copy.
     There,
@@ -42,10 +43,12 @@ pub async fn copy(
     store: &dyn BackupStore,
     sink: &dyn EventSink,
 ) -> Result<CopyOutcome, BackupError> {
-    let (root, signer) = (prepare_private(&set.directory)?, &set.directory.signer);
+    let root = prepare_private(&set.directory)?;
+    let signer = &set.directory.signer;
     let name = &set.manifest.set;
     let failed = BackupError::store(store);
     pending_transfer::clean_up_killed(root, store).await?;
+
     let path = set.dir.join(MANIFEST);
     let text = fs::read(&path).map_err(BackupError::io(&path))?;
     // The manifest is about to be signed, so it must still be the one that was checked.
@@ -53,9 +56,10 @@ pub async fn copy(
         let reason = "it was changed after it was checked".to_owned();
         return Err(BackupError::Damaged { path, reason });
     }
-    let there = store.list(Some(name)).await.map_err(&failed)?;
+
+    let stored_files = store.list(Some(name)).await.map_err(&failed)?;
     let mut copied = CopyOutcome::New;
-    if there.iter().any(|object| object.file == MANIFEST) {
+    if stored_files.iter().any(|object| object.file == MANIFEST) {
         if read_small_file(store, name, MANIFEST)
             .await
             .map_err(&failed)?
@@ -74,7 +78,7 @@ pub async fn copy(
             .map_err(&failed)?
             .is_empty()
         {
-            if !there
+            if !stored_files
                 .iter()
                 .any(|object| object.file == sign::signature_file(MANIFEST))
             {
@@ -85,6 +89,7 @@ pub async fn copy(
         }
         copied = CopyOutcome::Mended;
     }
+
     let transfer_note = TransferNote::begin(root, store, name)?;
     if copied == CopyOutcome::Mended {
         store.remove(name, MANIFEST).await.map_err(&failed)?;
@@ -98,6 +103,7 @@ pub async fn copy(
     }
 }
 
+/// Uploads the set's files, then the manifest with its signature, then the verification.
 async fn send(
     set: &BackupSet,
     manifest: &[u8],
@@ -112,17 +118,20 @@ async fn send(
     let sizes = files
         .iter()
         .map(|file| fs::metadata(set.dir.entry(&file.name)));
-    let all: u64 = sizes.map(|meta| meta.map_or(0, |meta| meta.len())).sum();
+    let total_size: u64 = sizes.map(|meta| meta.map_or(0, |meta| meta.len())).sum();
     let meter = ProgressMeter::new(sink, &format!("{}, upload and read back: ", store.name()));
     let watch = CopyProgress {
         meter: &meter,
-        total: all * 2,
+        // Each file is transferred twice: it is uploaded and read back.
+        total: total_size * 2,
     };
+
     stream::iter(&files)
         .map(|file| copy_file(set, file, store, transfer_note, watch))
         .buffer_unordered(AT_ONCE)
         .try_collect::<()>()
         .await?;
+
     upload_signature(store, name, MANIFEST, manifest, signer).await?;
     put(store, name, MANIFEST, manifest)
         .await
@@ -130,7 +139,7 @@ async fn send(
     remote_sets::sync_verification(set, store).await
 }
 
-/// Put the signature of a file beside it.
+/// Signs `text`, the content of `file`, and uploads the signature beside that file.
 pub(super) async fn upload_signature(
     store: &dyn BackupStore,
     set: &str,
@@ -173,6 +182,7 @@ fn read_back_error(file: &str) -> io::Error {
     ))
 }
 
+/// Uploads one file, compares the uploaded bytes with the manifest, and reads the file back.
 async fn copy_file(
     set: &BackupSet,
     file: &OnDisk,
@@ -184,6 +194,7 @@ async fn copy_file(
     let path = set.dir.entry(&file.name);
     let from = open_regular(&path).map_err(BackupError::io(&path))?;
     let size = from.metadata().map_err(BackupError::io(&path))?.len();
+
     let mut from = UploadReader::new(tokio::fs::File::from_std(from), Some(watch));
     let name = &set.manifest.set;
     let begun = |transfer: &str| transfer_note.note_upload(&file.name, transfer);
@@ -193,6 +204,7 @@ async fn copy_file(
     if let Some(why) = file.describe_mismatch(&sent, &set.manifest) {
         return Err(BackupError::Damaged { path, reason: why });
     }
+
     let back = store.read(name, &file.name).await.map_err(&failed)?;
     if drain(back, Some(watch)).await.map_err(&failed)? == sent {
         Ok(())
@@ -201,7 +213,7 @@ async fn copy_file(
     }
 }
 
-/// Reads to the end and keeps nothing.
+/// Reads a stream to its end without keeping the data, and returns its hash and size.
 pub(super) async fn drain(
     from: impl AsyncRead + Unpin,
     watch: Option<CopyProgress<'_>>,
@@ -222,7 +234,7 @@ pub(super) struct CopyProgress<'a> {
     pub(super) total: u64,
 }
 
-/// Hashes what is read through it.
+/// A reader that hashes and counts the bytes that pass through it, and reports the progress.
 pub(super) struct UploadReader<'a, R> {
     inner: R,
     sum: Sha256,
@@ -269,7 +281,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for UploadReader<'_, R> {
 /// A file of a set, with the digest that the manifest has for it.
 pub(super) struct OnDisk {
     pub(super) name: String,
-    /// It is `None` for the key file, which the manifest doesn't list.
+    /// The hash and size, or `None` for the key file, which the manifest doesn't list.
     expected: Option<StreamDigest>,
 }
 
@@ -279,7 +291,7 @@ impl OnDisk {
         self.expected.as_ref().map(|expected| expected.size)
     }
 
-    /// Why these bytes aren't those of the manifest.
+    /// Explains how `found` differs from the manifest. Returns `None` if there is no difference.
     pub(super) fn describe_mismatch(
         &self,
         found: &StreamDigest,
@@ -294,7 +306,8 @@ impl OnDisk {
 }
 
 impl SetManifest {
-    /// Every file is there with its size. `size_of` gives none for a missing one.
+    /// Returns true if every file of the set exists and has the expected size. `size_of` returns
+    /// `None` for a missing file.
     pub(crate) fn has_all_files(&self, size_of: &dyn Fn(&str) -> Option<u64>) -> bool {
         self.files().iter().all(|file| {
             size_of(&file.name)
@@ -302,7 +315,8 @@ impl SetManifest {
         })
     }
 
-    /// Lists the set's files without the manifest and the verification. Names that would leave the set's directory are left out.
+    /// Lists the set's files without the manifest and the verification. It omits names that would
+    /// lead outside the set's directory.
     pub(super) fn files(&self) -> Vec<OnDisk> {
         let snapshot = self.snapshot.iter().map(|s| (&s.file, s.size, &s.sha256));
         let nodes = self.nodes.iter().map(|n| (&n.archive, n.size, &n.sha256));
@@ -322,12 +336,14 @@ impl SetManifest {
                 }
             })
             .collect();
+
         if self.encryption() == Some(crate::manifest::SetRecipients::Passphrase) {
             files.push(OnDisk {
                 name: encryption::KEY_FILE.to_owned(),
                 expected: None,
             });
         }
+
         files.retain(|file| {
             is_plain(&file.name) && file.name != MANIFEST && file.name != verification::FILE
         });

@@ -24,19 +24,24 @@ impl DirectoryStore {
         }
     }
 
-    /// A share that isn't mounted is not an empty store.
+    /// Fails if the directory is missing, so that an unmounted share is not taken for an empty
+    /// store.
     fn require_root(&self) -> io::Result<()> {
+        if self.root.is_dir() {
+            return Ok(());
+        }
         let why = "there is no such directory: mount it, or create it first";
-        let missing = || io::Error::new(io::ErrorKind::NotFound, why);
-        self.root.is_dir().then_some(()).ok_or_else(missing)
+        Err(io::Error::new(io::ErrorKind::NotFound, why))
     }
 
-    /// The folder of a set. Files are opened from this handle, so nobody can swap the folder in between.
+    /// Opens the folder of a set. Files are opened relative to this handle, so nobody can swap the
+    /// folder in the meantime.
     fn folder(&self, set: &str) -> io::Result<fs::File> {
         let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         Ok(rustix::fs::open(self.root.entry(set), flags, Mode::empty())?.into())
     }
 
+    /// Adds the regular files in a set's folder to `into`.
     fn files(&self, set: &str, into: &mut Vec<StoredObject>) -> io::Result<()> {
         for entry in gone_is_empty(fs::read_dir(self.root.entry(set)))? {
             let entry = entry?;
@@ -57,7 +62,8 @@ fn relative_path(file: &str) -> PathBuf {
     Path::new("").entry(file)
 }
 
-/// Opens without blocking, because opening a named pipe could hang forever.
+/// Opens a regular file in `folder`. It doesn't follow links, and it doesn't block, because opening
+/// a named pipe could hang forever.
 fn open_in(folder: &fs::File, file: &str, flags: OFlags) -> io::Result<fs::File> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let opened: fs::File =
@@ -77,7 +83,7 @@ fn remove_in(folder: &fs::File, file: &str) -> io::Result<()> {
     )?)
 }
 
-/// Entries of a directory; none where there is no directory.
+/// Returns the entries of a directory, or no entries if the directory doesn't exist.
 fn gone_is_empty(
     entries: io::Result<fs::ReadDir>,
 ) -> io::Result<impl Iterator<Item = io::Result<fs::DirEntry>>> {
@@ -87,6 +93,7 @@ fn gone_is_empty(
     }
 }
 
+/// Treats the error `NotFound` as success.
 fn gone_is_fine(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -110,6 +117,7 @@ impl BackupStore for DirectoryStore {
                 self.files(set, &mut found)?;
                 return Ok(found);
             }
+
             self.require_root()?;
             for entry in fs::read_dir(&self.root)? {
                 let entry = entry?;
@@ -144,12 +152,15 @@ impl BackupStore for DirectoryStore {
                 Ok(()) | Err(rustix::io::Errno::EXIST) => {}
                 Err(error) => return Err(error.into()),
             }
-            let (folder, part) = (self.folder(set)?, format!(".{file}.part"));
+
+            let folder = self.folder(set)?;
+            let part = format!(".{file}.part");
             gone_is_fine(remove_in(&folder, &part))?;
             let new = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
             let mut into = tokio::fs::File::from_std(open_in(&folder, &part, new)?);
             tokio::io::copy(from, &mut into).await?;
             into.sync_all().await?;
+
             rustix::fs::renameat(&folder, relative_path(&part), &folder, relative_path(file))?;
             folder.sync_all()?;
             fs::File::open(&self.root)?.sync_all()
@@ -182,6 +193,7 @@ mod tests {
         fs::create_dir(root.path().join("set")).expect("made");
         symlink(&key, root.path().join("set/key")).expect("a link");
         let store = DirectoryStore::new(root.path().to_owned());
+
         for set in ["linked", "set"] {
             assert!(store.read(set, "key").await.is_err(), "{set}");
             let written = store

@@ -20,24 +20,25 @@ pub enum StoreLocation {
     S3 {
         bucket: String,
         prefix: String,
-        /// `endpoint`, `region`, `profile`.
+        /// The values of `endpoint`, `region` and `profile` from the URL's query.
         settings: BTreeMap<String, String>,
     },
 }
 
 impl StoreLocation {
-    /// A relative directory is resolved against `here`.
+    /// Parses the location of a store. A relative directory is resolved against `base`.
     ///
     /// # Errors
     /// The text is not a valid location, or contains a user name or password. The message never repeats a password.
-    pub fn parse(text: &str, here: &Path) -> Result<Self, String> {
+    pub fn parse(text: &str, base: &Path) -> Result<Self, String> {
         if !text.contains("://") {
             return match text.trim() {
                 "" => Err("the store name is empty".to_owned()),
                 // Our own path, or the operator's.
-                path => Ok(Self::Directory(here.join(path))),
+                path => Ok(Self::Directory(base.join(path))),
             };
         }
+
         let url = Url::parse(text).map_err(|why| format!("the store URL is invalid: {why}"))?;
         if url.password().is_some() || !url.username().is_empty() {
             return Err(
@@ -49,6 +50,7 @@ impl StoreLocation {
         if host.is_empty() {
             return Err(format!("'{text}' has no host or bucket"));
         }
+
         let mut settings = BTreeMap::new();
         for (name, value) in url.query_pairs() {
             settings.insert(name.into_owned(), value.into_owned());
@@ -66,6 +68,7 @@ impl StoreLocation {
                 ),
             });
         }
+
         match url.scheme() {
             "s3" => Ok(Self::S3 {
                 bucket: host,
@@ -123,11 +126,13 @@ mod tests {
         ] {
             assert_eq!(parse(text).expect("a store").to_string(), shown);
         }
+
         let Ok(StoreLocation::S3 { settings, .. }) = parse("s3://b?endpoint=https://minio:9000")
         else {
             panic!("a bucket");
         };
         assert_eq!(settings["endpoint"], "https://minio:9000");
+
         for (text, why) in [
             ("", "empty"),
             ("s3:///sets", "no host or bucket"),
@@ -136,8 +141,11 @@ mod tests {
             ("ftp://h/x", "'ftp' is not a supported store type"),
             ("s3://key:hunter2@b", "must not contain"),
         ] {
-            let said = parse(text).expect_err(text);
-            assert!(said.contains(why) && !said.contains("hunter2"), "{said}");
+            let message = parse(text).expect_err(text);
+            assert!(
+                message.contains(why) && !message.contains("hunter2"),
+                "{message}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Stores keep copies of backup sets. Each has one folder for each set, like the local directory of sets, so it can be used as one.
+//! Stores keep copies of backup sets. A store has one folder for each set, like the local directory
+//! of sets, so it can also be used as such a directory.
 
 mod copy;
 mod directory;
@@ -24,7 +25,7 @@ use tokio::io::AsyncRead;
 /// A stream of a file's content.
 pub type StoreReader = Box<dyn AsyncRead + Send + Unpin>;
 
-/// A file of a store: the folder of its set and its name there.
+/// A file in a store, identified by the folder of its set and its name in that folder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StoredObject {
     pub set: String,
@@ -32,7 +33,8 @@ pub struct StoredObject {
     pub size: u64,
 }
 
-/// Receives the id of an upload before it starts, if a kill would leave invisible parts of it in the store.
+/// A callback that receives the id of an upload before data is sent. It is called only if killing
+/// the process would leave invisible parts of the upload in the store.
 pub type TransferBegun<'a> = dyn Fn(&str) -> io::Result<()> + Send + Sync + 'a;
 
 /// A store for copies of backup sets. Each file is written atomically.
@@ -65,7 +67,7 @@ pub trait BackupStore: Send + Sync {
         begun: &'a TransferBegun<'a>,
     ) -> BoxFuture<'a, io::Result<()>>;
 
-    /// Removes a file. A missing file is no error.
+    /// Removes a file. A missing file is not an error.
     fn remove<'a>(&'a self, set: &'a str, file: &'a str) -> BoxFuture<'a, io::Result<()>>;
 
     /// Removes a set's folder, after all its files were removed.
@@ -84,7 +86,8 @@ pub trait BackupStore: Send + Sync {
     }
 }
 
-/// Checks a folder or file name from a manifest or a store. A name that would lead to another directory is refused.
+/// Returns true if a folder or file name from a manifest or a store is safe. A name that would lead
+/// to another directory is not.
 fn is_plain(name: &str) -> bool {
     FileName::new(name).is_some()
 }

@@ -1,4 +1,5 @@
-//! Notes each change to a store before it starts. If the process is killed, the next one cleans up from the note.
+//! Records each change to a store in a note file before the change starts. If the process is
+//! killed, the next process uses the note to clean up.
 
 use super::BackupStore;
 use crate::backup_set::MANIFEST;
@@ -14,21 +15,16 @@ use std::sync::{Mutex, PoisonError};
 /// The prefix of a note's file name, in the directory of sets.
 const NOTE: &str = ".half-";
 
-/// Lines of a note.
+/// One line of a note file, stored as JSON.
 #[derive(Debug, Serialize, Deserialize)]
 enum TransferNoteLine {
-    Set {
-        store: String,
-        set: String,
-    },
-    /// An upload has started that would leave invisible parts in the store.
-    Begun {
-        file: String,
-        transfer: String,
-    },
+    /// The first line, which names the store and the set that are changed.
+    Set { store: String, set: String },
+    /// An upload has started. If it is interrupted, it leaves invisible parts in the store.
+    Begun { file: String, transfer: String },
 }
 
-/// The note of one unfinished change. Its process holds a lock on it.
+/// The note file of one unfinished change. The process that makes the change holds a lock on it.
 pub(super) struct TransferNote {
     path: PathBuf,
     set: String,
@@ -36,12 +32,13 @@ pub(super) struct TransferNote {
 }
 
 impl TransferNote {
+    /// Creates and locks a new note in `root` for a change to `set` in `store`.
     pub(super) fn begin(
         root: &Path,
         store: &dyn BackupStore,
         set: &str,
     ) -> Result<Self, BackupError> {
-        let made = || {
+        let create_locked = || {
             for count in 0u32.. {
                 let path = root.entry(format!("{NOTE}{}-{count}", std::process::id()));
                 let mut options = OpenOptions::new();
@@ -55,7 +52,8 @@ impl TransferNote {
                     Err(error) => return Err(error),
                     Ok(file) => {
                         file.lock()?;
-                        // Another process may have removed the note as abandoned before it was locked. Then the loop tries again.
+                        // Before the note was locked, another process may have removed it as
+                        // abandoned. In that case, try the next name.
                         if path.exists() {
                             return Ok((path, file));
                         }
@@ -64,7 +62,8 @@ impl TransferNote {
             }
             Err(io::ErrorKind::AlreadyExists.into())
         };
-        let (path, file) = made().map_err(BackupError::io(root))?;
+
+        let (path, file) = create_locked().map_err(BackupError::io(root))?;
         let note = Self {
             path,
             set: set.to_owned(),
@@ -78,6 +77,7 @@ impl TransferNote {
         Ok(note)
     }
 
+    /// Records the id of an upload of `file`, so that it can be aborted after a kill.
     pub(super) fn note_upload(&self, file: &str, transfer: &str) -> io::Result<()> {
         self.write(&TransferNoteLine::Begun {
             file: file.to_owned(),
@@ -116,6 +116,7 @@ pub(super) async fn clean_up_killed(
         if !name.starts_with(NOTE) {
             continue;
         }
+
         // Skip a note that is gone, or whose process is alive.
         let Some(_lock) = File::open(&path)
             .ok()
@@ -123,19 +124,25 @@ pub(super) async fn clean_up_killed(
         else {
             continue;
         };
+
         let text = fs::read_to_string(&path).map_err(BackupError::io(&path))?;
         let mut lines = text
             .lines()
             .map_while(|line| serde_json::from_str(line).ok());
-        let Some(TransferNoteLine::Set { store: of, set }) = lines.next() else {
+        let Some(TransferNoteLine::Set {
+            store: store_name,
+            set,
+        }) = lines.next()
+        else {
             // The process was killed before it changed anything.
             fs::remove_file(&path).map_err(BackupError::io(&path))?;
             continue;
         };
-        if of != store.name() {
+        if store_name != store.name() {
             continue;
         }
-        let ended = async {
+
+        let cleanup = async {
             for line in lines {
                 if let TransferNoteLine::Begun { file, transfer } = line {
                     store.give_up(&set, &file, &transfer).await?;
@@ -144,7 +151,7 @@ pub(super) async fn clean_up_killed(
             clean(store, &set).await
         };
         // A failed cleanup must not block the store. The note stays, and the next process tries again.
-        if ended.await.is_ok() {
+        if cleanup.await.is_ok() {
             fs::remove_file(&path).map_err(BackupError::io(&path))?;
         }
     }

@@ -52,15 +52,17 @@ pub async fn list_sets(
     for set in sets.into_iter().filter(|set| is_plain(set)) {
         fs::create_dir(scratch.entry(set)).map_err(BackupError::io(scratch))?;
     }
-    let sizes = objects
+
+    let sizes: BTreeMap<(&str, &str), u64> = objects
         .iter()
-        .map(|object| ((&*object.set, &*object.file), object.size));
-    let sizes = BTreeMap::from_iter(sizes);
+        .map(|object| ((&*object.set, &*object.file), object.size))
+        .collect();
+
     let mut wanted = objects.clone();
-    let small_ones =
-        [MANIFEST, verification::FILE].map(|file| [file.to_owned(), sign::signature_file(file)]);
-    let small_ones = small_ones.concat();
-    wanted.retain(|object| is_plain(&object.set) && small_ones.contains(&object.file));
+    let small_files = [MANIFEST, verification::FILE]
+        .map(|file| [file.to_owned(), sign::signature_file(file)])
+        .concat();
+    wanted.retain(|object| is_plain(&object.set) && small_files.contains(&object.file));
     stream::iter(wanted)
         .map(|object| async move {
             // The files are not checked yet and may be huge, so they go to disk instead of memory.
@@ -73,16 +75,19 @@ pub async fn list_sets(
         .try_collect::<()>()
         .await
         .map_err(&failed)?;
+
     let origin = Path::new(store.name());
     let mut manifests = here.at(scratch.to_owned());
     manifests.has_only_manifests = true;
     let mut found = list_as(&manifests, origin)?;
+
     for set in std::mem::take(&mut found.sets) {
         let name = &set.manifest.set;
         let mut files = set.manifest.files().into_iter();
         match files.find(|file| !sizes.contains_key(&(name, &file.name))) {
             None => {
-                // This revokes only the copy of the verification in `scratch`.
+                // A set with a file of the wrong size is not verified. This revokes only the copy
+                // of the verification in `scratch`.
                 if !set
                     .manifest
                     .has_all_files(&|file| sizes.get(&(name, file)).copied())
@@ -94,7 +99,9 @@ pub async fn list_sets(
             Some(file) => {
                 let path = origin.entry(name).entry(&file.name);
                 let reason = "it is missing, but the manifest lists it".to_owned();
-                (found.damaged).push((name.clone(), BackupError::Damaged { path, reason }));
+                found
+                    .damaged
+                    .push((name.clone(), BackupError::Damaged { path, reason }));
             }
         }
     }
@@ -116,7 +123,7 @@ pub async fn manifest(store: &dyn BackupStore, set: &str) -> Result<Vec<u8>, Bac
     }
 }
 
-/// Whether the store has a set of this name.
+/// Returns true if the store has a set with this name.
 ///
 /// # Errors
 /// The store can't be listed.
@@ -166,18 +173,21 @@ pub async fn sync_verification(
     set: &BackupSet,
     store: &dyn BackupStore,
 ) -> Result<(), BackupError> {
-    let (name, failed) = (&set.manifest.set, BackupError::store(store));
+    let name = &set.manifest.set;
+    let failed = BackupError::store(store);
     let signer = &set.directory.signer;
     let files = store.list(Some(name)).await.map_err(&failed)?;
-    let there = |name: &str| files.iter().any(|object| object.file == name);
+    let is_stored = |name: &str| files.iter().any(|object| object.file == name);
+
     let result = match set.mark() {
-        _ if !there(MANIFEST) => Ok(()),
+        _ if !is_stored(MANIFEST) => Ok(()),
         Some(mark) => {
             upload_signature(store, name, verification::FILE, &mark.text(), signer).await?;
             put(store, name, verification::FILE, &mark.text()).await
         }
-        // Removal is tried only if needed, because write access may not include it.
-        None if there(verification::FILE) => store.remove(name, verification::FILE).await,
+        // Remove the file only if it exists, because the credentials may allow writing but not
+        // removal.
+        None if is_stored(verification::FILE) => store.remove(name, verification::FILE).await,
         None => Ok(()),
     };
     result.map_err(failed)
@@ -199,7 +209,9 @@ pub async fn download(
             "'{name}' is not a valid backup set name"
         ))));
     }
-    let (made, signer) = (IncompleteSet::with_name(here, name)?, &here.signer);
+
+    let made = IncompleteSet::with_name(here, name)?;
+    let signer = &here.signer;
     let manifest = read_small_file(store, name, MANIFEST)
         .await
         .map_err(&failed)?;
@@ -210,6 +222,7 @@ pub async fn download(
     }
     signer.write_signed(&made.part, MANIFEST, &manifest)?;
     let manifest = parse_manifest(&manifest, name, Path::new(store.name()))?;
+
     let files = manifest.files();
     let sizes = store.list(Some(name)).await.map_err(&failed)?;
     let meter = ProgressMeter::new(sink, &format!("from {}: ", store.name()));
@@ -222,7 +235,7 @@ pub async fn download(
         let from = store.read(name, &file.name).await.map_err(&failed)?;
         let mut from = UploadReader::new(from, Some(watch));
         let mut into = tokio::fs::File::from_std(private_file(&path)?);
-        // One byte more shows that it is too long.
+        // Read one byte more than expected, to detect a file that is too long.
         tokio::io::copy(
             &mut (&mut from).take(file.size().map_or(LONGEST, |size| size.saturating_add(1))),
             &mut into,
@@ -235,6 +248,7 @@ pub async fn download(
             return Err(BackupError::Damaged { path, reason });
         }
     }
+
     let verification_text =
         if_there(read_small_file(store, name, verification::FILE).await).map_err(&failed)?;
     let signature =
@@ -247,9 +261,11 @@ pub async fn download(
     {
         signer.write_signed(&made.part, verification::FILE, &text)?;
     }
+
     made.publish(manifest)
 }
 
+/// Turns the error `NotFound` into `None`.
 fn if_there(read: io::Result<Vec<u8>>) -> io::Result<Option<Vec<u8>>> {
     match read {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -257,7 +273,8 @@ fn if_there(read: io::Result<Vec<u8>>) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Removes a set from a store. The manifest goes first, so a half-removed set is never listed.
+/// Removes a set from a store. The manifest is removed first, so a half-removed set is never
+/// listed.
 ///
 /// # Errors
 /// The store fails or refuses, or the note of the removal can't be written.
@@ -270,12 +287,14 @@ pub async fn remove(
     let failed = BackupError::store(store);
     pending_transfer::clean_up_killed(root, store).await?;
     let files = store.list(Some(name)).await.map_err(&failed)?;
+
     let transfer_note = TransferNote::begin(root, store, name)?;
     // A store with object lock refuses the first removal, and the set stays complete.
     if let Err(error) = store.remove(name, MANIFEST).await {
         transfer_note.remove_note()?;
         return Err(failed(error));
     }
+
     for file in files.iter().filter(|file| file.file != MANIFEST) {
         store.remove(name, &file.file).await.map_err(&failed)?;
     }

@@ -16,31 +16,32 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
 
-/// The smallest part size that S3 accepts. On a slow connection, a retry then repeats little.
+/// The smallest part size that S3 accepts. With small parts, a retry on a slow connection is cheap.
 const PART: u64 = 5 << 20;
-/// The most parts that S3 accepts for one upload.
+/// The maximum number of parts that S3 accepts for one upload.
 const PARTS: u64 = 10_000;
 /// The number of parts that are uploaded concurrently.
 const AT_ONCE: usize = 4;
 /// The timeout for one part, and between two pieces of a response.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// The retries pause for about ten seconds in all. That outlasts a server restart, and still reports a wrong address soon.
+/// The number of retries for a request. Their pauses add up to about ten seconds, which outlasts a
+/// server restart but still reports a wrong address soon.
 const RETRIES: usize = 10;
 
-/// Which bucket, and how it is reached.
+/// The name of a bucket, and the settings for connecting to it.
 #[derive(Clone, Default)]
 pub struct BucketSettings {
     pub bucket: String,
     pub prefix: String,
-    /// `aws_…` names with their values, as AWS' own programs take them from the environment and from files.
+    /// The `aws_…` settings by name, as AWS tools read them from the environment and from files.
     pub settings: BTreeMap<String, String>,
-    /// A PEM bundle of CAs that are trusted beside the controller's.
+    /// A PEM bundle of CAs that are trusted in addition to the controller's.
     pub authorities: Option<Vec<u8>>,
 }
 
 pub struct S3Store {
     name: String,
-    /// The settings, or why they are invalid. That error is reported only when the store is used.
+    /// The settings, or the reason why they are invalid. That error is reported only on first use.
     bucket: Result<BucketSettings, String>,
     client: OnceLock<AmazonS3>,
 }
@@ -54,6 +55,7 @@ impl S3Store {
         }
     }
 
+    /// Returns the client and the settings. The client is created on first use.
     fn client(&self) -> io::Result<(&AmazonS3, &BucketSettings)> {
         let bucket = self.bucket.as_ref();
         let bucket =
@@ -68,6 +70,7 @@ impl S3Store {
         }
     }
 
+    /// Uploads one object: in a single request if it fits into one part, or else in several parts.
     async fn put(
         &self,
         at: &Path,
@@ -83,10 +86,11 @@ impl S3Store {
             let sent = client.put(at, content.into()).await;
             return sent.map(drop).map_err(server_error);
         }
+
         let id = client.create_multipart(at).await.map_err(server_error)?;
         let sent = async {
             begun(&id)?;
-            let parts = parts(client, at, &id, from, part).await?;
+            let parts = upload_parts(client, at, &id, from, part).await?;
             let whole = client.complete_multipart(at, &id, parts).await;
             whole.map(drop).map_err(server_error)
         };
@@ -99,15 +103,16 @@ impl S3Store {
     }
 }
 
-/// Uploads the parts, a few at a time. Only those are in memory.
-async fn parts(
+/// Uploads the content in parts of `size` bytes, a few at a time. Only those few are in memory.
+async fn upload_parts(
     client: &AmazonS3,
     at: &Path,
     id: &String,
     from: &mut (dyn AsyncRead + Send + Unpin),
     size: u64,
 ) -> io::Result<Vec<PartId>> {
-    let (mut sent, mut under_way) = (Vec::new(), FuturesOrdered::new());
+    let mut sent = Vec::new();
+    let mut under_way = FuturesOrdered::new();
     for index in 0.. {
         let mut part = Vec::new();
         (&mut *from).take(size).read_to_end(&mut part).await?;
@@ -130,13 +135,17 @@ async fn parts(
 fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
     // This fails only if a provider is installed already, and ring is the only one in the program.
     let _set_before = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+
+    // Buckets with object lock refuse uploads without this header, even if they ignore the
+    // checksum.
+    let mut headers = HeaderMap::new();
+    headers.insert(
+        HeaderName::from_static("x-amz-sdk-checksum-algorithm"),
+        HeaderValue::from_static("SHA256"),
+    );
     let mut client = ClientOptions::new()
         .with_timeout_disabled()
-        // Buckets with object lock refuse uploads without this header, even if they ignore the checksum.
-        .with_default_headers(HeaderMap::from_iter([(
-            HeaderName::from_static("x-amz-sdk-checksum-algorithm"),
-            HeaderValue::from_static("SHA256"),
-        )]))
+        .with_default_headers(headers)
         .with_read_timeout(PATIENCE);
     for authority in bucket.authorities.iter() {
         for certificate in Certificate::from_pem_bundle(authority)? {
@@ -147,6 +156,7 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
     let plain =
         |(name, url): (&String, &String)| name.contains("endpoint") && url.starts_with("http://");
     client = client.with_allow_http(bucket.settings.iter().any(plain));
+
     let retry = RetryConfig {
         max_retries: RETRIES,
         retry_timeout: PATIENCE * 4,
@@ -167,7 +177,8 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
     builder.with_bucket_name(&bucket.bucket).build()
 }
 
-/// Extracts the server's message from its XML response, which also repeats the names of access keys.
+/// Converts an S3 error to an I/O error. From an XML response it keeps only the code and the
+/// message, because the rest repeats the names of access keys.
 fn server_error(error: object_store::Error) -> io::Error {
     use object_store::Error;
     // This is the AWS metadata service, which is the last source of credentials.
@@ -175,18 +186,20 @@ fn server_error(error: object_store::Error) -> io::Error {
         let none = "no S3 credentials were found";
         return io::Error::new(io::ErrorKind::PermissionDenied, none);
     }
+
     let text = error.to_string();
-    let said = |name: &str| {
+    let read_element = |name: &str| {
         let (_, rest) = text.split_once(&format!("<{name}>"))?;
         rest.split_once('<').map(|(text, _)| text.trim().to_owned())
     };
+
     let denied = [
         "AccessDenied",
         "InvalidAccessKeyId",
         "SignatureDoesNotMatch",
         "ExpiredToken",
     ];
-    let kind = match (&error, said("Code")) {
+    let kind = match (&error, read_element("Code")) {
         (Error::NotFound { .. }, _) => io::ErrorKind::NotFound,
         (Error::PermissionDenied { .. } | Error::Unauthenticated { .. }, _) => {
             io::ErrorKind::PermissionDenied
@@ -194,7 +207,8 @@ fn server_error(error: object_store::Error) -> io::Error {
         (_, Some(code)) if denied.contains(&code.as_str()) => io::ErrorKind::PermissionDenied,
         _ => io::ErrorKind::Other,
     };
-    let text = match (said("Code"), said("Message")) {
+
+    let text = match (read_element("Code"), read_element("Message")) {
         (Some(code), Some(message)) => format!("{message} ({code})"),
         (Some(code), None) => code,
         _ => text,
@@ -203,9 +217,11 @@ fn server_error(error: object_store::Error) -> io::Error {
 }
 
 impl BucketSettings {
+    /// Returns the path of an object below the prefix. An empty `set` or `file` is left out.
     fn object_path(&self, set: &str, file: &str) -> Path {
         let prefix = self.prefix.split('/').filter(|part| !part.is_empty());
-        Path::from_iter(prefix.chain([set, file].into_iter().filter(|part| !part.is_empty())))
+        let names = [set, file].into_iter().filter(|part| !part.is_empty());
+        prefix.chain(names).collect()
     }
 }
 
@@ -287,7 +303,8 @@ impl BackupStore for S3Store {
     ) -> BoxFuture<'a, io::Result<()>> {
         Box::pin(async move {
             let (client, bucket) = self.client()?;
-            let (at, transfer) = (bucket.object_path(set, file), transfer.to_owned());
+            let at = bucket.object_path(set, file);
+            let transfer = transfer.to_owned();
             match client.abort_multipart(&at, &transfer).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
                 result => result.map_err(server_error),

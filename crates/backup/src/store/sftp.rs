@@ -1,4 +1,4 @@
-//! A host of the inventory as a store, by SFTP over kopsrun's own connection.
+//! A store on a host of the inventory, accessed by SFTP over kopsrun's own SSH connection.
 //!
 //! It uses SFTP instead of the agent, because backup accounts often have no shell, or are on appliances.
 
@@ -16,7 +16,7 @@ use tokio::sync::OnceCell;
 
 /// The timeout for one response, in seconds. Syncing a gigabyte to a slow disk takes minutes.
 const PATIENCE: u64 = 600;
-/// Folders that are read at the same time.
+/// The number of folders that are listed concurrently.
 const FOLDERS: usize = 16;
 
 pub struct SftpStore {
@@ -27,7 +27,8 @@ pub struct SftpStore {
 }
 
 impl SftpStore {
-    /// `root` is absolute, or relative to the login directory. The connection is made on first use.
+    /// Creates a store in the directory `root`, which is absolute or relative to the login
+    /// directory. The connection is made on first use.
     pub fn new(name: String, link: HostLink, root: String) -> Self {
         Self {
             name,
@@ -87,6 +88,8 @@ impl SftpStore {
         Ok(folders.map(|entry| entry.file_name()).collect())
     }
 
+    /// Uploads a file under a temporary name and then renames it. Creates the set's folder if
+    /// needed.
     async fn put(
         &self,
         set: &str,
@@ -94,7 +97,9 @@ impl SftpStore {
         from: &mut (dyn AsyncRead + Send + Unpin),
     ) -> io::Result<()> {
         let session = self.session().await?;
-        let (dir, path) = (self.path(&[set]), self.path(&[set, file]));
+        let dir = self.path(&[set]);
+        let path = self.path(&[set, file]);
+
         if none_if_missing(session.metadata(&dir).await, &dir)?.is_none() {
             // Two concurrent uploads of one set may both try to create the folder.
             let made = session.create_dir(&dir).await;
@@ -115,14 +120,16 @@ impl SftpStore {
             let private = session.set_metadata(&dir, mode(0o700)).await;
             private.map_err(|error| to_io_error(&dir, error))?;
         }
+
         let part = self.path(&[set, &format!(".{file}.part")]);
         let flags = OpenFlags::CREATE | OpenFlags::TRUNCATE | OpenFlags::WRITE;
         let into = session.open_with_flags_and_attributes(&part, flags, mode(0o600));
         let mut into = into.await.map_err(|error| to_io_error(&part, error))?;
         tokio::io::copy(from, &mut into).await?;
-        // Waits for every answer, and for the disk where the server can do that.
+        // Wait for the response to every write, and for a sync to disk if the server supports that.
         into.flush().await?;
         into.shutdown().await?;
+
         // SFTP can't rename onto an existing file.
         none_if_missing(session.remove_file(&path).await, &path)?;
         let renamed = session.rename(&part, &path).await;

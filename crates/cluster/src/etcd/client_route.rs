@@ -1,20 +1,21 @@
-//! Which client URL of a member is used, and through which hosts.
+//! Chooses the client URL of a member, and the hosts through which it may be reached.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::EtcdHost;
 use crate::etcd::etcd_settings::host_of;
 use std::net::IpAddr;
 
-/// The way to one member.
+/// The route to one member.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct ClientRoute {
     pub(crate) url: String,
-    /// The member's own host, if the URL is a loopback address. Through any other host it would lead to another member.
+    /// The member's own host, if the URL is a loopback address. Through any other host, the URL
+    /// would lead to another member.
     pub(crate) only_through: Option<String>,
 }
 
 impl ClientRoute {
-    /// `own`: the member's host, if that can be reached.
+    /// Chooses one of a member's client `urls`. `own` is the member's host, if it is reachable.
     pub(crate) fn new(urls: &[String], own: Option<&EtcdHost>) -> Result<Self, EtcdError> {
         let unreachable = |why: &str| EtcdError::Unreachable(why.to_owned());
         let url = first(urls)
@@ -45,7 +46,7 @@ pub(crate) fn first(urls: &[String]) -> Option<&String> {
     urls.iter().find(|url| !is_loopback(url)).or(urls.first())
 }
 
-/// Returns whether the URL means another server on each host.
+/// Returns true for a loopback URL, which means a different server on each host.
 pub(crate) fn is_loopback(url: &str) -> bool {
     let host = host_of(url);
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())

@@ -1,7 +1,7 @@
 //! The cluster lock: an etcd key that disappears when its holder dies.
 //!
-//! It keeps runs from two controllers apart. The key lives as long as its lease is renewed, so a dead controller blocks
-//! nobody for longer than [`TTL`].
+//! The lock keeps two controllers from running operations at the same time. The key exists as long
+//! as its lease is renewed, so a dead controller blocks nobody for longer than [`TTL`].
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::{CALL, EtcdCluster};
@@ -13,7 +13,8 @@ use tokio::task::JoinHandle;
 pub const KEY: &str = "/kopsrun/lock";
 pub const TTL: Duration = Duration::from_secs(30);
 
-/// The cluster lock while this process holds it. It is renewed in the background until it is released or the process ends.
+/// The cluster lock while this process holds it. It is renewed in the background until it is
+/// released or the process ends.
 pub struct ClusterLock {
     etcd: Arc<EtcdCluster>,
     lease: i64,
@@ -31,8 +32,8 @@ pub enum LeaseError {
 }
 
 impl ClusterLock {
-    /// Takes the lock and writes `value` into it. If `ours` recognises the current value as a dead run of this controller, the lock is
-    /// taken over at once.
+    /// Takes the lock and writes `value` into it. If `ours` recognises the current value as a dead
+    /// run of this controller, the lock is taken over at once.
     ///
     /// # Errors
     /// Another run holds the lock, or etcd has no quorum or is unreachable.
@@ -58,7 +59,8 @@ impl ClusterLock {
         })
     }
 
-    /// Checks that this process still holds the lock, after the cluster may have been unavailable. An expired lock is taken again.
+    /// Checks that this process still holds the lock, after the cluster may have been unavailable.
+    /// An expired lock is taken again.
     ///
     /// # Errors
     /// Another run has taken the lock meanwhile, or etcd has no quorum or is unreachable.
@@ -106,7 +108,7 @@ pub(crate) async fn grant(etcd: &EtcdCluster, ttl: Duration) -> Result<i64, Etcd
     .map(|lease| lease.id())
 }
 
-/// A failure is ignored, because the lease expires by itself.
+/// Revokes a lease. Ignores a failure, because the lease expires by itself.
 pub(crate) async fn revoke(etcd: &EtcdCluster, lease: i64) {
     etcd.call_any_member("revoke the lease", CALL, |mut client| async move {
         client.lease_revoke(lease).await
@@ -115,13 +117,14 @@ pub(crate) async fn revoke(etcd: &EtcdCluster, lease: i64) {
     .ok();
 }
 
+/// Writes the lock's key with `lease`, unless another run holds it.
 async fn write(
     etcd: &EtcdCluster,
     lease: i64,
     value: &str,
     ours: impl Fn(&str) -> bool,
 ) -> Result<(), LeaseError> {
-    // The revision of the key that may be replaced; 0: there is none.
+    // The revision of the key that may be replaced. 0 means that the key must not exist.
     let mut expected = 0;
     loop {
         let response = etcd
@@ -137,6 +140,7 @@ async fn write(
         if response.succeeded() {
             return Ok(());
         }
+
         let found = response.op_responses().into_iter().find_map(|r| match r {
             etcd_client::TxnOpResponse::Get(get) => get.kvs().first().map(|kv| {
                 (
@@ -160,7 +164,8 @@ async fn renew(etcd: Arc<EtcdCluster>, lease: i64) {
     loop {
         tokio::time::sleep(TTL / 6).await;
         etcd.call_any_member("renew the lease", CALL / 4, |mut client| async move {
-            // Opening the stream renews once; it isn't kept, because its member may be the one that goes away.
+            // Opening the stream renews the lease once. The stream isn't kept open, because the
+            // member that serves it may be the one that is stopped or removed.
             client.lease_keep_alive(lease).await
         })
         .await

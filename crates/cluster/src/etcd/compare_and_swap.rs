@@ -1,4 +1,5 @@
-//! Small values that several processes share in etcd. A write succeeds only if the writer knows the previous value.
+//! Small values that several processes share in etcd. A write succeeds only if the writer knows the
+//! previous value.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::{CALL, EtcdCluster};
@@ -19,6 +20,7 @@ impl EtcdCluster {
             },
         );
         let found = read.await?;
+
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let pairs = found
             .kvs()
@@ -27,7 +29,8 @@ impl EtcdCluster {
         Ok(pairs.collect())
     }
 
-    /// Changes the value from `before` to `after`, where `None` means no key. Returns false if another process changed it first.
+    /// Changes the value from `before` to `after`, where `None` means no key. Returns false if
+    /// another process changed it first.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
@@ -41,7 +44,7 @@ impl EtcdCluster {
             "update the shared state in etcd",
             CALL,
             |mut client| async move {
-                let still = match before {
+                let unchanged = match before {
                     Some(before) => Compare::value(key, CompareOp::Equal, before),
                     None => Compare::create_revision(key, CompareOp::Equal, 0),
                 };
@@ -49,7 +52,7 @@ impl EtcdCluster {
                     Some(after) => TxnOp::put(key, after, None),
                     None => TxnOp::delete(key, None),
                 };
-                let txn = Txn::new().when([still]).and_then([change]);
+                let txn = Txn::new().when([unchanged]).and_then([change]);
                 client.txn(txn.or_else([TxnOp::get(key, None)])).await
             },
         );
@@ -57,11 +60,12 @@ impl EtcdCluster {
         if changed.succeeded() {
             return Ok(true);
         }
+
         // If the response to an earlier try was lost, the new value is already there.
-        let there = changed.op_responses().into_iter().find_map(|r| match r {
+        let current = changed.op_responses().into_iter().find_map(|r| match r {
             TxnOpResponse::Get(get) => get.kvs().first().map(|kv| kv.value().to_vec()),
             _ => None,
         });
-        Ok(there.as_deref() == after.map(str::as_bytes))
+        Ok(current.as_deref() == after.map(str::as_bytes))
     }
 }

@@ -1,5 +1,6 @@
-//! Whether members have the same data. Raft only makes their logs equal: a bad disk or a bug can still change one database, and by
-//! default etcd raises no alarm for that (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
+//! Checks that etcd members have the same data. Raft only makes their logs equal: a bad disk or a
+//! bug can still change one database, and by default etcd raises no alarm for that
+//! (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::{CALL, EtcdCluster};
@@ -12,15 +13,21 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// A compaction in the middle of one round can make equal members look different. So a difference counts when it is seen twice in a row.
+/// The limit of comparisons. A compaction during one can make equal members look different, so a
+/// difference counts only when it is seen twice in a row.
 const ROUNDS: usize = 6;
 const PAUSE: Duration = Duration::from_millis(250);
-/// The most keys and bytes in one response. A value has at most 1.5 MiB by default.
-const PAGE: (i64, usize) = (300, 512 << 20);
-/// Bytes in use up to which a learner's values are read too, not only its keys and their revisions. They all pass through SSH, twice.
+/// The most keys in one response.
+const PAGE_KEYS: i64 = 300;
+/// The most bytes in one response. A value has at most 1.5 MiB by default.
+const PAGE_BYTES: usize = 512 << 20;
+/// The largest database, in bytes in use, for which a learner's values are compared too, and not
+/// only its keys and their revisions. All values pass through SSH twice.
 const SMALL_DATABASE: i64 = 64 << 20;
-/// Bytes of memory for the keys of one member, and what a key takes beside its name. That is enough for three million of Kubernetes.
+/// The memory limit for the keys of one member, in bytes. It is enough for three million keys of
+/// Kubernetes.
 const MOST_KEY_BYTES: usize = 640 << 20;
+/// The bytes of memory that a key needs in addition to its name.
 const KEY_OVERHEAD: usize = 128;
 const MOST_SHOWN: usize = 10;
 
@@ -37,7 +44,8 @@ impl DataComparison {
         self.groups.len() <= 1
     }
 
-    /// The members that differ from a group of at least `quorum` members. None: they differ, and there is no such group.
+    /// Returns the members that differ from a group of at least `quorum` members. Returns `None` if
+    /// the members differ and there is no such group.
     pub fn list_outliers(&self, quorum: usize) -> Option<Vec<EtcdMember>> {
         match self.groups.as_slice() {
             [] | [_] => Some(Vec::new()),
@@ -46,7 +54,7 @@ impl DataComparison {
     }
 }
 
-/// A hash for each key, of its revisions, lease and value.
+/// Maps each key to a hash of its revisions, lease and value.
 type KeyHashes = BTreeMap<Vec<u8>, [u8; 32]>;
 
 #[derive(PartialEq)]
@@ -59,17 +67,18 @@ enum DataFingerprint {
 }
 
 impl EtcdCluster {
-    /// Compares the healthy voters of `view`. Without a quorum there are none.
+    /// Compares the data of the healthy voters of `view`. Without a quorum, no voter is healthy.
     ///
     /// # Errors
     /// A voter no longer answers, or the result changes with each comparison.
     pub async fn compare_voters(&self, view: &ClusterView) -> Result<DataComparison, EtcdError> {
         let healthy = view.members.iter().filter(|seen| seen.healthy());
-        let mut voters = Vec::from_iter(healthy.map(|seen| seen.member.clone()));
+        let mut voters: Vec<_> = healthy.map(|seen| seen.member.clone()).collect();
         voters.sort_by(|a, b| a.name.cmp(&b.name));
         self.compare_data(&voters).await
     }
 
+    /// Compares the data of `voters`. A difference or an error must occur twice in a row to count.
     pub(crate) async fn compare_data(
         &self,
         voters: &[EtcdMember],
@@ -93,7 +102,8 @@ impl EtcdCluster {
         let read_revisions = || try_join_all(voters.iter().map(|voter| self.read_revision(voter)));
         let mut first = read_revisions().await?;
         first.sort_unstable();
-        // A member that has lost or repeated writes counts revisions in its own way. The median is one that the majority has.
+        // A member that has lost or repeated writes counts revisions differently. The median is a
+        // revision that most members have.
         let revision = first
             .get(first.len().saturating_sub(1) / 2)
             .copied()
@@ -104,10 +114,15 @@ impl EtcdCluster {
                 groups: vec![voters.to_vec()],
             });
         }
-        // These reads are linearizable, so no member may now be behind a revision that any member has shown before.
+
+        // These reads are linearizable, so no member may now be behind a revision that any member
+        // has shown before.
         let second = read_revisions().await?;
-        let is_behind = second.iter().map(|own| Some(own) < first.last());
-        let fingerprints = Vec::from_iter(is_behind)
+        let is_behind: Vec<_> = second
+            .iter()
+            .map(|latest| Some(latest) < first.last())
+            .collect();
+        let fingerprints = is_behind
             .into_iter()
             .zip(self.read_fingerprints(voters, revision).await?);
         Ok(DataComparison {
@@ -126,11 +141,13 @@ impl EtcdCluster {
             .into_iter()
             .map(allow_missing_revision)
             .collect::<Result<_, _>>()?;
-        let starts = BTreeSet::from_iter(hashes.iter().flatten().map(|(_, start)| *start));
-        // Hashes of histories that begin at different revisions say nothing. And old releases have none right after a compaction.
+        let starts: BTreeSet<_> = hashes.iter().flatten().map(|(_, start)| *start).collect();
+
+        // Hashes of histories that begin at different revisions can't be compared. Old etcd
+        // releases also return no hash right after a compaction.
         let is_comparable = starts.len() == 1 && hashes.iter().all(Option::is_some);
         try_join_all(voters.iter().zip(hashes).map(|(voter, hash)| async move {
-            if let Some((hash, _)) = hash.filter(|_| is_comparable) {
+            if is_comparable && let Some((hash, _)) = hash {
                 return Ok(DataFingerprint::History(hash));
             }
             let keys = allow_missing_revision(self.read_keys(voter, revision, true).await)?;
@@ -139,11 +156,17 @@ impl EtcdCluster {
         .await
     }
 
-    /// Describes in one sentence which members differ, and in which keys. It reads all data of one member of each group.
+    /// Describes in one sentence which members differ, and in which keys. Reads all data of one
+    /// member of each group.
     pub async fn describe_difference(&self, found: &DataComparison) -> String {
-        let samples = Vec::from_iter(found.groups.iter().filter_map(|group| group.first()));
+        let samples: Vec<_> = found
+            .groups
+            .iter()
+            .filter_map(|group| group.first())
+            .collect();
         let mut keys = None;
-        // A write that one member has lost may come after the revision that all have. 0 is the newest of each.
+        // A write that one member has lost may come after the revision that all have, so also try
+        // revision 0, which means each member's newest.
         for revision in [found.revision, 0] {
             let read = join_all(
                 samples
@@ -151,27 +174,37 @@ impl EtcdCluster {
                     .map(|member| self.read_keys(member, revision, true)),
             )
             .await;
-            keys = describe_differing_keys(&Vec::from_iter(read.into_iter().flatten()));
+            let readable: Vec<_> = read.into_iter().flatten().collect();
+            keys = describe_differing_keys(&readable);
             if keys.is_some() {
                 break;
             }
         }
+
         let names = |group: &Vec<EtcdMember>| {
-            Vec::from_iter(group.iter().map(EtcdMember::label)).join(", ")
+            group
+                .iter()
+                .map(EtcdMember::label)
+                .collect::<Vec<_>>()
+                .join(", ")
         };
+        let groups: Vec<_> = found.groups.iter().map(names).collect();
         format!(
             "the etcd members have different data ({}), in {}",
-            Vec::from_iter(found.groups.iter().map(names)).join(" against "),
+            groups.join(" against "),
             keys.unwrap_or_else(|| "their revisions or their history".to_owned())
         )
     }
 
-    /// Compares a learner with a voter, key by key: etcd gives no hash of a learner. Any other member passes.
+    /// Compares a learner with a voter, key by key, because etcd gives no hash of a learner.
+    /// Succeeds at once if `id` is not a learner.
     ///
-    /// `revision` starts at 0, and keeps the revision for the next try: a learner that lags steadily never has the newest.
+    /// `revision` starts at 0, and keeps the compared revision for the next try: a learner that
+    /// lags steadily never has the newest one.
     ///
     /// # Errors
-    /// [`EtcdError::Refused`]: they differ. Others may pass, as when the learner is a moment behind.
+    /// [`EtcdError::Refused`] if the data differs. Other errors may be temporary, as when the
+    /// learner is slightly behind.
     pub(crate) async fn check_learner_data(
         &self,
         id: u64,
@@ -181,7 +214,8 @@ impl EtcdCluster {
         let Some(learner) = view.by_id(id).filter(|seen| seen.member.learner) else {
             return Ok(());
         };
-        // The learner has a copy of the leader's data, so a follower is the better witness.
+
+        // The learner has a copy of the leader's data, so a follower is the better comparison.
         let healthy = view.members.iter().filter(|seen| seen.healthy());
         let voter = healthy.min_by_key(|seen| view.leader == Some(seen.member.id));
         let Some((voter, status)) =
@@ -189,6 +223,7 @@ impl EtcdCluster {
         else {
             return Err(EtcdError::Unreachable("no voter is healthy".to_owned()));
         };
+
         let wanted = match revision.load(Ordering::Relaxed) {
             0 => status.revision,
             kept => kept,
@@ -197,6 +232,7 @@ impl EtcdCluster {
         let keys = try_join_all([read(&learner.member), read(voter)]).await;
         let is_gone = matches!(&keys, Err(error) if error.message_contains("has been compacted"));
         revision.store(if is_gone { 0 } else { wanted }, Ordering::Relaxed);
+
         let keys = keys?;
         describe_differing_keys(&keys).map_or(Ok(()), |keys| {
             Err(EtcdError::Refused(format!(
@@ -224,11 +260,13 @@ impl EtcdCluster {
             .with_from_key()
             .with_serializable()
             .with_revision(revision)
-            .with_limit(PAGE.0);
+            .with_limit(PAGE_KEYS);
         if !with_values {
             options = options.with_keys_only();
         }
-        let (mut keys, mut from) = (KeyHashes::new(), vec![0]);
+
+        let mut keys = KeyHashes::new();
+        let mut from = vec![0];
         let mut bytes = 0;
         loop {
             let page = self.read_range(member, &from, options.clone()).await?;
@@ -241,6 +279,7 @@ impl EtcdCluster {
                         MOST_KEY_BYTES >> 20
                     )));
                 }
+
                 let numbers = [
                     pair.create_revision(),
                     pair.mod_revision(),
@@ -251,6 +290,7 @@ impl EtcdCluster {
                     .chain_update(pair.value());
                 keys.insert(pair.key().to_vec(), hash.finalize().into());
             }
+
             match page.kvs().last() {
                 Some(last) if page.more() && *last.key() >= *from => {
                     from = [last.key(), &[0]].concat();
@@ -268,7 +308,7 @@ impl EtcdCluster {
         options: GetOptions,
     ) -> Result<etcd_client::GetResponse, EtcdError> {
         let client = self.client(member).await?;
-        let mut client = client.kv_client().max_decoding_message_size(PAGE.1);
+        let mut client = client.kv_client().max_decoding_message_size(PAGE_BYTES);
         let what = format!("read from {}", member.label());
         timeout(CALL, client.get(key, Some(options)))
             .await
@@ -277,7 +317,7 @@ impl EtcdCluster {
     }
 }
 
-/// None: the member has compacted that revision, or has not reached it.
+/// Returns `None` instead of an error if the member has compacted the revision or not reached it.
 fn allow_missing_revision<T>(answer: Result<T, EtcdError>) -> Result<Option<T>, EtcdError> {
     match answer {
         Err(error) if error.message_contains("required revision") => Ok(None),
@@ -291,28 +331,35 @@ fn group_by_equality<M: Clone, F: PartialEq>(
     fingerprints: impl IntoIterator<Item = F>,
 ) -> Vec<Vec<M>> {
     let mut groups: Vec<(F, Vec<M>)> = Vec::new();
-    for (member, own) in members.iter().cloned().zip(fingerprints) {
-        match groups.iter_mut().find(|(shared, _)| *shared == own) {
+    for (member, fingerprint) in members.iter().cloned().zip(fingerprints) {
+        match groups.iter_mut().find(|(shared, _)| *shared == fingerprint) {
             Some((_, group)) => group.push(member),
-            None => groups.push((own, vec![member])),
+            None => groups.push((fingerprint, vec![member])),
         }
     }
     groups.sort_by_key(|(_, group)| std::cmp::Reverse(group.len()));
     groups.into_iter().map(|(_, group)| group).collect()
 }
 
-/// Returns a text such as `the keys /a, /b`, or `None` if all are equal. It never has a value, which may be a Secret.
+/// Returns a text such as `the keys /a, /b`, or `None` if all are equal. The text never contains a
+/// value, because that may be a Secret.
 fn describe_differing_keys(members: &[KeyHashes]) -> Option<String> {
     let first = members.first()?;
     let all = members.iter().flat_map(KeyHashes::keys);
-    let keys = BTreeSet::from_iter(
-        all.filter(|key| members.iter().any(|own| own.get(*key) != first.get(*key))),
-    );
-    let shown = keys
+    let keys: BTreeSet<_> = all
+        .filter(|key| {
+            members
+                .iter()
+                .any(|hashes| hashes.get(*key) != first.get(*key))
+        })
+        .collect();
+
+    let shown: Vec<_> = keys
         .iter()
         .take(MOST_SHOWN)
-        .map(|key| format!("{:.200}", key.escape_ascii().to_string()));
-    let shown = Vec::from_iter(shown).join(", ");
+        .map(|key| format!("{:.200}", key.escape_ascii().to_string()))
+        .collect();
+    let shown = shown.join(", ");
     match keys.len() {
         0 => None,
         1 => Some(format!("the key {shown}")),
@@ -328,21 +375,23 @@ mod tests {
     #[test]
     fn only_a_quorum_with_equal_data_has_outliers() {
         let outliers = |data: &str, quorum| {
-            let members = Vec::from_iter((0..5).map(|id| EtcdMember {
-                id,
-                name: String::new(),
-                peer_urls: Vec::new(),
-                client_urls: Vec::new(),
-                learner: false,
-            }));
+            let members: Vec<_> = (0..5)
+                .map(|id| EtcdMember {
+                    id,
+                    name: String::new(),
+                    peer_urls: Vec::new(),
+                    client_urls: Vec::new(),
+                    learner: false,
+                })
+                .collect();
             let found = DataComparison {
                 revision: 1,
                 groups: group_by_equality(&members, data.chars()),
             };
-            Some(Vec::from_iter(
-                found.list_outliers(quorum)?.iter().map(|member| member.id),
-            ))
+            let outliers = found.list_outliers(quorum)?;
+            Some(outliers.iter().map(|member| member.id).collect::<Vec<_>>())
         };
+
         assert_eq!(outliers("aaa", 2), Some(vec![]));
         assert_eq!(outliers("baa", 2), Some(vec![0]));
         assert_eq!(outliers("bacaa", 3), Some(vec![0, 2]));

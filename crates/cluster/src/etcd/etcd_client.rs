@@ -1,4 +1,4 @@
-//! The etcd client. Every call goes through a tunnel to a host, with certificates that were read from that host.
+//! The etcd client. It tunnels every call through a host, and uses that host's certificates.
 
 use crate::RemoteHostError;
 use crate::error::EtcdError;
@@ -21,23 +21,23 @@ use tokio::sync::{Mutex, OnceCell};
 use tokio::time::timeout;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity, Uri};
 
-/// How long a connection to a member may take.
+/// The timeout for connecting to a member.
 const CONNECT: Duration = Duration::from_secs(4);
 /// A member's own host gets this head start before other hosts try to connect to the member.
 const HEAD_START: Duration = Duration::from_millis(400);
 /// The timeout for reading a host's settings and certificates.
 const READ: Duration = Duration::from_secs(20);
-/// A member is unhealthy if a read takes longer. A healthy member answers in milliseconds. With kubespray's timings, an election takes 5 to
-/// 10 s.
+/// A member is unhealthy if a read takes longer. A healthy member answers in milliseconds. With
+/// kubespray's timings, an election takes 5 to 10 s.
 pub const HEALTH: Duration = Duration::from_secs(3);
-/// How long one call that changes something may take; etcd itself gives up after 7 s or with kubespray's timings 15 s.
+/// The timeout of a write. etcd itself gives up after 7 s, or 15 s with kubespray's timings.
 pub(crate) const CALL: Duration = Duration::from_secs(20);
-/// How long a member may take to read a small database.
+/// The timeout for a member to hash a small database.
 const HASH: Duration = Duration::from_secs(120);
-/// Bytes a second at which a database has to be sent or read: less than half of a link of 100 Mbit/s.
+/// The slowest accepted rate for a database, in bytes a second: less than half of 100 Mbit/s.
 const SLOWEST_TRANSFER: u64 = 5 << 20;
 
-/// What is added to the time limit of work on a whole database of so many bytes. etcd shows no progress meanwhile.
+/// Returns the extra time for work on a whole database, during which etcd reports no progress.
 pub fn time_for_database(bytes: u64) -> Duration {
     Duration::from_secs(bytes / SLOWEST_TRANSFER)
 }
@@ -52,13 +52,14 @@ pub struct EtcdHost {
 /// The TLS settings for a host's etcd at an `https` URL.
 enum ClientTls {
     Mutual(EtcdCredentials),
-    /// etcd needs no client certificate and names no CA. The server certificate from its own file is pinned.
+    /// The pinned server certificate of an etcd that needs no client certificate and names no CA.
     Pinned(Vec<u8>),
     Absent,
 }
 
 impl EtcdHost {
-    /// Returns whether this host's settings describe the member. Each member may advertise the same loopback URL to clients, so that says nothing.
+    /// Returns true if this host's settings describe the member. Ignores loopback client URLs,
+    /// because all members may advertise the same one.
     pub(crate) fn is_host_of(&self, member: &EtcdMember) -> bool {
         let peer_urls = self.settings.peer_urls();
         let client_urls = self.settings.client_urls();
@@ -95,9 +96,10 @@ impl EtcdHost {
 #[derive(Default)]
 pub struct EtcdCluster {
     pub(crate) gates: Vec<Arc<EtcdHost>>,
-    /// Hosts through which it can't be reached, and why.
+    /// The hosts through which the cluster can't be reached, each with the reason.
     pub closed: Vec<(String, RemoteHostError)>,
-    /// A member that is on none of `gates` has only [`SILENCE`] to answer. For reports: nothing may be decided by that.
+    /// Wait only [`SILENCE`] for a member whose host is not in `gates`. Use this only for reports:
+    /// no decision may depend on the result.
     pub skips_silent_members: bool,
     /// Open connections.
     pub(crate) clients: Mutex<HashMap<ClientRoute, Client>>,
@@ -108,7 +110,7 @@ pub struct EtcdCluster {
 }
 
 impl EtcdCluster {
-    /// Read settings and certificates on all hosts at once; works as long as one of them has them.
+    /// Reads the settings and certificates of all hosts concurrently. One usable host is enough.
     ///
     /// # Errors
     /// [`EtcdError::NoWayIn`]: no host has usable settings and certificates.
@@ -125,7 +127,9 @@ impl EtcdCluster {
             }
         }))
         .await;
-        let (mut gates, mut closed) = (Vec::new(), Vec::new());
+
+        let mut gates = Vec::new();
+        let mut closed = Vec::new();
         for result in read {
             match result {
                 Ok(gate) => gates.push(gate),
@@ -145,12 +149,12 @@ impl EtcdCluster {
         })
     }
 
-    /// The hosts through which the cluster can be reached.
+    /// Returns the hosts through which the cluster can be reached.
     pub fn gates(&self) -> impl Iterator<Item = &EtcdHost> {
         self.gates.iter().map(AsRef::as_ref)
     }
 
-    /// Returns a client for a member, through its own host or, if that is unreachable, through another.
+    /// Returns a client for a member, through its own host or, if that is unreachable, another.
     pub(crate) async fn client(&self, member: &EtcdMember) -> Result<Client, EtcdError> {
         self.connect_route(self.route_to(member)?).await
     }
@@ -201,14 +205,14 @@ impl EtcdCluster {
         connected.map(|(client, _)| client)
     }
 
-    /// Forget a connection that failed, so that the next call makes a new one.
+    /// Forgets a connection that failed, so that the next call makes a new one.
     async fn forget(&self, route: Result<ClientRoute, EtcdError>) {
         if let Ok(route) = route {
             self.clients.lock().await.remove(&route);
         }
     }
 
-    /// Ask the members one after the other until one answers. Only for calls that may be repeated.
+    /// Asks the members in turn until one answers. Use it only for calls that may be repeated.
     pub(crate) async fn call_any_member<T, F>(
         &self,
         what: &str,
@@ -249,9 +253,10 @@ impl EtcdCluster {
         }))
     }
 
-    /// Returns the member list that a quorum agrees on: a linearizable read first, then the list of the same member.
+    /// Returns the member list that a quorum agrees on.
     ///
-    /// etcd 3.4 serves the list from what the member has applied; after the read that is everything committed.
+    /// etcd 3.4 serves the list from what the member has applied. So a linearizable read on that
+    /// member comes first: after it, the member has applied everything that is committed.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
@@ -278,15 +283,17 @@ impl EtcdCluster {
     /// Reads the member list, and the health and status of all members concurrently.
     ///
     /// # Errors
-    /// No member answers, etcd denies access, or the alarms can't be read. A lost quorum is no error: see [`ClusterView::stale`].
+    /// No member answers, etcd denies access, or the alarms can't be read. A lost quorum is no
+    /// error: see [`ClusterView::stale`].
     pub async fn cluster_view(&self) -> Result<ClusterView, EtcdError> {
-        // Without a quorum, the confirmed list fails only after its timeout. Everything else is read meanwhile.
+        // Without a quorum, the confirmed list fails only at its timeout. Read the rest meanwhile.
         let unconfirmed = async {
             let (cluster_id, list) = self.members_unconfirmed().await?;
             let seen = join_all(list.into_iter().map(|m| self.member_health(m))).await;
             Ok::<_, EtcdError>((cluster_id, seen))
         };
         let (confirmed, seen) = tokio::join!(self.members_and_cluster(), unconfirmed);
+
         let stale = confirmed.is_err();
         let (cluster_id, members) = match (confirmed, seen) {
             (Ok((id, list)), Ok((_, seen))) if list.iter().eq(seen.iter().map(|s| &s.member)) => {
@@ -301,6 +308,7 @@ impl EtcdCluster {
             (Err(error @ EtcdError::Denied(_)), _) => return Err(error),
             (Err(_), seen) => seen?,
         };
+
         let alarms = if stale {
             Vec::new()
         } else {
@@ -324,7 +332,7 @@ impl EtcdCluster {
         matches.collect()
     }
 
-    /// One member's health and status.
+    /// Reads one member's health and status.
     pub async fn member_health(&self, member: EtcdMember) -> ObservedMember {
         if !member.has_started() {
             return ObservedMember {
@@ -333,11 +341,9 @@ impl EtcdCluster {
                 status: None,
             };
         }
+
         let (health, status) = match self.probe_member(&member).await {
-            Ok((took, status)) if member.learner => {
-                let _ = took;
-                (MemberHealth::Learning, Some(status))
-            }
+            Ok((_, status)) if member.learner => (MemberHealth::Learning, Some(status)),
             Ok((Some(took), status)) => (MemberHealth::Healthy { took }, Some(status)),
             Ok((None, status)) => (
                 MemberHealth::Sick {
@@ -361,7 +367,7 @@ impl EtcdCluster {
         }
     }
 
-    /// How long a linearizable read took (none: it failed), and the status.
+    /// Returns the duration of a linearizable read (`None` if it failed), and the member's status.
     async fn probe_member(
         &self,
         member: &EtcdMember,
@@ -383,6 +389,7 @@ impl EtcdCluster {
             }
         };
         let (took, status) = tokio::join!(read, timeout(HEALTH, asker.status()));
+
         let status = status
             .map_err(|_| EtcdError::timeout("read the member status", HEALTH))?
             .map_err(|e| EtcdError::call("read the member status", e))?;
@@ -439,7 +446,7 @@ impl EtcdCluster {
         Ok(response.kvs().first().map(|kv| kv.value().to_vec()))
     }
 
-    /// Write a key; repeated with another member when the first one loses it, which is harmless for the same value.
+    /// Writes a key. A lost write is retried on another member, since writing twice is harmless.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
@@ -498,11 +505,12 @@ impl EtcdCluster {
             .map_or(0, etcd_client::ResponseHeader::revision))
     }
 
-    /// Hash of all keys and their history up to `revision` on one member, and the revision that history begins at.
+    /// Returns one member's hash of all keys and their history up to `revision`, and the revision
+    /// at which that history begins.
     ///
     /// # Errors
-    /// The member is unreachable, refuses the request, or doesn't answer in time. It also fails if the member has compacted the revision,
-    /// or has not reached it.
+    /// The member is unreachable, refuses the request, or doesn't answer in time. It also fails if
+    /// the member has compacted the revision, or has not reached it.
     pub async fn hash_kv(
         &self,
         member: &EtcdMember,
@@ -516,7 +524,7 @@ impl EtcdCluster {
                 .await
                 .ok()
                 .and_then(Result::ok);
-            let more = time_for_database(status.map_or(0, |one| one.db_size().unsigned_abs()));
+            let more = time_for_database(status.map_or(0, |s| s.db_size().unsigned_abs()));
             tokio::time::sleep(more).await;
             HASH + more
         };
@@ -556,7 +564,9 @@ async fn read_client_tls(
     }
     // With a CA, etcd asks every client for a certificate.
     if settings.get("TRUSTED_CA_FILE").is_none() {
-        let generated = (settings.data_dir()).map(|dir| format!("{dir}/fixtures/client/cert.pem"));
+        let generated = settings
+            .data_dir()
+            .map(|dir| format!("{dir}/fixtures/client/cert.pem"));
         if let Some(path) = settings.get("CERT_FILE").or(generated.as_deref())
             && let Some(pem) = host_access.read(path).await?
             && let Some(certificate) = IssuedCertificate::read(pem.expose())
@@ -577,9 +587,10 @@ pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, E
         .to_owned();
     let port = uri.port_u16().unwrap_or(2379);
     let address = format!("{host}:{port}");
+
     let tls = uri.scheme_str() == Some("https");
     let (uri, pinned) = match &gate.tls {
-        // The connector makes this TLS, so tonic must not.
+        // The connector below does the TLS handshake, so tonic must see a plain URL.
         ClientTls::Pinned(certificate) if tls => {
             let plain = url.replacen("https:", "http:", 1).parse::<Uri>();
             (
@@ -592,6 +603,7 @@ pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, E
         }
         _ => (uri, None),
     };
+
     let mut endpoint = Endpoint::from(uri)
         .http2_keep_alive_interval(Duration::from_secs(5))
         .keep_alive_timeout(Duration::from_secs(5));
@@ -605,9 +617,11 @@ pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, E
             )
             .map_err(|e| fail(EtcdError::chain(&e)))?;
     }
+
     let host_access = Arc::clone(&gate.host_access);
     let connector = tower::service_fn(move |_: Uri| {
-        let (host_access, host) = (Arc::clone(&host_access), host.clone());
+        let host_access = Arc::clone(&host_access);
+        let host = host.clone();
         let pinned = pinned.clone();
         async move {
             let stream = host_access.connect_port(&host, port).await?;
@@ -618,6 +632,7 @@ pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, E
             .map(TokioIo::new)
         }
     });
+
     let channel = timeout(CONNECT, endpoint.connect_with_connector(connector))
         .await
         .map_err(|_| fail(format!("no connection within {} s", CONNECT.as_secs())))?
@@ -668,7 +683,7 @@ fn read_status(s: &etcd_client::StatusResponse) -> MemberStatus {
     }
 }
 
-/// The leader that all healthy members name, if they name the same one.
+/// Returns the leader that all healthy members name, or `None` if they don't agree on one.
 fn agreed_leader(members: &[ObservedMember]) -> Option<u64> {
     let mut named = members
         .iter()

@@ -1,4 +1,5 @@
-//! A direct connection to an etcd by its addresses and certificates, without a host of the inventory.
+//! A direct connection to an etcd by its addresses and certificates, without a host of the
+//! inventory.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::CALL;
@@ -10,7 +11,7 @@ use tonic::transport::{Certificate, Identity};
 
 #[derive(Debug, Clone, Default)]
 pub struct EtcdEndpoint {
-    /// `https://10.0.0.1:2379`
+    /// The client URLs, such as `https://10.0.0.1:2379`.
     pub endpoints: Vec<String>,
     /// The CAs of etcd's server certificates (PEM).
     pub authority: Option<Vec<u8>>,
@@ -33,6 +34,7 @@ impl EtcdEndpoint {
             }
             options = options.with_tls(tls);
         }
+
         let what = format!("connect to etcd at {}", self.endpoints.join(", "));
         Client::connect(&self.endpoints, Some(options))
             .await
@@ -40,7 +42,7 @@ impl EtcdEndpoint {
     }
 }
 
-/// Retries for a while, to outlast an election. Use it only for calls that may be repeated.
+/// Calls `ask`, and retries long enough to outlast an election. The call must be safe to repeat.
 pub(crate) async fn call<T, F>(what: &str, ask: impl Fn() -> F) -> Result<T, EtcdError>
 where
     F: Future<Output = Result<T, etcd_client::Error>>,

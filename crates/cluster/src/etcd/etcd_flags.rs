@@ -1,15 +1,16 @@
-//! What kopsrun knows of each setting of etcd 3.4 to 3.7.
+//! Classifies the settings of etcd 3.4 to 3.7.
 
-/// How a setting is treated.
+/// The way in which operations treat a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EtcdFlagClass {
-    /// The setting identifies the member or its files. Operations read it, and give a new member its own value.
+    /// The setting identifies the member or its files. Operations read it, and give a new member
+    /// its own value.
     Understood,
-    /// The same on every member, so it is copied.
+    /// The setting is the same on every member, so it is copied.
     Harmless,
-    /// Meant for one start, so it is never copied.
+    /// The setting is meant for a single start, so it is never copied.
     OneStart,
-    /// With it on, the process is no member.
+    /// The setting makes the process a proxy instead of a member.
     Proxy,
 }
 
@@ -34,7 +35,8 @@ const HARMLESS: &str = "auth-token-ttl auto-compaction-mode auto-compaction-rete
     txn-mode-write-with-shared-buffer unsafe-no-fsync v2-deprecation warning-apply-duration warning-unary-request-duration \
     watch-progress-notify-interval";
 
-/// Classifies a flag by its name without leading dashes. An unknown flag gives `None`, which is a reason to refuse.
+/// Classifies a flag by its name without leading dashes. Returns `None` for an unknown flag, which
+/// is a reason to refuse an operation.
 pub fn classify_flag(flag: &str) -> Option<EtcdFlagClass> {
     let flag = flag.strip_prefix("experimental-").unwrap_or(flag);
     let is_in = |list: &str| list.split(' ').any(|known| known == flag);
@@ -49,12 +51,12 @@ pub fn classify_flag(flag: &str) -> Option<EtcdFlagClass> {
     }
 }
 
-/// `DATA_DIR` is `data-dir`.
+/// Converts the name of a setting to that of its flag: `DATA_DIR` becomes `data-dir`.
 pub fn flag_of_setting(name: &str) -> String {
     name.to_ascii_lowercase().replace('_', "-")
 }
 
-/// `data-dir` is `DATA_DIR`.
+/// Converts the name of a flag to that of its setting: `data-dir` becomes `DATA_DIR`.
 pub fn setting_of_flag(flag: &str) -> String {
     flag.to_ascii_uppercase().replace('-', "_")
 }

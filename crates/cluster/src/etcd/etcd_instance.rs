@@ -1,4 +1,5 @@
-//! Finds the cluster's member among a machine's etcds, its settings in etcd's own precedence, and the obstacles to restarting it.
+//! Finds the cluster's member among the etcd instances of a machine, reads its settings in etcd's
+//! own order of precedence, and lists the obstacles to restarting it.
 
 use super::etcd_flags::{EtcdFlagClass, classify_flag, flag_of_setting, setting_of_flag};
 use super::etcd_settings::EtcdSettings;
@@ -14,7 +15,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// After a restart with another value of one of these, it is another member or has other data.
+/// The settings that identify a member. If one of them changes, etcd restarts as another member or
+/// with other data.
 const IDENTITY: [&str; 5] = [
     "NAME",
     "DATA_DIR",
@@ -26,12 +28,13 @@ const IDENTITY: [&str; 5] = [
 /// The specifiers of systemd.unit(5) that appear in names and paths, and differ from host to host.
 const SPECIFIERS: [&str; 9] = ["%H", "%l", "%m", "%i", "%I", "%n", "%N", "%d", "%h"];
 
-/// Which of a Kubernetes cluster's etcds is meant.
+/// The role of an etcd cluster within a Kubernetes cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum EtcdClusterKind {
     #[default]
     Main,
-    /// kubespray's `etcd_events_cluster_setup`. Its units have `events` in their names.
+    /// The etcd for events of kubespray's `etcd_events_cluster_setup`. Its units have `events` in
+    /// their names.
     Events,
 }
 
@@ -44,7 +47,7 @@ pub struct EtcdInstance {
     /// The settings of the next start.
     pub configured: EtcdSettings,
     pub machine: Arc<MachineModel>,
-    /// Another etcd of the host that may just as well be the cluster's member.
+    /// The supervisor of another etcd on the host that is equally likely to be the member.
     rival: Option<ComponentSupervisor>,
 }
 
@@ -65,39 +68,44 @@ impl EtcdInstances {
         Ok(Self::from_machine(machine, host_access.etcd_cluster()))
     }
 
+    /// Picks the member of the cluster `kind` among the machine's etcd instances.
     pub fn from_machine(machine: MachineModel, kind: EtcdClusterKind) -> Self {
         let machine = Arc::new(machine);
         let all = machine
             .instances(ComponentKind::Etcd)
             .map(|state| EtcdInstance::new(state, &machine));
-        // A package leaves a unit without settings, also where nobody wants its etcd.
+        // A package installs a unit without settings even where its etcd is not used. Skip those.
         let mut all: Vec<EtcdInstance> = all
-            .filter(|one| {
-                one.state.is_active
-                    || !one.settings.client_urls().is_empty()
-                    || one.state.is_enabled && one.find_unresolved().is_some()
+            .filter(|etcd| {
+                etcd.state.is_active
+                    || !etcd.settings.client_urls().is_empty()
+                    || etcd.state.is_enabled && etcd.find_unresolved().is_some()
             })
             .collect();
-        all.sort_by_key(|one| {
-            let is_aside = one.state.is_pod() && !one.state.is_enabled;
+
+        // The instance that is most likely the member comes first.
+        all.sort_by_key(|etcd| {
+            let is_aside = etcd.state.is_pod() && !etcd.state.is_enabled;
             (
-                one.cluster_kind() != kind,
-                !one.state.has_usual_name(),
-                !one.state.is_active,
-                !one.state.is_enabled,
+                etcd.cluster_kind() != kind,
+                !etcd.state.has_usual_name(),
+                !etcd.state.is_active,
+                !etcd.state.is_enabled,
                 !is_aside,
             )
         });
+
         let mut all = all.into_iter().peekable();
-        let mut member = all.next_if(|one| one.cluster_kind() == kind);
-        let others: Vec<EtcdInstance> = all.filter(|one| one.state.is_in_use()).collect();
+        let mut member = all.next_if(|etcd| etcd.cluster_kind() == kind);
+        let others: Vec<EtcdInstance> = all.filter(|etcd| etcd.state.is_in_use()).collect();
         if let Some(member) = member
             .as_mut()
-            .filter(|one| !(one.state.has_usual_name() && one.state.is_in_use()))
+            .filter(|etcd| !(etcd.state.has_usual_name() && etcd.state.is_in_use()))
         {
             let rival = others.iter().find(|other| other.cluster_kind() == kind);
             member.rival = rival.map(|other| other.state.supervisor.clone());
         }
+
         Self {
             member,
             others,
@@ -105,7 +113,8 @@ impl EtcdInstances {
         }
     }
 
-    /// The member runs or is about to, or an etcd runs that no supervisor has.
+    /// Returns true if the member runs or is about to, if another etcd in use may be the member, or
+    /// if an etcd runs without a supervisor.
     pub fn may_run(&self) -> bool {
         self.member
             .as_ref()
@@ -118,7 +127,7 @@ impl EtcdInstances {
         let own = self
             .member
             .as_ref()
-            .and_then(|one| one.state.process.as_ref());
+            .and_then(|member| member.state.process.as_ref());
         own.map(|process| process.pid).or(self.unsupervised_pid())
     }
 
@@ -131,7 +140,8 @@ impl EtcdInstances {
     /// Returns the member, or `None` if no etcd was set up on the host.
     ///
     /// # Errors
-    /// An etcd runs there that nothing known has started. It is not gone, only not understood.
+    /// An etcd runs that no known supervisor has started. The member then exists, but its settings
+    /// are unknown.
     pub fn into_member(self) -> io::Result<Option<EtcdInstance>> {
         match (self.unsupervised_pid(), self.member) {
             (Some(pid), None) => Err(io::Error::other(format!(
@@ -165,10 +175,10 @@ impl EtcdInstance {
         }
     }
 
-    /// Finds another etcd process that no known supervisor has started, and so none would stop.
+    /// Finds another etcd process that no known supervisor has started, and that none would stop.
     fn find_unsupervised(&self) -> Option<LayoutObstacle> {
         let mut all = self.machine.unsupervised.iter();
-        let process = all.find(|one| one.program == "etcd" && !self.state.may_own(one))?;
+        let process = all.find(|other| other.program == "etcd" && !self.state.may_own(other))?;
         Some(LayoutObstacle {
             reason: format!(
                 "an etcd runs as process {}, which {} has not started",
@@ -183,7 +193,8 @@ impl EtcdInstance {
         })
     }
 
-    /// A setting with a specifier of systemd, such as `%H`. What it stands for is known only while etcd runs, and only on this host.
+    /// Finds a setting that contains a systemd specifier such as `%H`, and returns its name and the
+    /// specifier. The actual value is known only while etcd runs, and only on this host.
     fn find_specifier(&self) -> Option<(&String, &str)> {
         let is_place = |name: &str| {
             name == "NAME"
@@ -194,23 +205,27 @@ impl EtcdInstance {
         let values = self.configured.values.iter();
         let mut values = values.filter(|(name, _)| is_place(name) && !self.state.is_pod());
         values.find_map(|(name, value)| {
-            let specifier = SPECIFIERS.into_iter().find(|one| value.contains(one))?;
+            let specifier = SPECIFIERS
+                .into_iter()
+                .find(|specifier| value.contains(specifier))?;
             Some((name, specifier))
         })
     }
 
-    /// Returns what hides the settings of the next start: a line of the unit, or a script that computes them.
+    /// Returns the line of the unit, or the script, that hides the settings of the next start.
+    /// Returns `None` if the settings are known.
     fn find_unresolved(&self) -> Option<&String> {
-        let script = self
-            .state
-            .script
-            .as_ref()
-            .filter(|_| self.configured.client_urls().is_empty());
+        let script = if self.configured.client_urls().is_empty() {
+            self.state.script.as_ref()
+        } else {
+            None
+        };
         self.state.unresolved.as_ref().or(script)
     }
 
+    /// Lists the obstacles to restarting this etcd.
     pub fn obstacles(&self) -> Vec<LayoutObstacle> {
-        // All other reasons would rest on wrong settings.
+        // All other checks would rely on wrong settings.
         if let Some(cause) = self.find_unresolved() {
             return vec![LayoutObstacle {
                 reason: format!("kopsrun can't follow {cause} in {}, so etcd's settings or files are unknown", self.state.supervisor),
@@ -219,8 +234,9 @@ impl EtcdInstance {
                 prevents_stop: true,
             }];
         }
-        let (file, state) = (&self.configured.file, &self.state);
-        let mut found = Vec::from_iter(self.find_unsupervised());
+
+        let state = &self.state;
+        let mut found: Vec<_> = self.find_unsupervised().into_iter().collect();
         found.extend(self.machine.supervisor_obstacles(state));
         found.extend(self.rival.as_ref().map(|rival| LayoutObstacle {
             reason: format!(
@@ -231,6 +247,16 @@ impl EtcdInstance {
             spoils_copy: true,
             prevents_stop: true,
         }));
+        found.extend(self.list_setting_obstacles());
+        found.extend(self.list_identity_obstacles());
+        found
+    }
+
+    /// Lists the settings of the next start that are dangerous, or that kopsrun can't interpret.
+    fn list_setting_obstacles(&self) -> Vec<LayoutObstacle> {
+        let file = &self.configured.file;
+        let state = &self.state;
+        let mut found = Vec::new();
         let mut add = |reason: String, hint: String, spoils_copy| {
             found.push(LayoutObstacle {
                 reason,
@@ -239,6 +265,7 @@ impl EtcdInstance {
                 prevents_stop: false,
             });
         };
+
         if self.configured.is_on("FORCE_NEW_CLUSTER") {
             let reason =
                 "etcd has force-new-cluster set: its next start splits it from the other members";
@@ -255,6 +282,7 @@ impl EtcdInstance {
                 false,
             );
         }
+
         if let Some((name, specifier)) = self.find_specifier() {
             add(
                 format!(
@@ -268,6 +296,7 @@ impl EtcdInstance {
                 true,
             );
         }
+
         if self
             .configured
             .get("PROXY")
@@ -279,6 +308,7 @@ impl EtcdInstance {
                 true,
             );
         }
+
         if let Some((flag, _)) = state
             .config
             .flags
@@ -291,6 +321,23 @@ impl EtcdInstance {
                 true,
             );
         }
+        found
+    }
+
+    /// Lists the problems with the member's identity: a setting that a restart would change, and
+    /// data that is not in a plain directory of the host.
+    fn list_identity_obstacles(&self) -> Vec<LayoutObstacle> {
+        let file = &self.configured.file;
+        let mut found = Vec::new();
+        let mut add = |reason: String, hint: String| {
+            found.push(LayoutObstacle {
+                reason,
+                hint,
+                spoils_copy: true,
+                prevents_stop: false,
+            });
+        };
+
         if let Some(name) = IDENTITY
             .iter()
             .find(|name| self.settings.get(name) != self.configured.get(name))
@@ -306,9 +353,9 @@ impl EtcdInstance {
                 format!(
                     "write the value that it runs with into {file}, without a variable or a command"
                 ),
-                true,
             );
         }
+
         for name in ["DATA_DIR", "WAL_DIR"] {
             if self
                 .settings
@@ -323,14 +370,14 @@ impl EtcdInstance {
                     reason,
                     "give etcd an absolute path, and a container a volume of the host for it"
                         .to_owned(),
-                    true,
                 );
             }
         }
         found
     }
 
-    /// Changes settings in this member's `files`, which the caller may have edited already. A value of `None` removes the setting.
+    /// Changes settings in this member's `files`, which the caller may have edited already. A value
+    /// of `None` removes the setting.
     ///
     /// # Errors
     /// A setting doesn't have the wanted value after the edit. The error is the name of its flag.
@@ -343,7 +390,7 @@ impl EtcdInstance {
             let machine = self.machine.with_files(files);
             let state = machine
                 .instances(ComponentKind::Etcd)
-                .find(|one| one.supervisor == self.state.supervisor);
+                .find(|state| state.supervisor == self.state.supervisor);
             state
                 .map(|state| read_settings(state, &state.config))
                 .unwrap_or_default()
@@ -351,10 +398,12 @@ impl EtcdInstance {
         let differs = |settings: &EtcdSettings, (name, value): &(String, Option<String>)| {
             settings.get(name) != value.as_deref().filter(|value| !value.is_empty())
         };
+
         let before = read(&files);
         for (name, value) in wanted.iter().filter(|setting| differs(&before, setting)) {
             self.edit_setting(&mut files, name, value.as_deref());
         }
+
         let after = read(&files);
         match wanted.iter().find(|setting| differs(&after, setting)) {
             Some((name, _)) => Err(flag_of_setting(name)),
@@ -362,27 +411,31 @@ impl EtcdInstance {
         }
     }
 
+    /// Changes or removes a setting wherever `files` assign it. If none does, adds it to the file
+    /// that holds most settings.
     fn edit_setting(&self, files: &mut [(String, String)], name: &str, value: Option<&str>) {
-        let (flag, variable) = (flag_of_setting(name), format!("ETCD_{name}"));
-        // `--name=${ETCD_NAME}` follows its variable.
+        let flag = flag_of_setting(name);
+        let variable = format!("ETCD_{name}");
+        // A flag such as `--name=${ETCD_NAME}` follows its variable, so it must not be replaced.
         let is_indirect = files
             .iter()
             .any(|(_, text)| text.contains(&format!("${{{variable}}}")));
+
         let mut is_found = false;
-        for (_, text) in files
-            .iter_mut()
-            .filter(|_| self.state.config_file.is_none())
-        {
-            // `docker run` has a --name of its own.
-            let is_dockers = name == "NAME" && self.state.config.flag("name").is_none();
-            let flags = (!is_dockers && !is_indirect).then(|| format!("--{flag}"));
-            for prefix in flags.iter().chain([&variable]) {
-                if let Some(edited) = edit::replace_assignment(text, prefix, value) {
-                    is_found = true;
-                    *text = edited;
+        if self.state.config_file.is_none() {
+            for (_, text) in files.iter_mut() {
+                // `docker run` has a `--name` flag of its own, which must not be replaced.
+                let is_dockers = name == "NAME" && self.state.config.flag("name").is_none();
+                let flags = (!is_dockers && !is_indirect).then(|| format!("--{flag}"));
+                for prefix in flags.iter().chain([&variable]) {
+                    if let Some(edited) = edit::replace_assignment(text, prefix, value) {
+                        is_found = true;
+                        *text = edited;
+                    }
                 }
             }
         }
+
         let Some((path, text)) = files
             .iter_mut()
             .find(|(path, _)| *path == self.configured.file)
@@ -408,21 +461,22 @@ impl EtcdInstance {
         };
     }
 
-    /// Names of its settings that are meant for one start.
+    /// Returns the names of the configured settings that are meant for a single start.
     pub fn one_start_settings(&self) -> impl Iterator<Item = &String> {
         let names = self.configured.values.keys();
         names.filter(|name| classify_flag(&flag_of_setting(name)) == Some(EtcdFlagClass::OneStart))
     }
 }
 
-/// Stands for a directory of a container that the host doesn't have.
+/// The placeholder for a directory of a container that is not mounted from the host.
 const UNMOUNTED: &str = "(in the container)";
 
 fn is_plain_directory(path: &str) -> bool {
     HostPath::new(path).is_some() && !path.trim_matches('/').is_empty()
 }
 
-/// With a configuration file, etcd ignores flags and variables. Without one, a flag wins.
+/// Reads the settings in etcd's order of precedence: with a configuration file, etcd ignores flags
+/// and variables. Without one, a flag overrides a variable.
 fn read_settings(state: &ComponentState, config: &ComponentConfig) -> EtcdSettings {
     let mut values = BTreeMap::new();
     match &state.config_file {
@@ -440,10 +494,13 @@ fn read_settings(state: &ComponentState, config: &ComponentConfig) -> EtcdSettin
             );
         }
     }
+
     if values.get("DATA_DIR").is_none_or(String::is_empty) {
         let name = values.get("NAME").map_or("default", String::as_str);
         values.insert("DATA_DIR".to_owned(), format!("{name}.etcd"));
     }
+
+    // Make each path absolute, and translate it from the container to the host.
     for (name, value) in values.iter_mut().filter(|(_, value)| !value.is_empty()) {
         if name.ends_with("_FILE") || name.ends_with("_DIR") {
             if !value.starts_with('/') {
@@ -463,6 +520,7 @@ fn read_settings(state: &ComponentState, config: &ComponentConfig) -> EtcdSettin
                 .unwrap_or_else(|| unmounted.to_owned());
         }
     }
+
     let count = |text: &str| text.matches("ETCD_").count() + text.matches(" --").count();
     let most = state.files.iter().max_by_key(|(_, text)| count(text));
     let file = state
@@ -475,7 +533,8 @@ fn read_settings(state: &ComponentState, config: &ComponentConfig) -> EtcdSettin
     }
 }
 
-/// Parses etcd's configuration file. Its keys are the names of the flags, as in etcd's `etcd.conf.yml.sample`.
+/// Parses etcd's configuration file. Its keys are the names of the flags, as in etcd's
+/// `etcd.conf.yml.sample`.
 fn parse_config_file(text: &str) -> Vec<(String, String)> {
     let Some(document) = parse_yaml(text) else {
         return Vec::new();
@@ -485,6 +544,7 @@ fn parse_config_file(text: &str) -> Vec<(String, String)> {
         (document.get("client-transport-security"), ""),
         (document.get("peer-transport-security"), "PEER_"),
     ];
+
     let mut values = Vec::new();
     for (section, prefix) in sections {
         for (key, value) in section

@@ -9,7 +9,7 @@ use std::io;
 
 pub use crate::machine::layout::MANIFESTS_ASIDE;
 
-/// The name or address in a URL of a member: `https://[::1]:2380` has `::1`.
+/// Returns the host name or address in a member's URL: `::1` for `https://[::1]:2380`.
 pub fn host_of(url: &str) -> &str {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let rest = rest.trim_end_matches('/');
@@ -17,11 +17,11 @@ pub fn host_of(url: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// etcd's settings on one host, from flags, variables or a file. The keys are the `ETCD_…` names without the prefix. Paths are as the host
-/// sees them.
+/// etcd's settings on one host, from flags, variables or a file. The keys are the `ETCD_…` names
+/// without the prefix. Paths are as the host sees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EtcdSettings {
-    /// The file that holds most of them.
+    /// The path of the file that holds most of the settings.
     pub file: String,
     pub values: BTreeMap<String, String>,
 }
@@ -42,7 +42,7 @@ impl EtcdSettings {
         self.get("DATA_DIR")
     }
 
-    /// Where the write-ahead log is, if not in the data directory.
+    /// Returns the directory of the write-ahead log, or `None` if it is in the data directory.
     pub fn wal_dir(&self) -> Option<&str> {
         self.get("WAL_DIR")
     }
@@ -63,8 +63,8 @@ impl EtcdSettings {
         self.list("INITIAL_ADVERTISE_PEER_URLS")
     }
 
-    /// Returns the certificate file and the URLs of the client port and of the peer port. A port without a file is left out: it has no TLS,
-    /// or a certificate that etcd has made itself (auto-tls).
+    /// Returns the certificate file and the URLs of the client port and of the peer port. A port
+    /// without a file is left out: it has no TLS, or a certificate that etcd generated (auto-tls).
     pub fn served_certificates(&self) -> impl Iterator<Item = (&str, Vec<String>)> {
         [
             ("CERT_FILE", self.client_urls()),
@@ -80,7 +80,7 @@ impl EtcdSettings {
             .unwrap_or_default()
     }
 
-    /// Returns the `name=url` pairs of the initial cluster, as configured when this host was set up.
+    /// Returns the `name=url` pairs of the initial cluster, from the time this host was set up.
     pub fn initial_cluster(&self) -> Vec<(String, String)> {
         self.list("INITIAL_CLUSTER")
             .iter()
@@ -90,7 +90,7 @@ impl EtcdSettings {
     }
 }
 
-/// The settings of the host's etcd member; `None` where no etcd was ever set up.
+/// Reads the settings of the host's etcd member. Returns `None` if no etcd was ever set up there.
 ///
 /// # Errors
 /// The host can't be read, or an etcd runs there whose settings can't be found.
@@ -99,7 +99,7 @@ pub async fn settings(host_access: &dyn HostAccess) -> io::Result<Option<EtcdSet
     Ok(instances.into_member()?.map(|member| member.settings))
 }
 
-/// What a client needs to speak to etcd, in memory only.
+/// The CA, certificate and key of an etcd client. They are kept only in memory.
 #[derive(Debug, Clone)]
 pub struct EtcdCredentials {
     pub ca: Secret<Vec<u8>>,
@@ -107,10 +107,11 @@ pub struct EtcdCredentials {
     pub key: Secret<Vec<u8>>,
 }
 
-/// Read the first complete set of CA, client certificate and key on a host.
+/// Reads the first complete set of CA, client certificate and key on a host. Returns `None` if
+/// there is no complete set.
 ///
-/// The administrator's certificate comes first (kubespray), then kubeadm's health check client, then the member's own,
-/// which etcd accepts from clients too as long as it may be used for client authentication.
+/// The administrator's certificate comes first (kubespray), then kubeadm's health check client,
+/// then the member's own. etcd accepts that from clients too, if it allows client authentication.
 ///
 /// # Errors
 /// A file exists but can't be read, or the host is unreachable.
@@ -134,6 +135,7 @@ pub async fn credentials(
     Ok(None)
 }
 
+/// Lists the paths of CA, certificate and key to try, in order of preference.
 fn candidates(host: &str, settings: &EtcdSettings) -> Vec<[String; 3]> {
     let kubespray = KUBESPRAY_ETCD_PKI;
     let kubeadm = KUBEADM_ETCD_PKI;
@@ -144,6 +146,7 @@ fn candidates(host: &str, settings: &EtcdSettings) -> Vec<[String; 3]> {
             format!("{stem}-key.pem"),
         ]
     };
+
     let mut found = vec![
         pair(format!("{kubespray}/admin-{host}")),
         [

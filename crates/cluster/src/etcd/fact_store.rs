@@ -1,4 +1,5 @@
-//! A cache of host facts in etcd, shared by all controllers. Each host has one key below `/kopsrun/facts/`.
+//! A cache of host facts in etcd, shared by all controllers. Each host has one key below
+//! `/kopsrun/facts/`.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_endpoint::{EtcdEndpoint, call};
@@ -38,7 +39,8 @@ impl SharedFacts {
         Ok(all.map(|kv| (host(kv.key()), kv.mod_revision())).collect())
     }
 
-    /// Returns a host's facts with their revision. A value that can't be parsed is from another version, and counts as missing.
+    /// Returns a host's facts with their revision, or `None` if there are none. A value that can't
+    /// be parsed is from another version, and counts as missing.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
@@ -57,8 +59,8 @@ impl SharedFacts {
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn write(&self, host: &str, gathered: &GatheredFacts) -> Result<i64, EtcdError> {
-        let (key, text) = (format!("{PREFIX}{host}"), serde_json::to_vec(gathered));
-        let text = text.unwrap_or_default();
+        let key = format!("{PREFIX}{host}");
+        let text = serde_json::to_vec(gathered).unwrap_or_default();
         let ask = || async {
             self.0
                 .kv_client()

@@ -1,5 +1,7 @@
-//! A member that has lost its disk may start as a new cluster, because kubeadm's first manifest is configured that way. Its answers say
-//! nothing about the real cluster, so it is not asked.
+//! Detects hosts whose etcd belongs to another cluster.
+//!
+//! A member that has lost its disk may start as a new cluster, because kubeadm's first manifest is
+//! configured that way. Its answers say nothing about the real cluster, so it is not asked.
 
 use crate::etcd::client_route::ClientRoute;
 use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH, connect, list};
@@ -16,7 +18,8 @@ impl EtcdHost {
 }
 
 impl EtcdCluster {
-    /// Returns the hosts whose etcd is not in the cluster that knows the most hosts. The result and the connections are cached.
+    /// Returns the indexes of the hosts whose etcd is not in the cluster that knows the most hosts.
+    /// The result and the connections are cached.
     pub(crate) async fn hosts_of_other_clusters(&self) -> &[usize] {
         self.foreign_hosts
             .get_or_init(|| async {
@@ -26,6 +29,7 @@ impl EtcdCluster {
                     Some((known.count(), members.0))
                 });
                 let answers = join_all(asked).await;
+
                 let most = answers.iter().flatten().max().map(|(_, cluster)| *cluster);
                 let other = |answer: &Option<(usize, u64)>| {
                     answer.is_some_and(|(_, cluster)| Some(cluster) != most)

@@ -1,4 +1,5 @@
-//! Member and cluster ids in JSON: hexadecimal text, as etcdctl shows them. jq and browsers round numbers above 2^53.
+//! Writes member and cluster ids in JSON as hexadecimal text, as etcdctl shows them. Numbers would
+//! not be safe: jq and browsers round those above 2^53.
 //!
 //! Earlier versions wrote some ids as numbers, so those are read too.
 
@@ -32,7 +33,7 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> 
     StoredId::deserialize(from)?.parse()
 }
 
-/// For `Option<u64>`.
+/// The hexadecimal format for `Option<u64>` fields.
 pub(crate) mod optional {
     use super::{Deserialize, Deserializer, Serializer, StoredId};
 

@@ -1,5 +1,6 @@
-//! What Kubernetes keeps in etcd, as far as it is read here: protobuf behind the letters `k8s` and a zero byte
-//! (k8s.io/apimachinery pkg/runtime/serializer/protobuf: runtime.Unknown around the object).
+//! Decodes parts of the objects that Kubernetes stores in etcd. A value is the letters `k8s`, a
+//! zero byte, and the object as protobuf inside a `runtime.Unknown` (k8s.io/apimachinery
+//! pkg/runtime/serializer/protobuf).
 
 use crate::etcd::protobuf::{
     MapEntry, Message, ObjectEnvelope, StoredConfigMap, StoredKubeObject, StoredSecret,
@@ -7,7 +8,7 @@ use crate::etcd::protobuf::{
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// The namespace that every cluster has from its beginning; its id names the cluster.
+/// The key of a namespace that every cluster has from the start. Its UID identifies the cluster.
 pub const KUBE_SYSTEM: &str = "/registry/namespaces/kube-system";
 
 const MAGIC: &[u8] = b"k8s\0";
@@ -32,16 +33,18 @@ pub struct KubeObject {
     pub data: BTreeMap<String, Vec<u8>>,
 }
 
-/// An object out of Kubernetes' protobuf; None where the value isn't that, or is encrypted.
+/// Decodes an object. Returns `None` if the value isn't Kubernetes' protobuf, or is encrypted.
 pub fn object(value: &[u8]) -> Option<KubeObject> {
     let envelope = ObjectEnvelope::decode(value.strip_prefix(MAGIC)?).ok()?;
-    let (kind, raw) = (envelope.type_meta?, envelope.raw.as_slice());
+    let kind = envelope.type_meta?;
+    let raw = envelope.raw.as_slice();
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     let texts = |entries| {
         pairs(entries)
             .map(|(name, value)| (name, text(value)))
             .collect()
     };
+
     // If the metadata can't be decoded, the object's kind is still reported.
     let meta = StoredKubeObject::decode(raw).unwrap_or_default().metadata;
     let meta = meta.unwrap_or_default();
@@ -53,6 +56,7 @@ pub fn object(value: &[u8]) -> Option<KubeObject> {
         (b"v1", b"Secret") => pairs(StoredSecret::decode(raw).unwrap_or_default().data).collect(),
         _ => BTreeMap::new(),
     };
+
     Some(KubeObject {
         api_version: text(kind.api_version),
         kind: text(kind.kind),
@@ -65,19 +69,21 @@ pub fn object(value: &[u8]) -> Option<KubeObject> {
     })
 }
 
-/// What an object's metadata say about its end.
+/// The facts in an object's metadata that concern its deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LifecycleMarks {
     pub is_terminating: bool,
     pub has_owner: bool,
 }
 
-/// Of protobuf, or of the JSON of a custom resource. None where the value is encrypted.
+/// Reads the marks from an object in protobuf, or from the JSON of a custom resource. Returns
+/// `None` if the value can't be decoded, as when it is encrypted.
 pub fn read_marks(value: &[u8]) -> Option<LifecycleMarks> {
     #[derive(serde::Deserialize)]
     struct JsonObjectHead {
         metadata: BTreeMap<String, Option<serde::de::IgnoredAny>>,
     }
+
     let Some(envelope) = value.strip_prefix(MAGIC) else {
         let metadata = serde_json::from_slice::<JsonObjectHead>(value)
             .ok()?
@@ -88,6 +94,7 @@ pub fn read_marks(value: &[u8]) -> Option<LifecycleMarks> {
             has_owner: has("ownerReferences"),
         });
     };
+
     let metadata = StoredKubeObject::decode(&*ObjectEnvelope::decode(envelope).ok()?.raw)
         .ok()?
         .metadata?;
@@ -97,13 +104,14 @@ pub fn read_marks(value: &[u8]) -> Option<LifecycleMarks> {
     })
 }
 
-/// The entries whose names are text.
+/// Returns the key and value of each entry whose key is valid UTF-8.
 fn pairs(entries: Vec<MapEntry>) -> impl Iterator<Item = (String, Vec<u8>)> {
     let entries = entries.into_iter();
     entries.filter_map(|entry| Some((String::from_utf8(entry.key).ok()?, entry.value)))
 }
 
-/// The id of an object (`metadata.uid`); None where the value isn't Kubernetes' protobuf, or is encrypted.
+/// Returns an object's `metadata.uid`. Returns `None` if the value isn't Kubernetes' protobuf, or
+/// is encrypted.
 pub fn uid(value: &[u8]) -> Option<String> {
     Some(object(value)?.uid).filter(|uid| !uid.is_empty())
 }
@@ -111,19 +119,21 @@ pub fn uid(value: &[u8]) -> Option<String> {
 /// The key of a Lease that a running cluster renews every few seconds.
 pub const LEADER_LEASE: &str = "/registry/leases/kube-system/kube-controller-manager";
 
-/// `spec.renewTime` of a stored Lease.
+/// Returns `spec.renewTime` of a stored Lease, or `None` if it can't be decoded.
 pub fn lease_renew_time(value: &[u8]) -> Option<jiff::Timestamp> {
     #[derive(prost::Message)]
     struct SecondField {
         #[prost(bytes, tag = 2)]
         content: Vec<u8>,
     }
+
     #[derive(prost::Message)]
     struct StoredLeaseSpec {
         #[prost(message, tag = 4)]
         renew_time: Option<i64>,
     }
-    // The envelope's `raw`, then the Lease's `spec`.
+
+    // Field 2 is first the envelope's `raw`, then the Lease's `spec`.
     let lease = SecondField::decode(value.strip_prefix(b"k8s\0")?)
         .ok()?
         .content;
@@ -159,6 +169,7 @@ mod tests {
         .concat();
         let kind = [field(1, b"v1"), field(2, b"ConfigMap")].concat();
         let value = [b"k8s\0", &*field(1, &kind), &field(2, &raw)].concat();
+
         let found = object(&value).expect("an object");
         assert_eq!(
             (found.name.as_str(), found.namespace.as_str()),

@@ -1,5 +1,6 @@
-//! Leader election with an etcd key, which the first process creates and which expires with its lease. Unlike the [`crate::ClusterLock`],
-//! it is requested repeatedly, and its holder must learn early that it may have lost it.
+//! Leader election with an etcd key, which the first process creates and which expires with its
+//! lease. Unlike the [`crate::ClusterLock`], the key is requested repeatedly, and its holder must
+//! learn early that it may have lost it.
 
 use crate::error::EtcdError;
 use crate::etcd::cluster_lock::{grant, revoke};
@@ -8,7 +9,7 @@ use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp, TxnOpResponse};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A member that takes longer isn't waited for: another one is asked.
+/// The timeout of a call to one member. After it, the next member is asked.
 const PATIENCE: Duration = Duration::from_secs(4);
 
 /// The leader's key, which this process holds for as long as it renews it.
@@ -16,7 +17,7 @@ pub struct LeaderKey {
     etcd: Arc<EtcdCluster>,
     key: String,
     lease: i64,
-    /// The revision at which the key was made.
+    /// The revision at which the key was created.
     made: i64,
 }
 
@@ -27,7 +28,7 @@ pub enum CampaignResult {
 }
 
 impl LeaderKey {
-    /// Make the key, if nobody has it.
+    /// Tries to become the leader by creating the key. Succeeds only if the key doesn't exist.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
@@ -43,6 +44,7 @@ impl LeaderKey {
                 String::from_utf8_lossy(&held).into_owned(),
             ));
         }
+
         let lease = grant(etcd, ttl).await?;
         let made = etcd.call_any_member(
             "create the leader election key",
@@ -64,6 +66,7 @@ impl LeaderKey {
                 TxnOpResponse::Get(get) => get.kvs().first().cloned(),
                 _ => None,
             });
+
         match found {
             // This also covers an earlier try whose response was lost.
             Some(kv) if kv.lease() == lease => Ok(CampaignResult::Ours(Self {
@@ -74,8 +77,8 @@ impl LeaderKey {
             })),
             other => {
                 revoke(etcd, lease).await;
-                let who = other.map(|kv| String::from_utf8_lossy(kv.value()).into_owned());
-                Ok(CampaignResult::Theirs(who.unwrap_or_default()))
+                let leader = other.map(|kv| String::from_utf8_lossy(kv.value()).into_owned());
+                Ok(CampaignResult::Theirs(leader.unwrap_or_default()))
             }
         }
     }
@@ -85,15 +88,19 @@ impl LeaderKey {
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn renew(&self) -> Result<bool, EtcdError> {
-        let (lease, key) = (self.lease, self.key.as_str());
+        let lease = self.lease;
+        let key = self.key.as_str();
         let renewed =
             self.etcd
                 .call_any_member("renew the lease", PATIENCE, |mut client| async move {
-                    // Opening the stream renews once; it isn't kept, because its member may be the one that goes away.
+                    // Opening the stream renews the lease once. The stream isn't kept open, because
+                    // the member that serves it may be the one that is stopped or removed.
                     drop(client.lease_keep_alive(lease).await?);
-                    // The read is linearizable, because a partitioned member may renew a lease that has expired on the others.
+                    // The read is linearizable, because a partitioned member may renew a lease that
+                    // has expired on the others.
                     client.get(key, None).await
                 });
+
         match renewed.await {
             Ok(found) => Ok(found
                 .kvs()
@@ -104,7 +111,8 @@ impl LeaderKey {
         }
     }
 
-    /// The revision at which the key was made: higher than that of any holder before, and what writes to etcd can be bound to.
+    /// Returns the revision at which the key was created. It is higher than that of any earlier
+    /// leader, and writes to etcd can be made conditional on it.
     pub fn term(&self) -> u64 {
         self.made.cast_unsigned()
     }

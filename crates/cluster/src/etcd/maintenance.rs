@@ -9,15 +9,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a member may take to rewrite its database; it serves nothing meanwhile.
+/// The timeout for a member to rewrite its database. The member serves no requests meanwhile.
 const DEFRAGMENT: Duration = Duration::from_secs(600);
-/// Writes that are under way at once.
+/// The number of concurrent writes while the revision is raised.
 const WRITERS: usize = 64;
-/// A key that is written for its revision alone.
+/// A key that is written only to raise the revision or to test writes.
 const FILLER: &str = "/kopsrun/revision";
 
 impl EtcdCluster {
-    /// Calls `visit` with each key below a prefix that ends in `/`, and with its value. Each page is read at the latest revision.
+    /// Calls `visit` with each key below a prefix that ends in `/`, and with its value. Each page
+    /// is read at the latest revision.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
@@ -28,6 +29,7 @@ impl EtcdCluster {
     ) -> Result<(), EtcdError> {
         // A value has at most 1.5 MiB.
         const PAGE: i64 = 100;
+
         let end = &format!("{}0", prefix.trim_end_matches('/'));
         let mut next = prefix.as_bytes().to_vec();
         loop {
@@ -41,6 +43,7 @@ impl EtcdCluster {
             for pair in page.kvs() {
                 visit(pair.key(), pair.value());
             }
+
             match page.kvs().last() {
                 Some(last) if page.more() && last.key() >= next.as_slice() => {
                     next = [last.key(), &[0]].concat();
@@ -70,7 +73,8 @@ impl EtcdCluster {
     /// Compacts the history before `revision`. Watchers that ask for it get an error.
     ///
     /// # Errors
-    /// etcd is unreachable, has no quorum, or refuses the request. A revision that is already compacted is no error.
+    /// etcd is unreachable, has no quorum, or refuses the request. A revision that is already
+    /// compacted is no error.
     pub async fn compact(&self, revision: i64) -> Result<(), EtcdError> {
         let done = self
             .call_any_member("compact the history", CALL, |mut client| async move {
@@ -102,7 +106,8 @@ impl EtcdCluster {
         }
     }
 
-    /// Returns each key with the revision of its last write, all at one moment. No value is transferred.
+    /// Returns each key with the revision of its last write, all as of one revision. No value is
+    /// transferred.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
@@ -112,13 +117,15 @@ impl EtcdCluster {
             .with_keys_only()
             .with_limit(5000)
             .with_revision(self.revision().await?);
+
         let mut all = BTreeMap::<Vec<u8>, i64>::new();
         loop {
             let from = &[all.keys().next_back().map_or(&[][..], Vec::as_slice), &[0]].concat();
             let read = self.call_any_member("list the keys", CALL, |mut client| async move {
                 client.get(from.clone(), Some(options.clone())).await
             });
-            let (page, before) = (read.await?, all.len());
+            let page = read.await?;
+            let before = all.len();
             all.extend(
                 page.kvs()
                     .iter()
@@ -130,8 +137,8 @@ impl EtcdCluster {
         }
     }
 
-    /// Raises the revision to `wanted` by writing a key repeatedly, then removes the key. etcd's own tools can do this during a restore
-    /// only since 3.5.13.
+    /// Raises the revision to `wanted` by writing a key repeatedly, then removes the key. etcd's
+    /// own tools can do this during a restore only since 3.5.13.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
@@ -142,7 +149,7 @@ impl EtcdCluster {
     ) -> Result<(), EtcdError> {
         self.disarm_former_members().await?;
         let begin = self.revision().await?;
-        // The removal counts too.
+        // Removing the key raises the revision too, so one write fewer is needed.
         let writes = u64::try_from(wanted - begin - 1).unwrap_or_default();
         let mut done = 0;
         let mut writing = stream::iter(0..writes)
@@ -155,7 +162,7 @@ impl EtcdCluster {
         self.remove_filler().await
     }
 
-    /// Proves that the cluster takes writes. No key stays.
+    /// Checks that the cluster accepts writes. Leaves no key behind.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request. An alarm also makes it fail.
@@ -164,14 +171,15 @@ impl EtcdCluster {
         self.remove_filler().await
     }
 
-    /// A snapshot holds the alarms of its time. After a restore they name members that are gone, and still block every write.
+    /// Disarms the alarms of members that are no longer in the cluster. A snapshot includes the
+    /// alarms of its time, and after a restore they would still block every write.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn disarm_former_members(&self) -> Result<(), EtcdError> {
         for corrupt in [true, false] {
             for id in self.alarmed_members(corrupt).await? {
-                // Under a CORRUPT alarm no read confirms the list.
+                // During a CORRUPT alarm, no linearizable read can confirm the member list.
                 let (_, members) = self.members_unconfirmed().await?;
                 if members.iter().all(|member| member.id != id) {
                     self.disarm(id, corrupt).await?;
@@ -189,7 +197,7 @@ impl EtcdCluster {
         .map(drop)
     }
 
-    /// Give space that was freed back to the disk, on exactly this member.
+    /// Defragments exactly this member, which returns its free space to the file system.
     ///
     /// # Errors
     /// The member is unreachable, refuses the request, or doesn't answer in time.
@@ -202,8 +210,9 @@ impl EtcdCluster {
             .map(drop)
     }
 
-    /// Returns the member ids in CORRUPT alarms, or else in NOSPACE alarms. They include removed members, and 0 if etcd can't tell which
-    /// member is wrong.
+    /// Returns the ids of the members with a CORRUPT alarm if `corrupt` is true, otherwise of those
+    /// with a NOSPACE alarm. The ids include removed members, and 0 if etcd can't tell which member
+    /// is wrong.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
@@ -222,16 +231,16 @@ impl EtcdCluster {
             .collect())
     }
 
-    /// Disarms one member's CORRUPT alarm, or else its NOSPACE alarm.
+    /// Disarms one member's CORRUPT alarm if `corrupt` is true, otherwise its NOSPACE alarm.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn disarm(&self, member: u64, corrupt: bool) -> Result<(), EtcdError> {
         self.call_any_member("disarm an alarm", CALL, |mut client| async move {
-            let mut of = etcd_client::AlarmOptions::new();
-            of.with_member(member);
+            let mut options = etcd_client::AlarmOptions::new();
+            options.with_member(member);
             client
-                .alarm(AlarmAction::Deactivate, alarm_type(corrupt), Some(of))
+                .alarm(AlarmAction::Deactivate, alarm_type(corrupt), Some(options))
                 .await
         })
         .await

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// One line of the member list.
+/// One entry of the member list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdMember {
     #[serde(with = "hex_id")]
@@ -24,7 +24,7 @@ impl EtcdMember {
         !self.name.is_empty()
     }
 
-    /// The name, or the peer URL of one that has no name yet.
+    /// Returns the member's name, or its peer URL if it has no name yet.
     pub fn label(&self) -> &str {
         match (self.name.as_str(), self.peer_urls.first()) {
             ("", Some(url)) => url,
@@ -34,11 +34,11 @@ impl EtcdMember {
     }
 }
 
-/// What a member answers when it is asked for its status. Sizes are bytes.
+/// The status that a member reports. Sizes are in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
     pub version: String,
-    /// Id of the member that it takes for the leader; 0: it knows none.
+    /// The id of the leader according to this member, or 0 if it knows no leader.
     #[serde(with = "hex_id")]
     pub leader: u64,
     pub raft_term: u64,
@@ -62,7 +62,7 @@ pub enum MemberHealth {
     },
     /// A learner that answers; it serves no linearizable reads.
     Learning,
-    /// In the list, and never started.
+    /// The member is in the member list, but has never started.
     Unstarted,
     Sick {
         reason: String,
@@ -83,7 +83,7 @@ mod seconds {
     }
 }
 
-/// One member as it was seen.
+/// A member with its observed health and status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedMember {
     #[serde(flatten)]
@@ -105,14 +105,15 @@ pub struct ClusterView {
     #[serde(with = "hex_id")]
     pub cluster_id: u64,
     pub members: Vec<ObservedMember>,
-    /// Id of the leader on which all healthy members agree.
+    /// The id of the leader, or `None` if the healthy members don't agree on one.
     #[serde(default, with = "hex_id::optional")]
     pub leader: Option<u64>,
-    /// `NOSPACE on node1`, `CORRUPT on node2`.
+    /// The active alarms, such as `NOSPACE on node1` or `CORRUPT on node2`.
     pub alarms: Vec<String>,
-    /// No quorum confirmed the member list, so it may be outdated.
+    /// True if no quorum confirmed the member list, so it may be outdated.
     pub stale: bool,
-    /// By the inventory's name of a host, the id of the member that the host's own settings describe. A host that couldn't be read is missing.
+    /// Maps a host's inventory name to the id of the member that the host's own settings describe.
+    /// A host that couldn't be read is missing.
     #[serde(skip)]
     pub configured_on: BTreeMap<String, u64>,
 }
@@ -124,13 +125,13 @@ impl ClusterView {
         voters.filter(|s| s.status.is_some()).count() >= self.voters().quorum()
     }
 
-    /// In bytes. None: no member reports a status.
+    /// Returns the largest database size in bytes, or `None` if no member reports a status.
     pub fn largest_database(&self) -> Option<i64> {
         let statuses = self.members.iter().filter_map(|seen| seen.status.as_ref());
         statuses.map(|status| status.db_size).max()
     }
 
-    /// Whether any member has raised an alarm of this kind: `NOSPACE` or `CORRUPT`.
+    /// Returns true if any member has raised an alarm of this kind: `NOSPACE` or `CORRUPT`.
     pub fn has_alarm(&self, kind: &str) -> bool {
         self.alarms.iter().any(|alarm| alarm.starts_with(kind))
     }
@@ -144,7 +145,8 @@ impl ClusterView {
         }
     }
 
-    /// Unhealthy members that are a cause. Without a quorum every member is unhealthy, but those that run have not failed.
+    /// Returns the unhealthy members that have failed themselves. Without a quorum every member is
+    /// unhealthy, so those that still report a status are left out.
     pub fn failed_members(&self) -> impl Iterator<Item = &ObservedMember> {
         let has_quorum = self.voters().has_quorum();
         let unhealthy = self.members.iter().filter(|seen| !seen.healthy());
@@ -191,6 +193,7 @@ mod tests {
             member
         );
         assert_eq!(member.label(), "https://10.0.0.3:2380");
+
         let took = Duration::from_millis(12);
         let seen = ObservedMember {
             member,

@@ -1,4 +1,5 @@
-//! Membership changes. Each is idempotent, and after a lost response the live member list decides.
+//! Membership changes. Each is idempotent: after a lost response, the live member list shows
+//! whether the change was made.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::{CALL, EtcdCluster};
@@ -8,15 +9,15 @@ use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// etcd refuses changes until the voters have been connected for 5 s (its HealthInterval), and an election can come in
-/// between.
+/// The time for which a change is retried. etcd refuses changes until the voters have been
+/// connected for 5 s (its HealthInterval), and an election can delay that.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
 
 impl EtcdCluster {
-    /// Add a learner with these peer URLs and return its id.
+    /// Adds a learner with these peer URLs and returns its id.
     ///
-    /// A listed learner with these URLs that has never started counts as the result of an earlier try.
+    /// A listed learner with these URLs that never started counts as the result of an earlier try.
     ///
     /// # Errors
     /// Another member has one of the URLs, etcd has no quorum, or it still refuses after a minute.
@@ -36,6 +37,7 @@ impl EtcdCluster {
                 },
                 Err(error) => error,
             };
+
             if let Some(listed) = self.find_by_peer_urls(peer_urls).await? {
                 return own_learner(&listed);
             }
@@ -56,13 +58,16 @@ impl EtcdCluster {
             .find(|m| m.peer_urls.iter().any(|u| peer_urls.contains(u))))
     }
 
-    /// Make a learner a voter; etcd itself refuses one that is far behind, which is retried for a while.
+    /// Promotes a learner to a voter, after comparing its data with a voter's. etcd refuses a
+    /// learner that is far behind, so the call is retried for a while.
     ///
     /// # Errors
-    /// The learner's data differs from a voter's, it is no longer listed, etcd has no quorum, or it still refuses after a minute.
+    /// The learner's data differs from a voter's, it is no longer listed, etcd has no quorum, or it
+    /// still refuses after a minute.
     pub async fn promote(&self, id: u64) -> Result<(), EtcdError> {
         let revision = AtomicI64::new(0);
         wait_for_answer(|| self.check_learner_data(id, &revision)).await?;
+
         let until = Instant::now() + PATIENCE;
         loop {
             let promoted = self
@@ -73,6 +78,7 @@ impl EtcdCluster {
             let Err(error) = promoted else {
                 return Ok(());
             };
+
             match self.members().await?.iter().find(|m| m.id == id) {
                 Some(member) if !member.learner => return Ok(()),
                 Some(_) => {}
@@ -82,8 +88,8 @@ impl EtcdCluster {
                     )));
                 }
             }
-            let passing = error.message_contains("in sync with leader") || !error.is_final();
-            if !passing || Instant::now() > until {
+            let is_temporary = error.message_contains("in sync with leader") || !error.is_final();
+            if !is_temporary || Instant::now() > until {
                 return Err(error);
             }
             sleep(PAUSE).await;
@@ -93,7 +99,7 @@ impl EtcdCluster {
     /// Removes a member by id. Returns when a quorum confirms that it is gone.
     ///
     /// # Errors
-    /// etcd has no quorum, refuses or takes more than a minute, or another member has disappeared too.
+    /// etcd has no quorum, refuses or takes over a minute, or another member has disappeared too.
     pub async fn remove(&self, id: u64) -> Result<(), EtcdError> {
         let before = self.members().await?;
         let until = Instant::now() + PATIENCE;
@@ -111,6 +117,7 @@ impl EtcdCluster {
                     last.unwrap_or_else(|| EtcdError::timeout("remove the member", PATIENCE))
                 );
             }
+
             let removed = self
                 .call_any_member("remove the member", CALL, |mut client| async move {
                     client.member_remove(id).await
@@ -126,7 +133,8 @@ impl EtcdCluster {
         }
     }
 
-    /// Gives a member the peer URLs that it has. Nothing changes, but all members write its whole entry into their databases.
+    /// Updates a member with its current peer URLs. The membership doesn't change, but all members
+    /// write that member's whole entry into their databases.
     ///
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
@@ -140,7 +148,8 @@ impl EtcdCluster {
         .map(drop)
     }
 
-    /// Hand leadership to `target`. Sent to the leader, as etcd demands; done when all agree on the new one.
+    /// Transfers the leadership to `target`. The request goes to the current leader, as etcd
+    /// requires. Returns when all healthy members agree on the new leader.
     ///
     /// # Errors
     /// The members don't agree on `target` as their leader within a minute.
@@ -161,6 +170,7 @@ impl EtcdCluster {
                 }
                 None => EtcdError::Refused("the members do not agree on a leader".to_owned()),
             };
+
             if Instant::now() > until {
                 return Err(error);
             }
@@ -168,17 +178,19 @@ impl EtcdCluster {
         }
     }
 
-    /// The revision at which all of `members` were compared, and whether they are equal. It waits for those that have just started.
+    /// Compares the data of `members`. Returns the compared revision, and true if all are equal.
+    /// Waits for members that have just started.
     ///
     /// # Errors
-    /// A member doesn't answer within a minute, etcd denies access, or the result changes with each comparison.
+    /// A member doesn't answer within a minute, etcd denies access, or the result changes with each
+    /// comparison.
     pub async fn compare_hashes(&self, members: &[EtcdMember]) -> Result<(i64, bool), EtcdError> {
         let found = wait_for_answer(|| self.compare_data(members)).await?;
         Ok((found.revision, found.is_equal()))
     }
 }
 
-/// Asks until the answer is a result or a refusal.
+/// Repeats `ask` until it succeeds, is refused or denied, or [`PATIENCE`] has passed.
 async fn wait_for_answer<T, F: Future<Output = Result<T, EtcdError>>>(
     ask: impl Fn() -> F,
 ) -> Result<T, EtcdError> {
@@ -197,13 +209,16 @@ async fn wait_for_answer<T, F: Future<Output = Result<T, EtcdError>>>(
     }
 }
 
-/// Returns whether a retry may succeed: after etcd's strict reconfiguration check, or after no answer.
+/// Returns true if a retry may succeed: etcd's strict reconfiguration check refused the change, or
+/// there was no answer.
 fn not_yet(error: &EtcdError) -> bool {
     error.message_contains("unhealthy cluster")
         || error.message_contains("not enough started members")
         || !error.is_final()
 }
 
+/// Returns the id of `listed` if it is a learner that never started, and so was added by an earlier
+/// try. Refuses any other member.
 fn own_learner(listed: &EtcdMember) -> Result<u64, EtcdError> {
     if listed.learner && !listed.has_started() {
         return Ok(listed.id);
@@ -216,6 +231,7 @@ fn own_learner(listed: &EtcdMember) -> Result<u64, EtcdError> {
     )))
 }
 
+/// Checks that no member other than `id` has disappeared between the two lists.
 fn only_that_one_went(before: &[EtcdMember], now: &[EtcdMember], id: u64) -> Result<(), EtcdError> {
     let missing: Vec<&str> = before
         .iter()

@@ -1,4 +1,4 @@
-//! etcd: members, health, locks and leases, quorum arithmetic, its files.
+//! Access to etcd: members, health, locks and leases, quorum arithmetic, and etcd's files.
 
 mod client_route;
 pub(crate) mod cluster_lock;

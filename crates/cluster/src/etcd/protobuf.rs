@@ -1,5 +1,5 @@
-//! The messages that etcd and Kubernetes write to disks, with only the fields that are read here. Texts are bytes: a damaged name
-//! must not hide the rest of an object.
+//! The protobuf messages that etcd and Kubernetes write to disk, with only the fields that kopsrun
+//! reads. Strings are declared as bytes, so that a damaged name doesn't hide the rest of an object.
 
 pub use prost::Message;
 
@@ -80,7 +80,7 @@ pub(super) struct StoredTypeMeta {
     pub kind: Vec<u8>,
 }
 
-/// What all objects of Kubernetes begin with.
+/// The first field, which all Kubernetes objects have in common.
 #[derive(Message)]
 pub(super) struct StoredKubeObject {
     #[prost(message, optional, tag = "1")]

@@ -1,10 +1,12 @@
-//! Quorum arithmetic: the failure tolerance of an etcd cluster before, during and after a membership change. Pure.
+//! Quorum arithmetic: the failure tolerance of an etcd cluster before, during and after a
+//! membership change. Does no I/O.
 //!
-//! A majority of all voters, dead ones included, has to agree on everything (Raft, section 5.2). Learners don't count.
+//! More than half of all voters, dead ones included, must agree on every write (Raft, section 5.2).
+//! Learners don't count.
 
 use std::fmt;
 
-/// Members of a cluster, counted.
+/// The numbers of voters, healthy voters and learners in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VoterCount {
     /// Voters in the member list, dead or alive.
@@ -21,7 +23,7 @@ pub enum MembershipChange {
     RemoveDead,
     AddLearner,
     RemoveLearner,
-    /// A learner becomes a voter; it has been seen to follow, so it counts as healthy.
+    /// A learner becomes a voter. It was seen to follow the leader, so it counts as healthy.
     Promote,
 }
 
@@ -37,14 +39,14 @@ impl fmt::Display for MembershipChange {
     }
 }
 
-/// Why a change is not made.
+/// The reason why a membership change is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnsafeChange {
     /// There is no quorum now: nothing can be committed, membership changes included.
     QuorumLost { healthy: usize, quorum: usize },
     /// The quorum would be lost after the change.
     WouldLoseQuorum { healthy: usize, quorum: usize },
-    /// Another voter is dead. A healthy one isn't touched then, and etcd refuses to add members.
+    /// Another voter is dead. Then no healthy voter is touched, and etcd refuses to add members.
     OtherDead { dead: usize },
     /// etcd allows only one learner, and it already has one that this operation did not add.
     LearnerPresent,
@@ -54,7 +56,7 @@ pub enum UnsafeChange {
     NoneToChange,
 }
 
-/// The smallest majority of `voters`.
+/// Returns the quorum of a cluster with this many voters: the smallest number above half.
 pub const fn quorum(voters: usize) -> usize {
     voters / 2 + 1
 }
@@ -99,6 +101,7 @@ impl VoterCount {
         if missing {
             return Err(UnsafeChange::NoneToChange);
         }
+
         match change {
             MembershipChange::RemoveHealthy => {
                 after.total -= 1;
@@ -168,10 +171,10 @@ pub fn may_remove(now: VoterCount, dead: bool) -> Result<VoterCount, UnsafeChang
     })
 }
 
-/// The changes that replace one voter, in the safest order that is possible.
+/// Returns the changes that replace one voter, in the safest possible order.
 ///
-/// A dead voter is removed first, because etcd adds no member while a voter is down. A healthy one is removed last, unless the new member
-/// needs its address.
+/// A dead voter is removed first, because etcd adds no member while a voter is down. A healthy one
+/// is removed last, unless the new member needs its address.
 pub fn replacement(dead: bool, same_address: bool) -> &'static [MembershipChange] {
     match (dead, same_address) {
         (true, _) => &[
@@ -192,10 +195,11 @@ pub fn replacement(dead: bool, same_address: bool) -> &'static [MembershipChange
     }
 }
 
-/// Whether one voter may be replaced, and the counts after each change of [`replacement`].
+/// Checks that one voter may be replaced. Returns the counts after each change of [`replacement`].
 ///
 /// # Errors
-/// The quorum is or would be lost, a learner exists, another voter is dead, or only one copy of the data would remain.
+/// The quorum is or would be lost, a learner exists, another voter is dead, or only one copy of the
+/// data would remain.
 pub fn may_replace(
     now: VoterCount,
     dead: bool,
@@ -258,7 +262,7 @@ mod tests {
         }
     }
 
-    /// Every cluster up to nine voters.
+    /// Returns every combination of up to nine voters and their healthy count.
     fn all() -> impl Iterator<Item = VoterCount> {
         (1..=9).flat_map(|total| (0..=total).map(move |healthy| voters(total, healthy)))
     }
@@ -271,7 +275,7 @@ mod tests {
         assert_eq!(tolerance, [0, 0, 1, 1, 2, 2, 3, 3, 4]);
     }
 
-    /// Kubespray counts two of four as a majority; nobody else should.
+    /// Kubespray wrongly counts two of four voters as a quorum.
     #[test]
     fn two_of_four_voters_are_no_quorum() {
         assert!(!voters(4, 2).has_quorum());
@@ -339,7 +343,8 @@ mod tests {
         );
     }
 
-    /// For every cluster of up to nine voters, an allowed replacement always keeps the quorum, and ends with the same number of voters.
+    /// In every cluster of up to nine voters, an allowed replacement always keeps the quorum, and
+    /// ends with the same number of voters.
     #[test]
     fn every_allowed_replacement_keeps_the_quorum() {
         let mut allowed = 0;
@@ -351,6 +356,7 @@ mod tests {
                 let Ok(states) = may_replace(now, dead, same) else {
                     continue;
                 };
+
                 allowed += 1;
                 assert!(states.iter().all(|s| s.has_quorum()), "{now:?}");
                 let end = states[states.len() - 1];
@@ -365,6 +371,7 @@ mod tests {
                 }
             }
         }
+
         assert_eq!(
             allowed,
             9 + 7 + 7 * 2,

@@ -1,7 +1,9 @@
-//! A barrier in etcd for the shards of one run. It records which shards are running, how far each is, and what they share.
+//! A barrier in etcd for the shards of one run. It records which shards are running, how far each
+//! has come, and what they share.
 //!
-//! Each shard has one key with all that it has published. The key expires with its process. So every read is consistent, a dead run leaves
-//! nothing behind, and a restarted shard publishes everything again.
+//! Each shard has one key with all that it has published. The key expires with its process. So
+//! every read is consistent, a dead run leaves nothing behind, and a restarted shard publishes
+//! everything again.
 
 use crate::error::EtcdError;
 use crate::etcd::cluster_lock::KEY as LOCK;
@@ -19,7 +21,7 @@ use tokio::time::{sleep, timeout};
 
 /// A shard's key expires after this long without renewal.
 const TTL: Duration = Duration::from_secs(15);
-/// A shorter wait is not reported.
+/// A wait shorter than this is not reported.
 const SHORT: Duration = Duration::from_secs(10);
 
 /// A point that all shards of a run pass, in order: the numbers of a play and of a batch in it.
@@ -36,7 +38,7 @@ pub struct ShardIdentity {
     pub count: u32,
     /// The shard's name in the messages of other shards: `node1, process 12`.
     pub who: String,
-    /// How long a missing process is waited for.
+    /// The longest time to wait for a missing shard.
     pub patience: Duration,
     /// The value of the cluster lock while any shard is running.
     pub lock: String,
@@ -47,8 +49,10 @@ struct ShardState {
     who: String,
     /// Distinguishes two processes that had the same shard number.
     session: u64,
+    /// The values that the shard has published, each with its point.
     said: Vec<(SyncPoint, Value)>,
-    /// Why the shard has ended, also after success. Its key stays briefly, for shards that haven't read it yet.
+    /// The reason why the shard has ended, also after success. `None` while it runs. Its key stays
+    /// briefly, for shards that haven't read it yet.
     left: Option<String>,
 }
 
@@ -69,8 +73,8 @@ pub enum MeetingError {
     Etcd(#[from] EtcdError),
 }
 
-fn describe_missing(them: &[(u32, Option<String>)]) -> String {
-    let names: Vec<String> = them
+fn describe_missing(missing: &[(u32, Option<String>)]) -> String {
+    let names: Vec<String> = missing
         .iter()
         .map(|(index, who)| match who {
             Some(who) => format!("{index} ({who})"),
@@ -98,7 +102,8 @@ pub struct ShardBarrier {
 }
 
 impl ShardBarrier {
-    /// Registers this shard, and takes the cluster lock together with the others. `ours` recognises this run's lock value.
+    /// Registers this shard, and takes the cluster lock together with the others. `ours` recognises
+    /// this run's lock value.
     ///
     /// # Errors
     /// This shard is already running, another run holds the cluster lock, or etcd fails.
@@ -111,12 +116,14 @@ impl ShardBarrier {
         let ttl = TTL.as_secs().cast_signed();
         let grant = || async { client.lease_client().grant(ttl, None).await };
         let lease = call("get a lease", grant).await?.id();
+
         let shard_state = ShardState {
             who: identity.who.clone(),
             session: rand::random(),
             said: Vec::new(),
             left: None,
         };
+
         let ours = Arc::new(ours);
         lock(&client, lease, &identity.lock, ours.as_ref()).await?;
         let keepalive = tokio::spawn(keep_lease_alive(
@@ -125,6 +132,7 @@ impl ShardBarrier {
             identity.lock.clone(),
             ours,
         ));
+
         let mut barrier = Self {
             client,
             identity,
@@ -135,6 +143,8 @@ impl ShardBarrier {
             keepalive,
         };
         barrier.register().await?;
+
+        // Shards that have already ended belong to an earlier run.
         let (_, shard_states) = barrier.shard_states().await?;
         let gone = shard_states
             .into_iter()
@@ -167,10 +177,12 @@ impl ShardBarrier {
         serde_json::to_string(&*self.lock_state()).unwrap_or_default()
     }
 
-    /// Creates this shard's key. The key of an ended shard is replaced at once, that of a dead one after its lease expires.
+    /// Creates this shard's key. The key of an ended shard is replaced at once, that of a dead one
+    /// after its lease expires.
     async fn register(&self) -> Result<(), MeetingError> {
         let begin = Instant::now();
-        let (mut expected, key) = (0, self.key());
+        let key = self.key();
+        let mut expected = 0;
         loop {
             let options = PutOptions::new().with_lease(self.lease);
             let txn = Txn::new()
@@ -188,6 +200,7 @@ impl ShardBarrier {
             let Some((revision, held)) = self.attempt("register the shard", txn).await? else {
                 return Ok(());
             };
+
             expected = match serde_json::from_str::<ShardState>(&held) {
                 // The response to an earlier try was lost.
                 Ok(shard_state) if shard_state.session == self.session() => return Ok(()),
@@ -212,8 +225,9 @@ impl ShardBarrier {
         attempt(&self.client, what, txn).await
     }
 
-    /// Publishes `said` at a point, waits for all shards, and returns their values. A shard that skipped the point has `None`. `report` is
-    /// called when the wait gets long or a shard is missing.
+    /// Publishes `said` at a point, waits for all shards, and returns their values. A shard that
+    /// skipped the point has `None`. `report` is called when the wait gets long or a shard is
+    /// missing.
     ///
     /// # Errors
     /// A shard has stopped or stays missing, this shard's lease has expired, or etcd fails.
@@ -225,19 +239,22 @@ impl ShardBarrier {
     ) -> Result<BTreeMap<u32, Option<Value>>, MeetingError> {
         self.lock_state().said.push((point, said));
         self.write().await?;
+
         let begin = Instant::now();
         let mut last_report = String::new();
         let mut absent: Option<Instant> = None;
         loop {
             let (revision, shard_states) = self.shard_states().await?;
-            if let Some(words) = read_point(&shard_states, self.identity.count, point)? {
-                return Ok(words);
+            if let Some(values) = read_point(&shard_states, self.identity.count, point)? {
+                return Ok(values);
             }
+
             let missing = self.missing_shards(&shard_states);
             absent = (!missing.is_empty()).then(|| absent.unwrap_or_else(Instant::now));
             if absent.is_some_and(|since| since.elapsed() > self.identity.patience) {
                 return Err(MeetingError::Missing(missing, self.identity.patience));
             }
+
             let text = self.describe_wait(&missing);
             if text != last_report
                 && (begin.elapsed() > SHORT || missing.iter().any(|(_, w)| w.is_some()))
@@ -252,9 +269,9 @@ impl ShardBarrier {
     fn describe_wait(&self, missing: &[(u32, Option<String>)]) -> String {
         match missing {
             [] => "waiting for the other shards, which are still running".to_owned(),
-            them => format!(
+            _ => format!(
                 "{} missing; waiting up to {} s for a start or restart",
-                self::describe_missing(them),
+                self::describe_missing(missing),
                 self.identity.patience.as_secs()
             ),
         }
@@ -352,25 +369,26 @@ impl Drop for ShardBarrier {
     }
 }
 
-/// Returns each shard's value at the point, once all have reached it.
+/// Returns each shard's value at the point, or `None` until all shards have reached it.
 fn read_point(
     shard_states: &BTreeMap<u32, ShardState>,
     count: u32,
     point: SyncPoint,
 ) -> Result<Option<BTreeMap<u32, Option<Value>>>, MeetingError> {
-    let mut words = BTreeMap::new();
+    let mut values = BTreeMap::new();
     for (index, shard_state) in shard_states {
         if shard_state.said.iter().any(|(at, _)| *at >= point) {
-            let here = shard_state.said.iter().find(|(at, _)| *at == point);
-            words.insert(*index, here.map(|(_, said)| said.clone()));
+            let entry = shard_state.said.iter().find(|(at, _)| *at == point);
+            values.insert(*index, entry.map(|(_, value)| value.clone()));
         } else if let Some(why) = &shard_state.left {
             return Err(MeetingError::Left(*index, why.clone()));
         }
     }
-    Ok((words.len() == count as usize).then_some(words))
+    Ok((values.len() == count as usize).then_some(values))
 }
 
-/// Returns `None` if the transaction succeeded. Otherwise it returns the revision and value of the conflicting key, or 0 if there is none.
+/// Runs a transaction, and returns `None` if it succeeded. Otherwise returns the revision and value
+/// of the conflicting key, or revision 0 if there is no such key.
 async fn attempt(
     client: &Client,
     what: &str,
@@ -381,6 +399,7 @@ async fn attempt(
     if response.succeeded() {
         return Ok(None);
     }
+
     let found = response.op_responses().into_iter().find_map(|op| match op {
         TxnOpResponse::Get(get) => get.kvs().first().map(|kv| {
             let value = String::from_utf8_lossy(kv.value()).into_owned();
@@ -391,7 +410,7 @@ async fn attempt(
     Ok(Some(found.unwrap_or_default()))
 }
 
-/// Take the lock of the cluster, if no other process of this run has it.
+/// Takes the cluster lock, unless another process of this run already holds it.
 async fn lock(
     client: &Client,
     lease: i64,
@@ -409,7 +428,7 @@ async fn lock(
     }
 }
 
-/// Keeps the lease alive, and the lock taken when the process that had it is gone.
+/// Renews the lease, and takes over the cluster lock when the process that held it is gone.
 async fn keep_lease_alive(
     client: Client,
     lease: i64,
@@ -419,7 +438,7 @@ async fn keep_lease_alive(
     loop {
         sleep(TTL / 5).await;
         let renew = || async { client.lease_client().keep_alive(lease).await };
-        // A failure shows when the shard's key is written next.
+        // A failure is noticed when the shard's key is next written.
         call("renew the lease", renew).await.ok();
         lock(&client, lease, &value, ours.as_ref()).await.ok();
     }
@@ -450,7 +469,8 @@ mod tests {
                 .expect("nobody left")
                 .is_none()
         );
-        // A shard that is further had no such batch.
+
+        // A shard that is already past the point had no such batch.
         shard_states.insert(
             1,
             shard_state(&[SyncPoint(0, 0), SyncPoint(1, 9)], Some("done")),
@@ -464,6 +484,7 @@ mod tests {
                 .expect("nobody left")
                 .is_none()
         );
+
         shard_states.insert(2, shard_state(&[], Some("Ctrl-C")));
         let error = read_point(&shard_states, 3, at).expect_err("one went early");
         assert_eq!(error.to_string(), "shard 2 has stopped: Ctrl-C");

@@ -1,4 +1,4 @@
-//! A member's database as a stream.
+//! Streams a snapshot of a member's database.
 
 use crate::error::EtcdError;
 use crate::etcd::etcd_client::EtcdCluster;
@@ -8,7 +8,8 @@ use std::time::Duration;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// How long the next piece may take. A member that writes a large database out is slow to begin, not to go on.
+/// The timeout for each chunk of the stream. With a large database, only the first chunk is slow to
+/// arrive.
 const PIECE: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
@@ -21,8 +22,9 @@ pub enum SnapshotError {
 }
 
 impl EtcdCluster {
-    /// Write the database of exactly this member to `into`, in pieces of 32 KiB; the SHA-256 of it comes last, 32 bytes.
-    /// Returns the number of bytes. `progress` receives the bytes so far and the total.
+    /// Writes the database of exactly this member to `into`, in chunks of 32 KiB, followed by its
+    /// SHA-256 hash (32 bytes). Returns the number of bytes. `progress` receives the bytes so far
+    /// and the total.
     ///
     /// # Errors
     /// The member is unreachable or stalls for a minute, or `into` can't be written.
@@ -38,6 +40,7 @@ impl EtcdCluster {
             .await
             .map_err(|_| EtcdError::timeout(what, PIECE))?
             .map_err(|e| EtcdError::call(what, e))?;
+
         let mut done = 0;
         loop {
             let piece = timeout(PIECE, stream.message())

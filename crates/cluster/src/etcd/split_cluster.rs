@@ -1,4 +1,5 @@
-//! A member that starts with `force-new-cluster` keeps the cluster's id, forgets the others, and takes writes alone.
+//! Detects a split etcd cluster. A member that starts with `force-new-cluster` keeps the cluster's
+//! id, forgets the other members, and accepts writes alone.
 
 use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH, read_member};
 use crate::etcd::member::{ClusterView, EtcdMember};
@@ -15,14 +16,18 @@ struct HostMemberList<'a> {
 }
 
 impl EtcdCluster {
-    /// Asks the etcd of every host. Returns a description if two are serving, and one doesn't count the other as a member.
+    /// Asks the etcd of every host. Returns a description if two are serving, and one doesn't count
+    /// the other as a member. Otherwise returns `None`.
     ///
-    /// Another cluster's id is left to [`Self::describe_other_clusters`]: replacing such a member is the repair.
+    /// A member with another cluster id is left to [`Self::describe_other_clusters`], because the
+    /// repair is to replace that member.
     pub async fn describe_split(&self) -> Option<String> {
-        // That opens a connection to each member, once for all callers.
+        // Called for its side effect: it opens a connection to each member, once for all callers.
         self.hosts_of_other_clusters().await;
+
         let mut lists = Vec::new();
-        // A member may just be behind, and a read through its quorum ends that. The last round is for a removal between two answers.
+        // A member may just be behind, so later attempts begin with a linearizable read, which
+        // waits until it has caught up. The third attempt covers a removal between two answers.
         for is_confirmed in [false, true, true] {
             lists = self.read_member_lists(is_confirmed).await;
             let excludes = |one: &HostMemberList<'_>, other: &HostMemberList<'_>| {
@@ -39,9 +44,14 @@ impl EtcdCluster {
         Some(describe_lists(&lists))
     }
 
-    /// Returns a description if a host's etcd belongs to another cluster, and `view` doesn't show that host.
+    /// Returns a description if a host's etcd belongs to another cluster, and `view` doesn't show
+    /// that host. Otherwise returns `None`.
     pub async fn describe_other_clusters(&self, view: &ClusterView) -> Option<String> {
-        let members = Vec::from_iter(view.members.iter().map(|seen| seen.member.clone()));
+        let members: Vec<_> = view
+            .members
+            .iter()
+            .map(|seen| seen.member.clone())
+            .collect();
         if self.gates().all(|gate| gate.is_in(&members)) {
             return None;
         }
@@ -53,11 +63,12 @@ impl EtcdCluster {
     }
 
     async fn read_member_lists(&self, is_confirmed: bool) -> Vec<HostMemberList<'_>> {
-        let asked = self
+        let asked: Vec<_> = self
             .gates
             .iter()
-            .map(|gate| timeout(HEALTH, self.read_member_list(gate, is_confirmed)));
-        let answers = join_all(Vec::from_iter(asked)).await;
+            .map(|gate| timeout(HEALTH, self.read_member_list(gate, is_confirmed)))
+            .collect();
+        let answers = join_all(asked).await;
         answers.into_iter().flatten().flatten().collect()
     }
 
@@ -90,15 +101,13 @@ fn describe_lists(lists: &[HostMemberList<'_>]) -> String {
             .or_default()
             .push(list.gate.host_access.host());
     }
-    let sides = sides.into_iter().map(|(names, hosts)| {
-        format!(
-            "[{:.200}] on {}",
-            Vec::from_iter(names).join(", "),
-            hosts.join(", ")
-        )
-    });
-    format!(
-        "etcd is split: the member list is {}",
-        Vec::from_iter(sides).join(", but ")
-    )
+
+    let sides: Vec<_> = sides
+        .into_iter()
+        .map(|(names, hosts)| {
+            let names: Vec<_> = names.into_iter().collect();
+            format!("[{:.200}] on {}", names.join(", "), hosts.join(", "))
+        })
+        .collect();
+    format!("etcd is split: the member list is {}", sides.join(", but "))
 }

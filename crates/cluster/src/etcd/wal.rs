@@ -12,7 +12,7 @@ pub struct WalIdentity {
     pub cluster: u64,
 }
 
-/// Bytes of a log file that are enough to read its identity.
+/// The number of bytes at the start of a log file that is enough to read its identity.
 pub const ENOUGH: usize = 512;
 
 const METADATA: u64 = 1;
@@ -20,7 +20,7 @@ const ENTRY: u64 = 2;
 const STATE: u64 = 3;
 const CHECKSUM: u64 = 4;
 static CASTAGNOLI: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
-/// Longer records than this have no place in the part of a log that names its member.
+/// The size limit in bytes for the first records of a log, which name its member.
 const SHORT: usize = 1 << 16;
 /// etcd's own limit for a record (wal `frameSizeBytes` and requests of up to some MiB).
 const LONG: usize = 1 << 30;
@@ -35,7 +35,8 @@ pub struct WalPosition {
     pub commit: u64,
 }
 
-/// Returns the last position in the log files, which are given oldest first. A record torn by a crash ends the log.
+/// Returns the last position in the log files, which are given oldest first. A record that a crash
+/// left incomplete ends the log.
 pub fn position(files: &[&[u8]]) -> WalPosition {
     let mut last = WalPosition::default();
     for file in files {
@@ -52,7 +53,8 @@ pub fn position(files: &[&[u8]]) -> WalPosition {
                     let Ok(entry) = RaftEntry::decode(data) else {
                         break;
                     };
-                    (last.term, last.index) = (entry.term, entry.index);
+                    last.term = entry.term;
+                    last.index = entry.index;
                 }
                 STATE => {
                     let Ok(state) = RaftHardState::decode(data) else {
@@ -70,7 +72,7 @@ pub fn position(files: &[&[u8]]) -> WalPosition {
 /// A new end for the newest file of a log.
 #[derive(Debug, PartialEq, Eq)]
 pub struct WalEnding {
-    /// In bytes. The file is cut there.
+    /// The position in bytes at which the file is cut.
     pub offset: u64,
     pub record: Vec<u8>,
 }
@@ -82,32 +84,39 @@ pub struct WalEnding {
 /// index. So a member that was killed would lose its last acknowledged writes.
 pub fn commit_all(files: &[&[u8]]) -> Option<WalEnding> {
     let (newest, older) = files.split_last()?;
-    let (mut rest, mut crc, mut state) = (*newest, 0, RaftHardState::default());
+    let mut rest = *newest;
+    let mut crc = 0;
+    let mut state = RaftHardState::default();
+
     while let Some((body, after)) = record(rest, LONG) {
-        let is_sound =
-            |one: &WalRecord| one.kind == CHECKSUM || one.crc == extend_crc(crc, &one.data);
-        match WalRecord::decode(body).ok().filter(is_sound) {
-            Some(sound) => {
-                if sound.kind == STATE {
-                    state = RaftHardState::decode(sound.data.as_slice()).ok()?;
+        let is_intact = |record: &WalRecord| {
+            record.kind == CHECKSUM || record.crc == extend_crc(crc, &record.data)
+        };
+        match WalRecord::decode(body).ok().filter(is_intact) {
+            Some(intact) => {
+                if intact.kind == STATE {
+                    state = RaftHardState::decode(intact.data.as_slice()).ok()?;
                 }
-                (rest, crc) = (after, sound.crc);
+                rest = after;
+                crc = intact.crc;
             }
-            // A crash may tear the last record.
+            // A crash may leave the last record incomplete.
             None if record(after, LONG).is_none() => break,
             None => return None,
         }
     }
-    let sound = &newest[..newest.len() - rest.len()];
-    let last = position(&[older, &[sound]].concat());
-    (state.term, state.commit) = (state.term.max(last.term), last.index);
+
+    let intact = &newest[..newest.len() - rest.len()];
+    let last = position(&[older, &[intact]].concat());
+    state.term = state.term.max(last.term);
+    state.commit = last.index;
     (last.index > last.commit).then(|| WalEnding {
-        offset: sound.len() as u64,
+        offset: intact.len() as u64,
         record: encode_record(STATE, crc, state.encode_to_vec()),
     })
 }
 
-/// Go's `crc32.Update`.
+/// Continues the checksum `before` over `data`, as Go's `crc32.Update` does.
 fn extend_crc(before: u32, data: &[u8]) -> u32 {
     let mut digest = CASTAGNOLI.digest_with_initial((!before).reverse_bits());
     digest.update(data);
@@ -131,17 +140,18 @@ fn encode_record(kind: u64, crc_before: u32, data: Vec<u8>) -> Vec<u8> {
     .concat()
 }
 
-/// The next record and what follows it; none at the end, which is zeros.
+/// Returns the next record and the bytes after it. Returns `None` at the end of the log, which is
+/// filled with zeros, or if the record is incomplete or too long.
 fn record(bytes: &[u8], longest: usize) -> Option<(&[u8], &[u8])> {
     let (head, tail) = bytes.split_at_checked(8)?;
     let (length, padding) = frame(i64::from_le_bytes(head.try_into().ok()?), longest)?;
     Some((tail.get(..length)?, tail.get(length + padding..)?))
 }
 
-/// The identity in the first bytes of a log file; `None` when they aren't the beginning of one.
+/// Reads the identity from the first bytes of a log file. Returns `None` for any other data.
 pub fn identity(bytes: &[u8]) -> Option<WalIdentity> {
     let mut rest = bytes;
-    // The metadata is the second record; a few more don't hurt.
+    // The metadata is the second record. Reading a few more does no harm.
     for _ in 0..4 {
         let (body, after) = record(rest, SHORT)?;
         rest = after;
@@ -157,8 +167,9 @@ pub fn identity(bytes: &[u8]) -> Option<WalIdentity> {
     None
 }
 
-/// Length of the record and of the padding after it: the sign bit says that there is padding, whose length is in the
-/// lower three bits of the top byte.
+/// Returns the lengths of a record and of the padding after it, or `None` if the record's length is
+/// out of range. The sign bit of `field` says that there is padding, whose length is in the lower
+/// three bits of the top byte.
 fn frame(field: i64, longest: usize) -> Option<(usize, usize)> {
     let length = usize::try_from(field.cast_unsigned() & 0x00ff_ffff_ffff_ffff).ok()?;
     let padding = if field < 0 {
@@ -187,7 +198,7 @@ mod tests {
         }
     }
 
-    /// A log as etcd begins it: checksum record, then metadata.
+    /// Returns the start of a log as etcd writes it: a checksum record, then the metadata.
     fn log(member: u64, cluster: u64) -> Vec<u8> {
         let metadata = [
             &[0x08][..],
@@ -204,6 +215,7 @@ mod tests {
             &metadata,
         ]
         .concat();
+
         let mut out = Vec::new();
         for body in [&[0x08, 0x04, 0x10, 0x00][..], &second] {
             let padding = (8 - body.len() % 8) % 8;
@@ -219,7 +231,7 @@ mod tests {
         out
     }
 
-    /// A record with these numbers as its data.
+    /// Returns a record whose data are these protobuf fields, each a tag and a number.
     fn numbers(kind: u8, numbers: &[(u8, u64)]) -> Vec<u8> {
         let data: Vec<u8> = numbers
             .iter()
@@ -242,7 +254,7 @@ mod tests {
             numbers(3, &[(1, 3), (3, 99)]),
         ]
         .concat();
-        // A leader of a later term has overwritten what wasn't agreed on.
+        // A leader of a later term has overwritten the entries that were not committed.
         let second = [numbers(2, &[(2, 4), (3, 98)]), vec![0; 64]].concat();
         let found = position(&[&first, &second]);
         assert_eq!((found.term, found.index, found.commit), (4, 98, 99));

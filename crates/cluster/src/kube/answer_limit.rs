@@ -3,7 +3,7 @@
 use http::Response;
 use http_body_util::Limited;
 
-/// The limit in bytes, also for all pages of a list that is kept.
+/// The limit in bytes for one response, and for all pages of a list that is kept in memory.
 pub(super) const LONGEST: usize = 512 << 20;
 
 pub(super) fn limit_body<B>(answer: Response<B>) -> Response<Limited<B>> {
@@ -31,6 +31,7 @@ mod tests {
                 (0..1024).try_for_each(|_| stream.write_all(&blanks)).ok();
             }
         });
+
         let config = kube::Config::new(url.parse().expect("a URL"));
         let error = KubeClient::connect_directly(config)
             .await

@@ -22,22 +22,24 @@ use x509_parser::prelude::FromDer;
 /// The signer of kubelet client certificates.
 /// <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>
 const SIGNER: &str = "kubernetes.io/kube-apiserver-client-kubelet";
-/// How long the controller manager may take to sign.
+/// The time that the controller manager may take to sign.
 const SIGNED: Duration = Duration::from_secs(60);
-/// Tokens are Secrets with this name and their id: <https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/>
+/// The name of a token's Secret is this prefix and the token's id.
+/// <https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/>
 const TOKEN: &str = "bootstrap-token-";
 const SYSTEM: &str = "kube-system";
 /// The group that kubeadm allows to join.
 const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
 
 impl KubeClient {
-    /// Has the cluster sign a kubelet's certificate request, PEM in and out. The machine is not trusted yet, so it may ask only for its own
-    /// name.
+    /// Has the cluster sign a kubelet's certificate request, and returns the certificate. Both are
+    /// PEM. The machine is not trusted yet, so it may ask only for its own name.
     ///
     /// # Errors
     /// The request asks for more or is invalid, an API request fails, or it is not signed within a minute.
     pub async fn sign_kubelet(&self, node: &str, request: &str) -> Result<String, KubeError> {
         let request = asks_only_for(node, request).map_err(KubeError::Refused)?;
+
         let api: Api<CertificateSigningRequest> = Api::all(self.client.clone());
         let name = format!("kopsrun-{node}-{}", letters(6));
         let object = CertificateSigningRequest {
@@ -57,6 +59,7 @@ impl KubeClient {
         let what = format!("request a certificate for {node}");
         let params = PostParams::default();
         made_once(self.call(&what, || api.create(&params, &object)).await)?;
+
         let approved = Patch::Merge(json!({ "status": { "conditions": [{
             "type": "Approved", "status": "True", "reason": "kopsrun",
             "message": "approved by kopsrun, which provisions this node",
@@ -65,6 +68,7 @@ impl KubeClient {
         let params = PatchParams::default();
         self.call(&what, || api.patch_approval(&name, &params, &approved))
             .await?;
+
         let begin = Instant::now();
         loop {
             let request = self.call(&what, || api.get(&name)).await?;
@@ -84,7 +88,8 @@ impl KubeClient {
         }
     }
 
-    /// A token with which kubeadm joins this node, good for `time`. It replaces the one of an earlier try.
+    /// Creates a token with which kubeadm joins this node, valid for `time`. It replaces the token
+    /// of an earlier attempt.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -94,7 +99,9 @@ impl KubeClient {
         time: SignedDuration,
     ) -> Result<Secret<String>, KubeError> {
         self.revoke_bootstrap_token(node).await?;
-        let (id, secret) = (token_id(node), letters(16));
+
+        let id = token_id(node);
+        let secret = letters(16);
         let api: Api<Object> = Api::namespaced(self.client.clone(), SYSTEM);
         let until = (Timestamp::now() + time).strftime("%FT%TZ").to_string();
         let texts = [
@@ -111,20 +118,21 @@ impl KubeClient {
             string_data: Some(texts.map(|(k, v)| (k.to_owned(), v.to_owned())).into()),
             ..Object::default()
         };
+
         let params = PostParams::default();
         let made = self.call("create a bootstrap token", || api.create(&params, &object));
         made_once(made.await)?;
         Ok(Secret::new(format!("{id}.{secret}")))
     }
 
+    /// Deletes the bootstrap token of this node.
+    ///
     /// # Errors
     /// No API server answers, or it refuses the request. A missing token is no error.
     pub async fn revoke_bootstrap_token(&self, node: &str) -> Result<(), KubeError> {
         let api: Api<Object> = Api::namespaced(self.client.clone(), SYSTEM);
-        let (name, params) = (
-            format!("{TOKEN}{}", token_id(node)),
-            DeleteParams::default(),
-        );
+        let name = format!("{TOKEN}{}", token_id(node));
+        let params = DeleteParams::default();
         let deleted = self.call("delete the bootstrap token", || api.delete(&name, &params));
         ignore_missing(deleted.await)
     }
@@ -137,8 +145,9 @@ fn asks_only_for(node: &str, request: &str) -> Result<String, String> {
     let (_, pem) = parse_x509_pem(request.as_bytes()).map_err(|_| wrong("it isn't PEM"))?;
     let (rest, request) = X509CertificationRequest::from_der(&pem.contents)
         .map_err(|_| wrong("it can't be parsed"))?;
+
     let info = &request.certification_request_info;
-    let asked: Vec<(String, &str)> = info
+    let subject: Vec<(String, &str)> = info
         .subject
         .iter_attributes()
         .map(|part| {
@@ -148,17 +157,19 @@ fn asks_only_for(node: &str, request: &str) -> Result<String, String> {
             )
         })
         .collect();
+
     let name = format!("system:node:{node}");
-    let ours = [
+    let expected = [
         ("2.5.4.10".to_owned(), "system:nodes"),
         ("2.5.4.3".to_owned(), name.as_str()),
     ];
-    if !rest.is_empty() || asked != ours {
+    if !rest.is_empty() || subject != expected {
         return Err(wrong(&format!(
             "it has the unexpected subject '{}'",
             info.subject
         )));
     }
+
     if request
         .requested_extensions()
         .is_some_and(|mut all| all.next().is_some())
@@ -168,10 +179,12 @@ fn asks_only_for(node: &str, request: &str) -> Result<String, String> {
     request
         .verify_signature()
         .map_err(|_| wrong("its signature is invalid"))?;
+
     Ok(encode_pem("CERTIFICATE REQUEST", &pem.contents))
 }
 
-/// The public half of a token. It follows from the node's name, so that a run finds the token of one that was killed.
+/// Returns the public half of a token. It is derived from the node's name, so that a run finds the
+/// token of an earlier run that was killed.
 fn token_id(node: &str) -> String {
     hex::encode(&Sha256::digest(node)[..3])
 }
@@ -183,6 +196,7 @@ fn object_meta(name: &str) -> ObjectMeta {
     }
 }
 
+/// Returns `count` random lowercase letters and digits.
 fn letters(count: usize) -> String {
     const ALL: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
     let mut random = rand::rng();
@@ -213,10 +227,12 @@ mod tests {
     fn request_for_another_subject_is_refused() {
         let own = request("system:nodes", "system:node:node4", &[]);
         assert_eq!(asks_only_for("node4", &own).expect("its own"), own);
-        // Go passes over a block whose end has another label.
+
+        // Go's PEM decoder skips a block whose END line has another label.
         let two = own.replace("END CERTIFICATE REQUEST", "END X")
             + &request("system:nodes", "system:node:node1", &[]);
         assert_eq!(asks_only_for("node4", &two).expect("the first"), own);
+
         for (bad, why) in [
             (request("system:nodes", "system:node:node1", &[]), "node1"),
             (

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Api, PostParams};
 
 impl KubeClient {
-    /// None: there is no such ConfigMap.
+    /// Reads a ConfigMap. Returns `None` if it doesn't exist.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -27,12 +27,13 @@ impl KubeClient {
         map: &ConfigMap,
     ) -> Result<WriteResult<ConfigMap>, KubeError> {
         let (namespace, name) = names(map);
-        let (api, params) = (self.config_maps(namespace), PostParams::default());
+        let api = self.config_maps(namespace);
+        let params = PostParams::default();
         let what = format!("create the ConfigMap {namespace}/{name}");
         detect_conflict(self.call(&what, || api.create(&params, map)).await)
     }
 
-    /// Give the ConfigMap this content, if it still has the `resourceVersion` that it was read with.
+    /// Replaces the ConfigMap, if it still has the `resourceVersion` that it was read with.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request. A conflict is no error: see [`WriteResult`].
@@ -41,7 +42,8 @@ impl KubeClient {
         map: &ConfigMap,
     ) -> Result<WriteResult<ConfigMap>, KubeError> {
         let (namespace, name) = names(map);
-        let (api, params) = (self.config_maps(namespace), PostParams::default());
+        let api = self.config_maps(namespace);
+        let params = PostParams::default();
         let what = format!("write the ConfigMap {namespace}/{name}");
         detect_conflict(self.call(&what, || api.replace(name, &params, map)).await)
     }
@@ -51,6 +53,7 @@ impl KubeClient {
     }
 }
 
+/// Returns the namespace and the name.
 fn names(map: &ConfigMap) -> (&str, &str) {
     let metadata = &map.metadata;
     let namespace = metadata.namespace.as_deref().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! DaemonSets.
+//! Restarts DaemonSets.
 
 use super::{KubeClient, KubeError, ignore_missing};
 use k8s_openapi::api::apps::v1::DaemonSet;

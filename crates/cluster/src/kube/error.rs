@@ -30,7 +30,8 @@ pub enum KubeError {
 impl KubeError {
     pub(super) fn config(error: impl Error) -> Self {
         let why = EtcdError::chain(&error);
-        // rustls blames the key. `openssl x509 -req` before OpenSSL 3.2 makes such certificates, and kubectl takes them.
+        // The error of rustls blames the key. Before OpenSSL 3.2, `openssl x509 -req` creates
+        // version 1 certificates, and kubectl accepts them.
         if why.contains("UnsupportedCertVersion") {
             return Self::Config(
                 "its client certificate has X.509 version 1, and kopsrun needs version 3; sign it again, and give openssl x509 -req this option: -extfile <(echo extendedKeyUsage=clientAuth)".to_owned(),
@@ -55,11 +56,11 @@ impl KubeError {
         }
     }
 
-    /// The answer would be the same from another API server.
+    /// Returns true if another API server would give the same answer, so that a retry is useless.
     pub fn is_final(&self) -> bool {
         match self {
-            // 503: it has lost etcd, or is about to stop.
-            // With --shutdown-send-retry-after it says that with 429.
+            // An API server answers 503 if it has lost etcd or is about to stop. With
+            // --shutdown-send-retry-after, it reports its shutdown with 429.
             Self::Api { status, .. } => {
                 status.code != 503
                     && !status.message.contains("apiserver is shutting down")
@@ -70,12 +71,13 @@ impl KubeError {
         }
     }
 
-    /// The API server has sent the request to an etcd learner. A retry goes to another member.
+    /// Returns true if the API server sent the request to an etcd learner. A retry goes to another
+    /// member.
     pub(super) fn asked_a_learner(&self) -> bool {
         matches!(self, Self::Api { status, .. } if status.message.contains("not supported for learner"))
     }
 
-    /// The HTTP status of the answer; 0 without one.
+    /// Returns the HTTP status code of the response, or 0 if the error has none.
     pub fn code(&self) -> u16 {
         match self {
             Self::Api { status, .. } => status.code,

@@ -18,9 +18,9 @@ const SAME: SignedDuration = SignedDuration::from_mins(10);
 #[derive(Debug, Clone)]
 pub struct NodeEvent<'a> {
     pub node: &'a Node,
-    /// The event has the type `Warning` instead of `Normal`.
+    /// True if the event has the type `Warning` instead of `Normal`.
     pub warning: bool,
-    /// One word for programs: `NodeRestarted`.
+    /// A machine-readable word, such as `NodeRestarted`.
     pub reason: &'a str,
     pub message: &'a str,
 }
@@ -28,9 +28,9 @@ pub struct NodeEvent<'a> {
 /// Writes events, and remembers the latest of them.
 pub struct EventRecorder {
     kube: KubeClient,
-    /// The program: `kopsrun-heal`.
+    /// The name of the reporting program, such as `kopsrun-heal`.
     component: String,
-    /// The machine that it runs on.
+    /// The machine on which that program runs.
     instance: String,
     /// The recent events, by node UID and reason.
     recorded: Mutex<BTreeMap<(String, String), EventSeries>>,
@@ -60,21 +60,24 @@ impl EventRecorder {
     pub async fn record(&self, what: &NodeEvent<'_>) -> Result<(), KubeError> {
         let metadata = &what.node.metadata;
         let uid = metadata.uid.clone().unwrap_or_default();
-        let (key, now) = ((uid, what.reason.to_owned()), Timestamp::now());
-        let before = self.recent(&key, now);
-        let again = match before {
+        let key = (uid, what.reason.to_owned());
+        let now = Timestamp::now();
+
+        let previous = self.recent(&key, now);
+        let repeated = match previous {
             Some(series) => self.repeat_event(series, what, now).await?,
             None => None,
         };
-        let series = match again {
+        let series = match repeated {
             Some(series) => series,
             None => self.start_series(what, now).await?,
         };
+
         self.lock_recorded().insert(key, series);
         Ok(())
     }
 
-    /// Returns the recent event with this key, and forgets all older events.
+    /// Returns the recent event with this key, if any. Forgets all events that are no longer recent.
     fn recent(&self, key: &(String, String), now: Timestamp) -> Option<EventSeries> {
         let mut recorded = self.lock_recorded();
         recorded.retain(|_, series| now.duration_since(series.last) < SAME);
@@ -92,13 +95,15 @@ impl EventRecorder {
         what: &NodeEvent<'_>,
         now: Timestamp,
     ) -> Result<Option<EventSeries>, KubeError> {
-        let (api, params) = (self.events(), PatchParams::default());
+        let api = self.events();
+        let params = PatchParams::default();
         let count = series.count.saturating_add(1);
         let patch = Patch::Merge(json!({
             "count": count,
             "message": what.message,
             "lastTimestamp": Time(now),
         }));
+
         let patched = self.kube.call("update an event", || {
             api.patch(&series.event, &params, &patch)
         });
@@ -118,13 +123,15 @@ impl EventRecorder {
         what: &NodeEvent<'_>,
         now: Timestamp,
     ) -> Result<EventSeries, KubeError> {
-        let (api, params) = (self.events(), PostParams::default());
+        let api = self.events();
+        let params = PostParams::default();
         let event = self.event(what, now);
         let series = EventSeries {
             event: event.metadata.name.clone().unwrap_or_default(),
             count: 1,
             last: now,
         };
+
         let made = self
             .kube
             .call("write an event", || api.create(&params, &event));
@@ -135,6 +142,7 @@ impl EventRecorder {
     fn event(&self, what: &NodeEvent<'_>, now: Timestamp) -> Event {
         let metadata = &what.node.metadata;
         let node = metadata.name.clone().unwrap_or_default();
+
         Event {
             metadata: ObjectMeta {
                 // Kubernetes' own components name their events this way.

@@ -23,7 +23,7 @@ const OF_CLUSTER: [&str; 4] = [
     AUTHORITIES,
     "server",
     "tls-server-name",
-    // Notes of other programs, which mean nothing to clients.
+    // Extensions are data of other programs, and clients ignore them.
     "extensions",
 ];
 const OF_USER: [&str; 2] = [CERTIFICATE, KEY];
@@ -33,7 +33,7 @@ const KEY: &str = "client-key-data";
 
 /// The admin credentials for a cluster's API servers. The texts are PEM in base64, as in a kubeconfig.
 pub struct AdminCredentials {
-    /// The port of its server, which may be a load balancer.
+    /// The port of the kubeconfig's server, which may be a load balancer.
     pub(super) port: u16,
     authorities: Secret<String>,
     certificate: Secret<String>,
@@ -59,11 +59,13 @@ impl AdminCredentials {
         let documents = yaml::parse(text, &Arc::from(Path::new("kubeconfig")));
         let documents = documents.map_err(|_| "not valid YAML")?;
         let config = documents.first().ok_or("the file is empty")?;
+
         let context = entry(config, "contexts", config.get("current-context"), "context")?;
         let cluster = entry(config, "clusters", context.get("cluster"), "cluster")?;
         let user = entry(config, "users", context.get("user"), "user")?;
         refuse_unknown_keys(cluster, &OF_CLUSTER)?;
         refuse_unknown_keys(user, &OF_USER)?;
+
         let server = cluster.get("server").and_then(YamlNode::as_str);
         let port = server.and_then(|url| url.trim_end_matches('/').rsplit(':').next());
         Ok(Self {
@@ -78,8 +80,10 @@ impl AdminCredentials {
     pub fn kubeconfig(&self, server: &str) -> Secret<String> {
         // A JSON string is valid YAML.
         let server = serde_json::Value::from(server);
-        let (authorities, certificate) = (self.authorities.expose(), self.certificate.expose());
+        let authorities = self.authorities.expose();
+        let certificate = self.certificate.expose();
         let key = self.key.expose();
+
         Secret::new(format!(
             "apiVersion: v1
 kind: Config
@@ -105,7 +109,7 @@ current-context: administrator@cluster
     }
 }
 
-/// The entry of that name in a list of the kubeconfig.
+/// Finds the entry named `name` in the kubeconfig's list `list`, and returns its field `kind`.
 fn entry<'a>(
     config: &'a YamlNode,
     list: &str,
@@ -135,6 +139,7 @@ fn refuse_unknown_keys(entry: &YamlNode, known: &[&str]) -> Result<(), String> {
     }
 }
 
+/// Returns the value of `key` without whitespace, after checking that it is base64-encoded PEM.
 fn pem(entry: &YamlNode, key: &str) -> Result<Secret<String>, String> {
     let text = entry.get(key).and_then(YamlNode::as_str);
     let text = text.ok_or_else(|| format!("{key} is missing"))?;
@@ -149,7 +154,7 @@ fn pem(entry: &YamlNode, key: &str) -> Result<Secret<String>, String> {
 mod tests {
     use super::*;
 
-    /// As kubeadm writes it, with other lines in the entries of the cluster and of the user.
+    /// Returns a kubeconfig as kubeadm writes it, with extra lines in the cluster and user entries.
     fn written(cluster: &str, user: &str) -> String {
         let pem = STANDARD.encode("-----BEGIN X-----\n");
         format!(

@@ -8,11 +8,13 @@ use kube::api::{Api, PostParams};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// A leader has some seconds to renew its lease, so an API server that hangs is given up soon.
+/// The timeout of one request. It is short, because a leader has only a few seconds to renew its
+/// lease.
 const QUICK: Duration = Duration::from_secs(3);
 
 impl KubeClient {
-    /// Returns when the holder last renewed the lease; none: never, or there is no such lease. Unlike [`Self::lease`], it tries again.
+    /// Returns when the holder last renewed the lease, or `None` if it was never renewed or doesn't
+    /// exist. Unlike [`Self::lease`], it retries.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -27,7 +29,8 @@ impl KubeClient {
         Ok(lease.and_then(|lease| Some(lease.spec?.renew_time?.0)))
     }
 
-    /// One try, for a candidate of an election. None: there is no such lease.
+    /// Reads the lease without a retry, for a candidate in a leader election. Returns `None` if the
+    /// lease doesn't exist.
     ///
     /// # Errors
     /// The API server doesn't answer within three seconds, or refuses the request.
@@ -41,18 +44,20 @@ impl KubeClient {
     /// The API server doesn't answer within three seconds, or refuses the request. A conflict is no error: see [`WriteResult`].
     pub async fn create_lease(&self, lease: &Lease) -> Result<WriteResult<Lease>, KubeError> {
         let (namespace, name) = names(lease);
-        let (api, params) = (self.leases(namespace), PostParams::default());
+        let api = self.leases(namespace);
+        let params = PostParams::default();
         let what = format!("create the lease {namespace}/{name}");
         detect_conflict(self.try_once(&what, api.create(&params, lease)).await)
     }
 
-    /// Give the lease this content, if it still has the `resourceVersion` that it was read with.
+    /// Replaces the lease, if it still has the `resourceVersion` that it was read with.
     ///
     /// # Errors
     /// The API server doesn't answer within three seconds, or refuses the request. A conflict is no error: see [`WriteResult`].
     pub async fn replace_lease(&self, lease: &Lease) -> Result<WriteResult<Lease>, KubeError> {
         let (namespace, name) = names(lease);
-        let (api, params) = (self.leases(namespace), PostParams::default());
+        let api = self.leases(namespace);
+        let params = PostParams::default();
         let what = format!("renew the lease {namespace}/{name}");
         detect_conflict(
             self.try_once(&what, api.replace(name, &params, lease))
@@ -64,7 +69,8 @@ impl KubeClient {
         Api::namespaced(self.client.clone(), namespace)
     }
 
-    /// One try. The next request, which comes soon, goes through another host if this one's API server didn't answer.
+    /// Sends a request once. If the API server didn't answer, the next request, which comes soon,
+    /// goes through another host.
     async fn try_once<T>(
         &self,
         what: &str,
@@ -78,13 +84,17 @@ impl KubeClient {
                 limit: QUICK,
             },
         };
-        if let (false, Some(dialer)) = (error.is_final(), &self.dialer) {
+
+        if !error.is_final()
+            && let Some(dialer) = &self.dialer
+        {
             dialer.advance();
         }
         Err(error)
     }
 }
 
+/// Returns the namespace and the name.
 fn names(lease: &Lease) -> (&str, &str) {
     let metadata = &lease.metadata;
     let namespace = metadata.namespace.as_deref().unwrap_or_default();

@@ -9,16 +9,17 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-/// Objects in a page, as kubectl asks for.
+/// The number of objects in a page, the same as kubectl asks for.
 const PAGE: u32 = 500;
-/// A page counts with at least so many bytes, so that empty ones come to an end too.
+/// The minimum number of bytes that a page counts as, so that endless empty pages reach the limit.
 const LEAST: usize = 64 << 10;
-/// Bytes of a list that isn't kept: 150,000 pods of 25 KiB.
+/// The limit in bytes for a list that isn't kept in memory: 150,000 pods of 25 KiB.
 pub(super) const LONGEST_STREAM: usize = 4000 << 20;
 
 /// An object in a list.
 pub(super) trait ListItem: DeserializeOwned {
-    /// Drops what nobody reads. Parsed, the managed fields are larger than the rest of an object.
+    /// Drops the fields that kopsrun never reads. Once parsed, the managed fields are larger than
+    /// the rest of an object.
     fn trim(&mut self);
 }
 
@@ -28,7 +29,8 @@ impl ListItem for Node {
             self.metadata.managed_fields = None;
         }
         if let Some(status) = &mut self.status {
-            (status.images, status.capacity) = (None, None);
+            status.images = None;
+            status.capacity = None;
         }
     }
 }
@@ -47,7 +49,7 @@ impl ListItem for Value {
     }
 }
 
-/// It is trimmed before the next one is parsed.
+/// A list item that is trimmed before the next one is parsed.
 struct TrimmedItem<T>(T);
 
 impl<'de, T: ListItem> Deserialize<'de> for TrimmedItem<T> {
@@ -67,20 +69,20 @@ struct ListPage<T> {
 }
 
 impl KubeClient {
-    /// All objects at `path`, which may have a query.
+    /// Returns all objects at `path`, which may have a query.
     pub(super) async fn list<T: ListItem>(
         &self,
         what: &str,
         path: &str,
     ) -> Result<Vec<T>, KubeError> {
         let mut all = Vec::new();
-        self.visit_list(what, path, LONGEST, |one| all.push(one))
+        self.visit_list(what, path, LONGEST, |item| all.push(item))
             .await?;
         Ok(all)
     }
 
-    /// Gives `visit` each object once, also where a page is asked for again. All pages show the same moment.
-    /// `longest`: the limit for all pages together, in bytes.
+    /// Calls `visit` once for each object, even if a page is requested again. All pages show the
+    /// same moment. `longest` is the limit in bytes for all pages together.
     pub(super) async fn visit_list<T: ListItem>(
         &self,
         what: &str,
@@ -88,7 +90,8 @@ impl KubeClient {
         longest: usize,
         mut visit: impl FnMut(T),
     ) -> Result<(), KubeError> {
-        let (mut params, mut length) = (ListParams::default().limit(PAGE), 0);
+        let mut params = ListParams::default().limit(PAGE);
+        let mut length = 0;
         while length < longest {
             let (page, bytes) = self.call(what, || self.read_page(path, &params)).await?;
             length += bytes.max(LEAST);
@@ -100,13 +103,14 @@ impl KubeClient {
                 _ => return Ok(()),
             }
         }
+
         Err(KubeError::Refused(format!(
             "failed to {what}: the list is longer than {} MiB",
             longest >> 20
         )))
     }
 
-    /// With its length in bytes.
+    /// Reads one page, and returns it with its length in bytes.
     async fn read_page<T: ListItem>(
         &self,
         path: &str,
@@ -117,6 +121,7 @@ impl KubeClient {
         let paged = paged.map_err(kube::Error::BuildRequest)?;
         let request = http::Request::get(format!("{}&{query}", paged.uri())).body(Vec::new());
         let request = request.map_err(kube::Error::HttpError)?;
+
         let text = self.client.request_text(request).await?;
         let page = serde_json::from_str(&text).map_err(kube::Error::SerdeError)?;
         Ok((page, text.len()))
@@ -132,7 +137,8 @@ mod tests {
     use std::convert::Infallible;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    /// A stand-in for an API server: a real one can't be made to fail at one page. `answer` gets the query.
+    /// Returns a client of a fake API server, because a real one can't be made to fail at one page.
+    /// `answer` gets the query of each request.
     fn serve(answer: impl Fn(&str) -> (u16, Value) + Send + 'static) -> KubeClient {
         let server = tower::service_fn(move |request: Request<Body>| {
             let (code, body) = answer(request.uri().query().unwrap_or_default());
@@ -161,6 +167,7 @@ mod tests {
                 (503, status)
             }
         });
+
         let all = kube.list::<Value>("list", "/api/v1/pods?labelSelector=a");
         assert_eq!(all.await.expect("a list"), [1, 2, 3]);
     }

@@ -53,21 +53,21 @@ use tower::util::MapResponseLayer;
 
 /// Every API server's certificate has this name, because pods use it. So one kubeconfig works for all, whatever their addresses are.
 const NAME: &str = "kubernetes";
-/// Where API servers listen unless their flags say otherwise.
+/// The port on which API servers listen unless their flags say otherwise.
 pub const PORT: u16 = 6443;
-/// How long one request may take; the API server itself gives up after a minute.
+/// The timeout of one request. The API server itself gives up after a minute.
 const CALL: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(200);
 /// The timeout for reading a host's kubeconfig.
 const READ: Duration = Duration::from_secs(20);
 
-/// A cluster as its API servers show it.
+/// A client for the API servers of one cluster.
 #[derive(Clone)]
 pub struct KubeClient {
     client: Client,
-    /// It is `None` with a kubeconfig on the controller.
+    /// The dialer through the hosts, or `None` if the client connects directly.
     dialer: Option<FailoverDialer>,
-    /// What the client of the dialer was made of.
+    /// The configuration that `client` was built from, or `None` if the client connects directly.
     config: Option<Arc<Config>>,
     /// The CA certificates (DER) that verify the API servers.
     authorities: Arc<[Vec<u8>]>,
@@ -84,6 +84,7 @@ impl KubeClient {
         let ours = administrator.kubeconfig(&format!("https://127.0.0.1:{port}"));
         let parsed = Kubeconfig::from_yaml(ours.expose()).map_err(KubeError::config)?;
         let config = config(parsed).await?;
+
         let dialer = FailoverDialer::to_api_servers(accesses, port);
         let client = tunnel_connector::client(&dialer, &config).map_err(KubeError::config)?;
         let kube = Self {
@@ -137,7 +138,8 @@ impl KubeClient {
         Ok(kube)
     }
 
-    /// A client whose every call fails, for plans that are tested without a cluster. It needs a tokio runtime.
+    /// Returns a client whose every call fails, for plans that are tested without a cluster. It
+    /// needs a tokio runtime.
     pub fn without_server() -> Self {
         let refuse = tower::service_fn(|_: http::Request<kube::client::Body>| {
             let refused = std::io::Error::from(std::io::ErrorKind::NotConnected);
@@ -168,7 +170,7 @@ impl KubeClient {
         }
     }
 
-    /// The version of the API server that answers, like `v1.34.2`.
+    /// Returns the version of the API server that answers, like `v1.34.2`.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -195,7 +197,7 @@ impl KubeClient {
         self.text("/metrics").await
     }
 
-    /// Returns the answer of a path that has no object, such as `/livez`.
+    /// Returns the text at a path that is no object, such as `/livez`.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -220,7 +222,8 @@ impl KubeClient {
         none_if_missing(self.list(&describe_read(path), path).await).map(WrittenBy::new)
     }
 
-    /// [`Self::objects`] for a list that grows with the cluster: only a page is in memory at a time. An unknown kind has no objects.
+    /// Calls `visit` for each object of a list that grows with the cluster. Unlike
+    /// [`Self::objects`], it keeps only one page in memory. An unknown kind has no objects.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request. `visit` may have seen some of the objects then.
@@ -257,7 +260,9 @@ impl KubeClient {
         F: Future<Output = Result<T, kube::Error>>,
     {
         let mut tries = self.dialer.as_ref().map_or(1, FailoverDialer::len).max(2);
-        let (mut last, begin) = (None, Instant::now());
+        let mut last_error = None;
+        let begin = Instant::now();
+
         while tries > 0 {
             let error = match timeout(CALL, request()).await {
                 Ok(Ok(value)) => return Ok(value),
@@ -270,17 +275,19 @@ impl KubeClient {
             if error.is_final() {
                 return Err(error);
             }
+
             if error.asked_a_learner() && begin.elapsed() < CALL {
                 tokio::time::sleep(PAUSE).await;
             } else {
                 tries -= 1;
             }
-            last = Some(error);
+            last_error = Some(error);
             if let Some(dialer) = &self.dialer {
                 dialer.advance();
             }
         }
-        Err(last.unwrap_or(KubeError::NoWayIn { closed: Vec::new() }))
+
+        Err(last_error.unwrap_or(KubeError::NoWayIn { closed: Vec::new() }))
     }
 }
 

@@ -32,12 +32,12 @@ impl fmt::Display for NodeTaint {
     }
 }
 
-/// Who cordoned a node, and since when, if that is known.
+/// The origin of a cordon: who cordoned the node, and since when, if that is known.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCordon {
     pub by: String,
     pub since: Option<String>,
-    /// kopsrun cordoned the node.
+    /// True if kopsrun cordoned the node.
     pub ours: bool,
 }
 
@@ -51,7 +51,8 @@ impl fmt::Display for NodeCordon {
 }
 
 impl KubeClient {
-    /// Without most of their size: the list of images, the capacity, and the managed fields of a node that isn't cordoned.
+    /// Lists all nodes without their largest fields: the images, the capacity and, unless the node
+    /// is cordoned, the managed fields.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -59,7 +60,7 @@ impl KubeClient {
         self.list("list the nodes", "/api/v1/nodes").await
     }
 
-    /// Those of [`Self::nodes`] that are cordoned. The API server chooses them.
+    /// Like [`Self::nodes`], but lists only the cordoned nodes. The API server filters them.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -68,20 +69,20 @@ impl KubeClient {
         self.list("list the cordoned nodes", path).await
     }
 
-    /// The names of the nodes that have these labels, in `kubectl --selector`'s words.
+    /// Returns the names of the nodes that match a label selector, as for `kubectl --selector`.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn nodes_by_selector(&self, selector: &str) -> Result<Vec<String>, KubeError> {
         let api: Api<Node> = Api::all(self.client.clone());
-        let these = ListParams::default().labels(selector);
+        let params = ListParams::default().labels(selector);
         let what = format!("list the nodes with {selector}");
-        let list = self.call(&what, || api.list_metadata(&these)).await?;
+        let list = self.call(&what, || api.list_metadata(&params)).await?;
         let names = list.items.into_iter().filter_map(|node| node.metadata.name);
         Ok(names.collect())
     }
 
-    /// None: there is no such node.
+    /// Reads a node. Returns `None` if it doesn't exist.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -121,7 +122,8 @@ impl KubeClient {
         self.patch_node(&format!("label {node}"), node, patch).await
     }
 
-    /// Set an annotation that nobody else changes; `annotate` is for the others.
+    /// Sets an annotation that no other program changes. Use [`Self::annotate`] for one that has
+    /// several writers.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -136,7 +138,7 @@ impl KubeClient {
         self.patch_node(&what, node, patch).await
     }
 
-    /// Give the node exactly these taints, if it still is as it was when it was read.
+    /// Gives the node exactly these taints, if it is unchanged since it was read.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request. It also fails if the node has changed since it was read.
@@ -166,7 +168,8 @@ impl KubeClient {
     /// No API server answers, or it refuses the request. A missing node is no error.
     pub async fn delete_node(&self, node: &str) -> Result<(), KubeError> {
         let api: Api<Node> = Api::all(self.client.clone());
-        let (what, params) = (format!("delete the node {node}"), DeleteParams::default());
+        let what = format!("delete the node {node}");
+        let params = DeleteParams::default();
         ignore_missing(self.call(&what, || api.delete(node, &params)).await)
     }
 
@@ -177,15 +180,15 @@ impl KubeClient {
     pub async fn attached_volumes(&self, node: &str) -> Result<Vec<String>, KubeError> {
         let path = "/apis/storage.k8s.io/v1/volumeattachments";
         let mut volumes = Vec::new();
-        let keep_own = |one: WrittenBy<Tenant, Value>| {
-            let one = one.take_from_administrator();
-            if one["spec"]["nodeName"] == node {
-                let volume = one["spec"]["source"]["persistentVolumeName"].as_str();
-                let name = volume.or(one["metadata"]["name"].as_str());
+        let keep_if_on_node = |attachment: WrittenBy<Tenant, Value>| {
+            let attachment = attachment.take_from_administrator();
+            if attachment["spec"]["nodeName"] == node {
+                let volume = attachment["spec"]["source"]["persistentVolumeName"].as_str();
+                let name = volume.or(attachment["metadata"]["name"].as_str());
                 volumes.push(name.unwrap_or_default().to_owned());
             }
         };
-        self.for_each_object(path, keep_own).await?;
+        self.for_each_object(path, keep_if_on_node).await?;
         Ok(volumes)
     }
 
@@ -198,22 +201,23 @@ impl KubeClient {
         Ok(renewed.map(|time| time.to_string()))
     }
 
-    /// Storage drivers that are registered on the node.
+    /// Returns the names of the CSI drivers that are registered on the node.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn drivers(&self, node: &str) -> Result<Vec<String>, KubeError> {
         let api: Api<CSINode> = Api::all(self.client.clone());
         let what = format!("read the CSI drivers of {node}");
-        let found = self.call(&what, || api.get_opt(node)).await?;
-        let drivers = found.into_iter().flat_map(|node| node.spec.drivers);
+        let csi_node = self.call(&what, || api.get_opt(node)).await?;
+        let drivers = csi_node.into_iter().flat_map(|node| node.spec.drivers);
         Ok(drivers.map(|driver| driver.name).collect())
     }
 }
 
 static NO_ENTRIES: BTreeMap<String, String> = BTreeMap::new();
 
-/// Only an administrator can write those that begin with `node-role.kubernetes.io/`.
+/// Returns the node's labels. Only an administrator can write those that begin with
+/// `node-role.kubernetes.io/`.
 pub fn labels(node: &Node) -> WrittenBy<Kubelet, &BTreeMap<String, String>> {
     WrittenBy::new(node.metadata.labels.as_ref().unwrap_or(&NO_ENTRIES))
 }
@@ -222,7 +226,7 @@ pub fn annotations(node: &Node) -> WrittenBy<Kubelet, &BTreeMap<String, String>>
     WrittenBy::new(node.metadata.annotations.as_ref().unwrap_or(&NO_ENTRIES))
 }
 
-/// A kubelet can set it once, if nobody else has.
+/// Returns the node's provider ID. A kubelet can set it once, if nobody else has.
 pub fn provider_id(node: &Node) -> WrittenBy<Kubelet, Option<&str>> {
     WrittenBy::new(
         node.spec
@@ -254,33 +258,34 @@ fn read_status<'a, T>(
     WrittenBy::new(node.status.as_ref().and_then(field))
 }
 
-/// The version of the node's kubelet, like `v1.34.2`.
+/// Returns the version of the node's kubelet, like `v1.34.2`.
 pub fn kubelet_version(node: &Node) -> WrittenBy<Kubelet, &str> {
     system_info(node).map(|info| info.map_or("", |info| info.kubelet_version.as_str()))
 }
 
-/// The id of the machine that the node was last seen on (`/etc/machine-id`).
+/// Returns the id (`/etc/machine-id`) of the machine that the node was last seen on, or `None` if
+/// the kubelet has reported none.
 pub fn machine_id(node: &Node) -> WrittenBy<Kubelet, Option<&str>> {
     system_info(node).map(|info| Some(info?.machine_id.as_str()).filter(|id| !id.is_empty()))
 }
 
-/// Whether the node was last seen on the machine with this id, as far as it is known.
+/// Returns true if the node was last seen on the machine with this id, or reports no machine id.
 pub fn is_on(node: &Node, machine: &str) -> bool {
     machine_id(node)
         .take_to_confirm()
         .is_none_or(|id| id == machine)
 }
 
-/// The taints that a node has now. Only an administrator can change them.
+/// Returns the node's taints. Only an administrator can change them.
 pub fn taints(node: &Node) -> Vec<NodeTaint> {
     let spec = node.spec.as_ref();
     let taints = spec.and_then(|s| s.taints.as_deref()).unwrap_or_default();
-    let own = |taint: &k8s_openapi::api::core::v1::Taint| NodeTaint {
+    let convert = |taint: &k8s_openapi::api::core::v1::Taint| NodeTaint {
         key: taint.key.clone(),
         value: taint.value.clone().unwrap_or_default(),
         effect: taint.effect.clone(),
     };
-    taints.iter().map(own).collect()
+    taints.iter().map(convert).collect()
 }
 
 /// Returns the status of the node's Ready condition: `True`, `False`, or `Unknown` if its kubelet doesn't report.
@@ -296,7 +301,7 @@ pub fn is_ready(node: &Node) -> bool {
     ready(node) == "True"
 }
 
-/// Kubernetes hasn't heard of the kubelet for a while.
+/// Returns true if Kubernetes has had no report from the node's kubelet for a while.
 pub fn is_unreachable(node: &Node) -> bool {
     ready(node) == "Unknown"
 }
@@ -306,8 +311,9 @@ pub fn cordoned_by(node: &Node) -> Option<NodeCordon> {
     if node.spec.as_ref()?.unschedulable != Some(true) {
         return None;
     }
-    let wrote = cordon_entry(node);
-    let manager = wrote.and_then(|entry| entry.manager.clone());
+
+    let entry = cordon_entry(node);
+    let manager = entry.and_then(|entry| entry.manager.clone());
     let since = cordoned_at(node).map(|time| time.strftime("%F %T UTC").to_string());
     let note = annotations(node).take_for_own_node().get(CORDON);
     let ours = note.is_some() && manager.as_deref().is_none_or(|m| m == MANAGER);
@@ -319,21 +325,16 @@ pub fn cordoned_by(node: &Node) -> Option<NodeCordon> {
     Some(NodeCordon { by, since, ours })
 }
 
-/// Returns when the node was cordoned, by the API server's clock, in whole seconds.
+/// Returns when the node was cordoned, by the API server's clock, in whole seconds. Returns `None`
+/// if the node is schedulable or the time is unknown.
 pub fn cordoned_at(node: &Node) -> Option<jiff::Timestamp> {
-    Some(
-        cordon_entry(node)
-            .filter(|_| {
-                node.spec
-                    .as_ref()
-                    .is_some_and(|spec| spec.unschedulable == Some(true))
-            })?
-            .time
-            .as_ref()?
-            .0,
-    )
+    if node.spec.as_ref()?.unschedulable != Some(true) {
+        return None;
+    }
+    Some(cordon_entry(node)?.time.as_ref()?.0)
 }
 
+/// Returns the newest entry of the managed fields that covers `spec.unschedulable`.
 fn cordon_entry(node: &Node) -> Option<&ManagedFieldsEntry> {
     // The API server notes for each field who set it, and when.
     let managers = node.metadata.managed_fields.iter().flatten();

@@ -8,7 +8,8 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 
 impl KubeClient {
-    /// Write an annotation, or take it away, if the node still is as it was when it was read.
+    /// Sets an annotation, or removes it if `value` is `None`, provided that the node is unchanged
+    /// since it was read.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request. A conflict is no error: see [`WriteResult`].
@@ -24,7 +25,7 @@ impl KubeClient {
             field_manager: Some(MANAGER.to_owned()),
             ..PatchParams::default()
         };
-        // A new node of the same name has another version too.
+        // A new node with the same name also has another `resourceVersion`.
         let patch = Patch::Merge(json!({ "metadata": {
             "resourceVersion": node.metadata.resource_version,
             "annotations": { key: value },

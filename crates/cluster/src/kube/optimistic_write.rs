@@ -2,10 +2,10 @@
 
 use super::KubeError;
 
-/// The result of such a write.
+/// The result of a write that requires the object to be unchanged.
 #[derive(Debug, Clone, PartialEq)]
 pub enum WriteResult<T> {
-    /// The object as it is now.
+    /// The write succeeded. The value is the object as it is now.
     Done(T),
     /// Another writer was faster, or the object is missing or already exists. After a lost response, the write may still have succeeded, so
     /// read the object again.

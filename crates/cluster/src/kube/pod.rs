@@ -9,16 +9,16 @@ use kube::api::{Api, DeleteParams, EvictParams, ListParams, WatchParams};
 use kube::core::{ResourceExt, Selector, SelectorExt};
 use serde::Deserialize;
 
-/// What the API server said to an eviction.
+/// The API server's answer to an eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EvictionResult {
-    /// The pod is ending, or gone.
+    /// The pod is terminating, or gone.
     Yes,
     /// A PDB forbids the eviction now.
     NotNow(String),
 }
 
-/// Which pods were listed, and at what moment.
+/// The selectors and the `resourceVersion` of a pod list, from which a watch continues.
 #[derive(Debug, Clone, Default)]
 pub struct PodListVersion {
     params: WatchParams,
@@ -69,7 +69,8 @@ impl DisruptionBudget {
 }
 
 impl KubeClient {
-    /// Gives `visit` each pod of a namespace, or of all. Only a page of them is in memory at a time.
+    /// Calls `visit` for each pod of a namespace, or of all namespaces if that is `None`. Only one
+    /// page of pods is in memory at a time.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request. `visit` may have seen some of the pods then.
@@ -85,7 +86,7 @@ impl KubeClient {
             .await
     }
 
-    /// The pods of a node, in all namespaces, that `selector` chooses.
+    /// Lists the pods of a node, in all namespaces, that match the label selector.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -97,7 +98,7 @@ impl KubeClient {
         Ok(self.pods_with_version(node, selector).await?.0)
     }
 
-    /// [`Self::pods_on`], and what [`Self::watch_pods`] needs.
+    /// Like [`Self::pods_on`], but also returns the version that [`Self::watch_pods`] needs.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -108,9 +109,10 @@ impl KubeClient {
     ) -> Result<(WrittenBy<Tenant, Vec<Pod>>, PodListVersion), KubeError> {
         let api: Api<Pod> = Api::all(self.client.clone());
         let fields = format!("spec.nodeName={node}");
-        let here = ListParams::default().fields(&fields).labels(selector);
-        let mut list = self.call("list pods", || api.list(&here)).await?;
+        let params = ListParams::default().fields(&fields).labels(selector);
+        let mut list = self.call("list pods", || api.list(&params)).await?;
         list.items.iter_mut().for_each(ListItem::trim);
+
         let version = PodListVersion {
             params: WatchParams::default()
                 .fields(&fields)
@@ -121,8 +123,8 @@ impl KubeClient {
         Ok((WrittenBy::new(list.items), version))
     }
 
-    /// Ends when the list may be out of date: one of its pods has changed, another has come, or the watch has failed.
-    /// A dead connection looks like silence, so the caller sets a time limit.
+    /// Waits until the list may be out of date: one of its pods has changed, a pod was added, or
+    /// the watch has failed. A dead connection goes unnoticed, so the caller sets a timeout.
     pub async fn watch_pods(&self, since: &PodListVersion) {
         let api: Api<Pod> = Api::all(self.client.clone());
         if let Ok(events) = api.watch(&since.params, &since.resource_version).await {
@@ -135,7 +137,7 @@ impl KubeClient {
     /// # Errors
     /// No API server answers, or admission rejects the pod.
     pub async fn admit_pod(&self, pod: &Pod) -> Result<(), KubeError> {
-        let api: Api<Pod> = Api::namespaced(self.client.clone(), place(pod).0);
+        let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace_and_name(pod).0);
         let params = kube::api::PostParams {
             dry_run: true,
             field_manager: None,
@@ -149,33 +151,32 @@ impl KubeClient {
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn create_pod(&self, pod: &Pod) -> Result<(), KubeError> {
-        let (namespace, name) = place(pod);
+        let (namespace, name) = namespace_and_name(pod);
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
-        let (what, params) = (
-            format!("create the pod {namespace}/{name}"),
-            kube::api::PostParams::default(),
-        );
+        let what = format!("create the pod {namespace}/{name}");
+        let params = kube::api::PostParams::default();
         super::made_once(self.call(&what, || api.create(&params, pod)).await)
     }
 
-    /// The pods in kube-system that `selector` chooses.
+    /// Lists the pods in kube-system that match the label selector.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn system_pods(&self, selector: &str) -> Result<Vec<Pod>, KubeError> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), "kube-system");
-        let these = ListParams::default().labels(selector);
-        Ok(self.call("list pods", || api.list(&these)).await?.items)
+        let params = ListParams::default().labels(selector);
+        Ok(self.call("list pods", || api.list(&params)).await?.items)
     }
 
     /// Evicts a pod, if its PDBs allow it. `grace` overrides the pod's grace period, in seconds.
     ///
-    /// The request names no version of the policy API, so that each API server (from 1.20 on) takes it for its own.
+    /// The request names no version of the policy API, so that each API server (from 1.20 on) reads
+    /// it as its own version.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request. An eviction that a PDB forbids is no error: see [`EvictionResult`].
     pub async fn evict(&self, pod: &Pod, grace: Option<u32>) -> Result<EvictionResult, KubeError> {
-        let (namespace, name) = place(pod);
+        let (namespace, name) = namespace_and_name(pod);
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
         let params = EvictParams {
             delete_options: Some(DeleteParams {
@@ -188,6 +189,7 @@ impl KubeClient {
             }),
             ..EvictParams::default()
         };
+
         let what = format!("evict {namespace}/{name}");
         match self.call(&what, || api.evict(name, &params)).await {
             Ok(_) => Ok(EvictionResult::Yes),
@@ -218,7 +220,7 @@ impl KubeClient {
     /// # Errors
     /// No API server answers, or it refuses the request. A missing pod is no error.
     pub async fn forget(&self, pod: &Pod) -> Result<(), KubeError> {
-        let (namespace, name) = place(pod);
+        let (namespace, name) = namespace_and_name(pod);
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
         let params = DeleteParams {
             grace_period_seconds: Some(0),
@@ -228,6 +230,7 @@ impl KubeClient {
             }),
             ..DeleteParams::default()
         };
+
         let what = format!("delete the pod {namespace}/{name}");
         match self.call(&what, || api.delete(name, &params)).await {
             // A new pod has the name by now, such as a StatefulSet's pod on another node.
@@ -236,7 +239,7 @@ impl KubeClient {
         }
     }
 
-    /// All budgets of the cluster: `policy/v1` since 1.21, `policy/v1beta1` before.
+    /// Lists all PDBs of the cluster, from `policy/v1` since 1.21 and from `policy/v1beta1` before.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request. It also fails if a PDB can't be parsed.
@@ -252,7 +255,7 @@ impl KubeClient {
     }
 }
 
-/// Its containers run and their probes succeed.
+/// Returns true if the pod is Ready: its containers run and their probes succeed.
 pub fn pod_is_ready(pod: &Pod) -> bool {
     let conditions = pod
         .status
@@ -262,12 +265,13 @@ pub fn pod_is_ready(pod: &Pod) -> bool {
     ready.any(|c| c.status == "True")
 }
 
-/// 429 means that a PDB forbids it, and 409 that the pod has just changed. A pod with two PDBs gives 500.
+/// Returns true if this answer means "not now". 429 means that a PDB forbids the eviction, and 409
+/// that the pod has just changed. A pod with two PDBs gives 500.
 fn is_eviction_blocked(code: u16, message: &str) -> bool {
     matches!(code, 409 | 429) || code == 500 && message.contains("PodDisruptionBudget")
 }
 
-fn place(pod: &Pod) -> (&str, &str) {
+fn namespace_and_name(pod: &Pod) -> (&str, &str) {
     let meta = &pod.metadata;
     (
         meta.namespace.as_deref().unwrap_or("default"),
@@ -275,7 +279,7 @@ fn place(pod: &Pod) -> (&str, &str) {
     )
 }
 
-/// The node that has the pod.
+/// Returns the node that the pod is bound to, or `None` if it isn't scheduled.
 pub fn node_of(pod: &Pod) -> Option<&str> {
     pod.spec.as_ref()?.node_name.as_deref()
 }
@@ -301,7 +305,7 @@ mod tests {
     use kube::client::Body;
     use std::convert::Infallible;
 
-    /// KubeKey drains with `--disable-eviction`: it deletes pods, and no budget is asked.
+    /// KubeKey drains with `--disable-eviction`, which deletes pods without regard to their PDBs.
     #[tokio::test]
     async fn kubekey_deletes_pods_past_their_budgets() {
         let server = tower::service_fn(|request: Request<Body>| async move {
@@ -319,12 +323,14 @@ mod tests {
                     .expect("an answer"),
             )
         });
+
         let kube = KubeClient {
             client: Client::new(server, "default"),
             dialer: None,
             config: None,
             authorities: Vec::new().into(),
         };
+
         let pod =
             serde_json::json!({ "metadata": { "name": "web-1", "namespace": "shop", "uid": "1" } });
         let pod: Pod = serde_json::from_value(pod).expect("a pod");

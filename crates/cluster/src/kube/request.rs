@@ -1,4 +1,4 @@
-//! Requests about objects of any kind, and in the name of others than the administrator.
+//! Requests for objects of any kind, and requests with other credentials than the administrator's.
 
 use super::{KubeClient, KubeError, tunnel_connector};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -7,7 +7,7 @@ use http::header::CONTENT_TYPE;
 use kopsrun_safe_types::secret::Secret;
 use serde_json::{Value, json};
 
-/// Who asks an API server.
+/// The credentials with which a client authenticates to an API server.
 #[derive(Clone)]
 pub enum KubeIdentity {
     Anonymous,
@@ -17,7 +17,7 @@ pub enum KubeIdentity {
 }
 
 impl KubeClient {
-    /// A client of the same API servers with other credentials. It sends no request yet.
+    /// Returns a client of the same API servers with other credentials. It sends no request yet.
     ///
     /// # Errors
     /// This client was not made by [`Self::open`], or the certificate can't be used.
@@ -26,6 +26,7 @@ impl KubeClient {
             let why = "other credentials work only through a host";
             return Err(KubeError::Config(why.to_owned()));
         };
+
         let user = match identity {
             KubeIdentity::Anonymous => json!({}),
             KubeIdentity::Token(token) => json!({ "token": token.expose() }),
@@ -34,6 +35,7 @@ impl KubeClient {
                 "client-key-data": STANDARD.encode(key.expose()),
             }),
         };
+
         let mut config = kube::Config::clone(config);
         config.auth_info = serde_json::from_value(user).map_err(KubeError::config)?;
         Ok(Self {
@@ -42,7 +44,8 @@ impl KubeClient {
         })
     }
 
-    /// Sends `body` to a path, and returns the answer. A PATCH is a merge patch. `what` follows the words "failed to".
+    /// Sends `body` to a path, and returns the response. A PATCH is a merge patch. In an error
+    /// message, `what` follows the words "failed to".
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -58,8 +61,9 @@ impl KubeClient {
         };
         let answer = self.call(what, || async {
             let request = http::Request::builder().method(method.clone()).uri(path);
-            let request =
-                (request.header(CONTENT_TYPE, format)).body(body.to_string().into_bytes());
+            let request = request
+                .header(CONTENT_TYPE, format)
+                .body(body.to_string().into_bytes());
             let request = request.map_err(kube::Error::HttpError)?;
             self.client.request(request).await
         });

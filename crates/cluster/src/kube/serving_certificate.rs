@@ -1,4 +1,5 @@
-//! The certificate of a kubelet's own port. Kubernetes never approves it by itself, because it can't know a node's addresses.
+//! Approves the serving certificates of kubelets. Kubernetes never approves them by itself, because
+//! it can't know a node's addresses.
 //! <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-tls-bootstrapping/#client-and-serving-certificates>
 
 use super::{KubeClient, KubeError};
@@ -23,10 +24,8 @@ impl KubeClient {
     ) -> Result<(), KubeError> {
         let api: Api<CertificateSigningRequest> = Api::all(self.client.clone());
         let serving = ListParams::default().fields("spec.signerName=kubernetes.io/kubelet-serving");
-        let (what, user) = (
-            format!("approve the serving certificate of {node}"),
-            format!("system:node:{node}"),
-        );
+        let what = format!("approve the serving certificate of {node}");
+        let user = format!("system:node:{node}");
 
         let mut result = Ok(());
         for request in self.call(&what, || api.list(&serving)).await? {
@@ -37,12 +36,14 @@ impl KubeClient {
             {
                 continue;
             }
+
             let name = request.metadata.name.unwrap_or_default();
-            if let Some(why) = why_refused(&request.spec.request.0, (node, &user), known) {
+            if let Some(why) = why_refused(&request.spec.request.0, node, &user, known) {
                 let why = format!("the certificate request {name} {why}");
                 result = Err(KubeError::Refused(why));
                 continue;
             }
+
             let approved = Patch::Merge(json!({
                 "metadata": { "resourceVersion": request.metadata.resource_version },
                 "status": { "conditions": [{ "type": "Approved", "status": "True", "reason": "kopsrun" }] },
@@ -55,7 +56,8 @@ impl KubeClient {
     }
 }
 
-fn why_refused(request: &[u8], (node, user): (&str, &str), known: &[String]) -> Option<String> {
+/// Returns why the request must not be approved, or `None` if it asks only for `known` names.
+fn why_refused(request: &[u8], node: &str, user: &str, known: &[String]) -> Option<String> {
     let Some(asked) = names(request, user) else {
         return Some("is not a standard serving certificate request for this kubelet".to_owned());
     };
@@ -65,7 +67,8 @@ fn why_refused(request: &[u8], (node, user): (&str, &str), known: &[String]) -> 
     ))
 }
 
-/// The names that a request of this user asks for. None also where the cluster might read it otherwise than we do.
+/// Returns the names and addresses that a request of this user asks for. Returns `None` if it is no
+/// standard serving request of that user, or if the cluster might parse it differently.
 fn names(text: &[u8], user: &str) -> Option<Vec<String>> {
     let (_, pem) = parse_x509_pem(text).ok()?;
     let (_, request) = X509CertificationRequest::from_der(&pem.contents).ok()?;
@@ -77,10 +80,11 @@ fn names(text: &[u8], user: &str) -> Option<Vec<String>> {
             .iter_common_name()
             .map(|name| name.as_str().ok())
             .eq([Some(user)]);
-    let extensions: Vec<_> = request
-        .requested_extensions()
-        .filter(|_| is_plain)?
-        .collect();
+    if !is_plain {
+        return None;
+    }
+
+    let extensions: Vec<_> = request.requested_extensions()?.collect();
     let [ParsedExtension::SubjectAlternativeName(asked)] = extensions[..] else {
         return None;
     };
@@ -113,7 +117,8 @@ mod tests {
             .serialize_request(&rcgen::KeyPair::generate().expect("a key"))
             .expect("a request");
         let text = encode_pem("CERTIFICATE REQUEST", request.der());
-        let why = |known| why_refused(text.as_bytes(), ("node7", "system:node:node7"), known);
+
+        let why = |known| why_refused(text.as_bytes(), "node7", "system:node:node7", known);
         assert_eq!(why(&asked), None);
         assert!(why(&asked[..2]).is_some_and(|why| why.starts_with("asks for kubernetes")));
         assert_eq!(names(text.as_bytes(), "system:node:node7"), Some(asked));

@@ -31,6 +31,7 @@ impl KubeClient {
         role: &str,
     ) -> Result<TemporaryAccount, KubeError> {
         self.clean_up().await?;
+
         let name = format!("kopsrun-visitor-{:08x}", rand::rng().random::<u32>());
         let metadata = ObjectMeta {
             name: Some(name.clone()),
@@ -55,8 +56,10 @@ impl KubeClient {
                 ..Subject::default()
             }]),
         };
+
         let params = PostParams::default();
-        let (accounts, bindings) = (self.accounts(), self.bindings());
+        let accounts = self.accounts();
+        let bindings = self.bindings();
         made_once(
             self.call("create a ServiceAccount", || {
                 accounts.create(&params, &account)
@@ -69,6 +72,7 @@ impl KubeClient {
             })
             .await,
         )?;
+
         let request = TokenRequest {
             spec: TokenRequestSpec {
                 expiration_seconds: Some(LASTS.as_secs()),
@@ -99,12 +103,15 @@ impl KubeClient {
 
     /// Deletes the accounts that killed sessions have left, once their tokens have expired.
     async fn clean_up(&self) -> Result<(), KubeError> {
-        let (accounts, ours) = (self.accounts(), ListParams::default().labels(LABEL));
-        let left = self.call("list temporary ServiceAccounts", || accounts.list(&ours));
-        for account in left.await?.items {
-            let made = account.metadata.creation_timestamp.map(|time| time.0);
-            let over = made.is_none_or(|made| Timestamp::now().duration_since(made) > LASTS);
-            if let (true, Some(name)) = (over, account.metadata.name) {
+        let accounts = self.accounts();
+        let params = ListParams::default().labels(LABEL);
+        let list = self.call("list temporary ServiceAccounts", || accounts.list(&params));
+
+        for account in list.await?.items {
+            let created = account.metadata.creation_timestamp.map(|time| time.0);
+            let is_expired =
+                created.is_none_or(|created| Timestamp::now().duration_since(created) > LASTS);
+            if is_expired && let Some(name) = account.metadata.name {
                 self.forget_account(&name).await?;
             }
         }
@@ -113,7 +120,9 @@ impl KubeClient {
 
     async fn forget_account(&self, name: &str) -> Result<(), KubeError> {
         let params = DeleteParams::default();
-        let (accounts, bindings) = (self.accounts(), self.bindings());
+        let accounts = self.accounts();
+        let bindings = self.bindings();
+
         let binding = self.call("delete a ClusterRoleBinding", || {
             bindings.delete(name, &params)
         });
@@ -130,7 +139,7 @@ impl KubeClient {
         Api::all(self.client.clone())
     }
 
-    /// All services of the cluster.
+    /// Lists all Services of the cluster.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -141,7 +150,7 @@ impl KubeClient {
         Ok(WrittenBy::new(list.items))
     }
 
-    /// Returns addresses and ports of the service's ready pods.
+    /// Returns the address and port of one ready pod for each subset of the Service's endpoints.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -152,8 +161,8 @@ impl KubeClient {
     ) -> Result<Vec<(String, u16)>, KubeError> {
         let api: Api<Endpoints> = Api::namespaced(self.client.clone(), namespace);
         let what = format!("read the endpoints of {namespace}/{service}");
-        let found = self.call(&what, || api.get_opt(service)).await?;
-        let subsets = found
+        let endpoints = self.call(&what, || api.get_opt(service)).await?;
+        let subsets = endpoints
             .into_iter()
             .flat_map(|e| e.subsets.unwrap_or_default());
         Ok(subsets

@@ -28,8 +28,9 @@ pub(super) fn client(dialer: &FailoverDialer, config: &Config) -> Result<Client,
     Ok(Client::new(service, config.default_namespace.clone()))
 }
 
-/// hyper keeps idle connections by the port of the URL, which the dialer doesn't look at. With one port, a request that is repeated
-/// would take the next idle connection to the API server that has just failed.
+/// Gives the URL a port that changes with every failover. hyper pools idle connections by the URL's
+/// port, which the dialer ignores. With a fixed port, a repeated request would take the next idle
+/// connection to the API server that has just failed.
 fn with_pool_of_turn(mut request: http::Request<Body>, turn: usize) -> http::Request<Body> {
     let mut parts = request.uri().clone().into_parts();
     parts.authority = format!("127.0.0.1:{}", 1024 + turn % 60_000).parse().ok();
@@ -57,7 +58,7 @@ impl Service<http::Uri> for TunnelConnector {
     }
 }
 
-/// A tunnel as hyper wants its connections.
+/// A tunnel with the traits that hyper needs of a connection.
 struct TunnelStream(HostTunnel);
 
 impl Connection for TunnelStream {

@@ -1,17 +1,21 @@
-//! Who can write what kopsrun reads from Kubernetes. A field is only as trustworthy as whoever can write it.
+//! Marks values from Kubernetes with who can write them. A field is only as trustworthy as its
+//! writers.
 //!
-//! What only an administrator can write is a plain value, and may order an action. All else comes as [`WrittenBy`], whose methods are the
-//! uses that are allowed. A reader for whom none of them fits needs another source. docs/security.md lists the fields.
+//! A value that only an administrator can write is a plain value, and may trigger an action. Every
+//! other value comes as [`WrittenBy`], whose methods are the allowed uses. Code for which none of
+//! them fits needs another source. docs/security.md lists the fields.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::Resource;
 use std::marker::PhantomData;
 
-/// Root on a node. With the kubelet's credentials he can write that Node's status, annotations, cordon and most labels.
+/// Root on a node, who can use the kubelet's credentials to write that Node's status, annotations,
+/// cordon and most labels.
 #[derive(Debug, Clone, Copy)]
 pub struct Kubelet;
 
-/// Whoever has a namespace. He can write every field of the objects in it, also names, labels, owners and priority classes.
+/// The owner of a namespace, who can write every field of the objects in it, including names,
+/// labels, owners and priority classes.
 #[derive(Debug, Clone, Copy)]
 pub struct Tenant;
 
@@ -29,58 +33,62 @@ impl<W, T> WrittenBy<W, T> {
         WrittenBy::new(change(self.0))
     }
 
-    /// For people to read. Nothing is decided by it.
+    /// Returns the value for display only. No decision may depend on it.
     pub fn take_to_show(self) -> T {
         self.0
     }
 
-    /// To refuse or to wait. The message has to name the object, and the operator needs a way past.
+    /// Returns the value as a reason to refuse or to wait. The message has to name the object, and
+    /// the operator needs a way to continue anyway.
     pub fn take_to_hold_up(self) -> T {
         self.0
     }
 
-    /// It counts only together with a source that this writer doesn't control.
+    /// Returns the value for a check that also uses a source which this writer doesn't control.
     pub fn take_to_confirm(self) -> T {
         self.0
     }
 
-    /// An administrator has written it, because of its kind, its namespace or its key, or because the node is a control-plane node.
+    /// Returns a value that an administrator must have written, because of its kind, its namespace
+    /// or its key, or because the node is a control-plane node.
     pub fn take_from_administrator(self) -> T {
         self.0
     }
 }
 
 impl<T> WrittenBy<Kubelet, T> {
-    /// It decides only what happens to that node, or to its successor.
+    /// Returns the value for a decision that affects only that node, or the node that replaces it.
     pub fn take_for_own_node(self) -> T {
         self.0
     }
 }
 
 impl<T> WrittenBy<Tenant, T> {
-    /// It decides only what happens to that object.
+    /// Returns the value for a decision that affects only that object.
     pub fn take_for_own_object(self) -> T {
         self.0
     }
 }
 
 impl<T: Resource> WrittenBy<Tenant, Vec<T>> {
-    /// The objects in these namespaces, which have to be an administrator's.
+    /// Returns the objects in these namespaces, which have to belong to an administrator.
     pub fn keep_namespaces(self, namespaces: &[&str]) -> Vec<T> {
         let mut objects = self.0;
-        objects.retain(|one| {
-            one.meta()
+        objects.retain(|object| {
+            object
+                .meta()
                 .namespace
                 .as_deref()
-                .is_some_and(|own| namespaces.contains(&own))
+                .is_some_and(|namespace| namespaces.contains(&namespace))
         });
         objects
     }
 }
 
 impl WrittenBy<Tenant, Vec<Pod>> {
-    /// The pods in `kube-system`, and those that reach into their node. Whoever may create one of those is no mere tenant: the baseline of
-    /// <https://kubernetes.io/docs/concepts/security/pod-security-standards/> forbids them.
+    /// Returns the pods in `kube-system`, and those with access to their node. An ordinary tenant
+    /// can't create the latter, because the baseline standard forbids them:
+    /// <https://kubernetes.io/docs/concepts/security/pod-security-standards/>
     pub fn keep_system_pods(self) -> Vec<Pod> {
         let mut pods = self.0;
         pods.retain(|pod| {
@@ -90,12 +98,13 @@ impl WrittenBy<Tenant, Vec<Pod>> {
     }
 }
 
+/// Returns true if the pod uses the host's network, processes or paths, or is privileged.
 fn reaches_host(pod: &Pod) -> bool {
     pod.spec.as_ref().is_some_and(|spec| {
         let mut contexts = spec
             .containers
             .iter()
-            .filter_map(|one| one.security_context.as_ref());
+            .filter_map(|container| container.security_context.as_ref());
         spec.host_network == Some(true)
             || spec.host_pid == Some(true)
             || spec

@@ -1,31 +1,35 @@
-//! How a component is started, out of its static pod or its systemd unit. All of it is a host's text. Pure.
+//! Parses a component's command and settings from its static pod or its systemd unit, without I/O.
+//! All input is untrusted text from a host.
 
 use kopsrun_language::yaml::{self, YamlNode};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-/// How a component is started.
+/// The command, environment and mounts with which a component is started.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ComponentConfig {
     /// The image, if the component runs in a container.
     pub image: Option<String>,
-    /// The program's path, as the component sees it. None: the command doesn't start that program as a server.
+    /// The program's path, as the component sees it, or `None` if the command doesn't start that
+    /// program as a server.
     pub program: Option<String>,
-    /// Names without the leading dashes, in their order. A flag without a value has `true`.
+    /// The flags in their order, as names without the leading dashes, and values. A flag without a
+    /// value has `true`.
     pub flags: Vec<(String, String)>,
-    /// The variables that it gets.
+    /// The environment variables.
     pub environment: BTreeMap<String, String>,
-    /// The name of its container, in its pod or in Docker.
+    /// The name of the container, in the pod or in Docker.
     pub container: Option<String>,
     /// The working directory, from which relative paths start.
     pub directory: String,
     /// The mounts of a container or unit: each path inside, and its path on the host if it has one.
+    /// It is `None` if the component sees the host's own paths.
     pub mounts: Option<Vec<(String, Option<String>)>>,
 }
 
 impl ComponentConfig {
-    /// Returns where an API server with these flags listens, as its own host reaches it.
+    /// Returns the address and port at which an API server with these flags is reached on its host.
     pub fn listen_address(&self) -> (String, u16) {
         let address = self
             .flag("bind-address")
@@ -43,7 +47,8 @@ impl ComponentConfig {
         found.map(|(_, value)| value.as_str())
     }
 
-    /// Where the host has a file that the component sees at `path`.
+    /// Returns the host's path of a file that the component sees at `path`, or `None` if the file
+    /// is not mounted from the host.
     pub fn host_path(&self, path: &str) -> Option<String> {
         let Some(mounts) = &self.mounts else {
             return Some(path.to_owned());
@@ -66,10 +71,12 @@ impl ComponentConfig {
         let containers = items(spec, "containers");
         let is_named = |container: &&YamlNode| text(container, "name") == Some(program);
         let container = containers.iter().find(is_named).or(containers.first())?;
+
         let variables: Vec<(&str, &str)> = items(container, "env")
             .iter()
             .filter_map(|entry| Some((text(entry, "name")?, text(entry, "value")?)))
             .collect();
+
         let mut words = Vec::new();
         let written = items(container, "command").iter();
         for word in written
@@ -77,14 +84,15 @@ impl ComponentConfig {
             .filter_map(YamlNode::as_str)
         {
             let lookup = |name: &str| Some(variables.iter().rfind(|(known, _)| *known == name)?.1);
-            let word = expand(word, ("$(", ')'), lookup);
-            // `sh -c 'exec kube-apiserver --flag'`
+            let word = expand(word, "$(", ')', lookup);
+            // One word may hold a whole command, as in `sh -c 'exec kube-apiserver --flag'`.
             if !word.starts_with('-') && word.contains(" --") {
                 words.extend(split_words(&word));
             } else {
                 words.push(word);
             }
         }
+
         let mounts = items(container, "volumeMounts").iter().filter_map(|mount| {
             let mut volumes = items(spec, "volumes").iter();
             let volume = volumes.find(|volume| text(volume, "name") == text(mount, "name"));
@@ -95,6 +103,7 @@ impl ComponentConfig {
             });
             Some((text(mount, "mountPath")?.to_owned(), outside))
         });
+
         Some(Self {
             image: text(container, "image").map(str::to_owned),
             program: find_program(&words, program),
@@ -109,7 +118,8 @@ impl ComponentConfig {
         })
     }
 
-    /// `unit` is the unit followed by its drop-ins; `environment` are the contents of its environment files.
+    /// Reads a systemd unit. `unit` is its text followed by its drop-ins, and `environment` has the
+    /// contents of its environment files. Returns `None` if it has no usable `ExecStart`.
     pub fn from_unit(unit: &str, environment: &[String], program: &str) -> Option<Self> {
         let (words, variables) = expand_unit(unit, environment)?;
         Some(Self::from_words(&words, variables, unit, program))
@@ -133,7 +143,8 @@ impl ComponentConfig {
     }
 }
 
-/// `BindPaths=SOURCE:DESTINATION` of systemd.exec(5). All other paths are the host's.
+/// Returns the mounts from `BindPaths=SOURCE:DESTINATION` and `BindReadOnlyPaths` of
+/// systemd.exec(5), or `None` if there are none. All other paths are the host's.
 fn list_bind_mounts(unit: &str) -> Option<Vec<(String, Option<String>)>> {
     let lists = ["BindPaths", "BindReadOnlyPaths"]
         .map(|name| unit_values(unit, name))
@@ -162,7 +173,8 @@ pub(super) fn expand_specifiers(unit: &str, name: &str) -> String {
         })
 }
 
-/// A setting that hides where a unit's settings or files are. `is_opaque`: its command is not understood.
+/// Returns the first setting that hides where a unit's settings or files are. `is_opaque` says that
+/// the unit's command is not understood.
 pub(super) fn find_unresolved(unit: &str, is_opaque: bool) -> Option<String> {
     let names = ["EnvironmentFile", "RootDirectory", "RootImage", "ExecStart"];
     names.into_iter().find_map(|name| {
@@ -173,7 +185,7 @@ pub(super) fn find_unresolved(unit: &str, is_opaque: bool) -> Option<String> {
                 "ExecStart" => is_opaque,
                 _ => true,
             })?;
-        // Arguments may be secret.
+        // Only the first word is shown, because arguments may be secret.
         Some(format!("{name}={:.200}", value.split_whitespace().next()?))
     })
 }
@@ -189,7 +201,8 @@ pub(super) fn find_program(words: &[String], program: &str) -> Option<String> {
     (!has_subcommand).then(|| found.to_owned())
 }
 
-/// The words of a unit's `ExecStart`, and its variables.
+/// Returns the expanded words of a unit's `ExecStart`, and the unit's variables. Returns `None` if
+/// there is no `ExecStart`, or if it grows too long.
 pub(super) fn expand_unit(
     unit: &str,
     environment: &[String],
@@ -216,7 +229,8 @@ pub(super) fn collect_variables(
     pairs.into_iter().filter_map(split).collect()
 }
 
-/// `${ONE}` stays one word and `$MANY` is split, as systemd has it. None: it grows too long.
+/// Splits a command into words and expands its variables as systemd does: `${ONE}` stays one word,
+/// and `$MANY` is split. Returns `None` if the command grows too long.
 pub(super) fn expand_command(
     line: &str,
     variables: &BTreeMap<String, String>,
@@ -227,9 +241,9 @@ pub(super) fn expand_command(
         match word.strip_prefix('$').filter(|name| !name.starts_with('{')) {
             Some(name) => words.extend(split_words(lookup(name)?)),
             None if !word.starts_with('-') && word.contains(" --") => {
-                words.extend(split_words(&expand(&word, ("${", '}'), lookup)));
+                words.extend(split_words(&expand(&word, "${", '}', lookup)));
             }
-            None => words.push(expand(&word, ("${", '}'), lookup)),
+            None => words.push(expand(&word, "${", '}', lookup)),
         }
         if words.iter().map(String::len).sum::<usize>() > LONGEST_COMMAND {
             return None;
@@ -241,16 +255,17 @@ pub(super) fn expand_command(
 /// Limits an expanded command, in bytes, because variables could multiply a host's text.
 const LONGEST_COMMAND: usize = 64 << 10;
 
-/// The first document. An error isn't kept, because it would quote a file with keys.
+/// Returns the first YAML document, or `None` if there is no valid one. The error is dropped,
+/// because it would quote a file with keys.
 pub fn parse_yaml(text: &str) -> Option<YamlNode> {
     let documents = yaml::parse(text, &Arc::from(Path::new("a file of a host")));
     documents.ok()?.into_iter().next()
 }
 
-/// The list under a key; empty where there is none.
+/// Returns at most 512 items of the list under a key, or an empty slice if there is no list.
 pub fn items<'a>(node: &'a YamlNode, key: &str) -> &'a [YamlNode] {
     let all = node.get(key).and_then(YamlNode::as_seq).unwrap_or_default();
-    // Aliases make a short text into long lists.
+    // YAML aliases can turn a short text into long lists.
     &all[..all.len().min(512)]
 }
 
@@ -262,9 +277,12 @@ pub(super) fn split_words(line: &str) -> Vec<String> {
     host::words::split(&line.replace("\\\n", " ")).unwrap_or_default()
 }
 
+/// Replaces each variable, written between `open` and `close`, with its value. An unknown variable
+/// stays as it is.
 fn expand<'a>(
     word: &str,
-    (open, close): (&str, char),
+    open: &str,
+    close: char,
     lookup: impl Fn(&str) -> Option<&'a str>,
 ) -> String {
     let mut parts = word.split(open);
@@ -279,7 +297,7 @@ fn expand<'a>(
     whole
 }
 
-/// The values of a setting, as systemd collects them: an empty one drops those before it.
+/// Returns the values of a setting as systemd collects them: an empty one drops those before it.
 pub fn unit_values(unit: &str, name: &str) -> Vec<String> {
     let mut values = Vec::new();
     for line in logical_lines(unit).lines() {
@@ -299,10 +317,11 @@ pub(super) fn logical_lines(text: &str) -> String {
     lines.join("\n").replace("\\\n", " ")
 }
 
-/// `NAME=value` of an environment file. A quoted value may span lines.
+/// Returns the `NAME=value` pairs of an environment file. A quoted value may span lines.
 pub(super) fn assignments(file: &str) -> Vec<String> {
     let file = logical_lines(file);
-    let (mut rest, mut found) = (file.as_str(), Vec::new());
+    let mut rest = file.as_str();
+    let mut pairs = Vec::new();
     while let Some((before, after)) = rest.split_once('=') {
         let name = before.lines().last().unwrap_or_default();
         let (end, after) = match after.chars().next() {
@@ -310,16 +329,17 @@ pub(super) fn assignments(file: &str) -> Vec<String> {
             _ => ('\n', after),
         };
         let (value, after) = after.split_once(end).unwrap_or((after, ""));
-        found.push(format!("{name}={value}"));
+        pairs.push(format!("{name}={value}"));
         rest = after;
     }
-    found
+    pairs
 }
 
 pub(super) fn parse_flags(words: &[String]) -> Vec<(String, String)> {
-    let (mut words, mut flags) = (words.iter().peekable(), Vec::new());
+    let mut words = words.iter().peekable();
+    let mut flags = Vec::new();
     while let Some(word) = words.next() {
-        // Go takes one dash as well. A single letter is an option of a shell or of `nice`.
+        // Go also accepts flags with one dash. A single letter is an option of a shell or of `nice`.
         let one_dash = || word.strip_prefix('-').filter(|flag| flag.len() > 2);
         let Some(flag) = word
             .strip_prefix("--")
@@ -328,6 +348,7 @@ pub(super) fn parse_flags(words: &[String]) -> Vec<(String, String)> {
         else {
             continue;
         };
+
         let (name, value) = flag.split_once('=').unwrap_or_else(|| {
             let value = words.next_if(|next| !next.starts_with('-'));
             (flag, value.map_or("true", String::as_str))

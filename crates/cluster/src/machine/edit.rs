@@ -1,22 +1,26 @@
-//! Edits one setting in a unit, script, environment file, manifest or configuration file. All other lines stay. Pure. The caller verifies
-//! the result by reading it with the model again.
+//! Edits one setting in a unit, script, environment file, manifest or configuration file, without
+//! I/O. All other lines stay. The caller verifies the result by reading it with the model again.
 
 use std::ops::Range;
 
-/// Changes each `PREFIX=value`, or for a flag `PREFIX value`; `None` removes it. The result is `None` where the text has none.
+/// Sets the value of each `PREFIX=value`, or for a flag also of `PREFIX value`. If `value` is
+/// `None`, removes the assignment. Returns `None` if the text has no such assignment.
 pub fn replace_assignment(text: &str, prefix: &str, value: Option<&str>) -> Option<String> {
-    let (mut made, mut is_found) = (String::new(), false);
+    let mut edited = String::new();
+    let mut is_found = false;
+
     for line in text.split_inclusive('\n') {
         let Some((start, range)) = find_value(line, prefix) else {
-            made.push_str(line);
+            edited.push_str(line);
             continue;
         };
+
         is_found = true;
         match value {
             Some(value) if range.start == start + prefix.len() => {
-                made.extend([&line[..range.start], "=", value, &line[range.end..]]);
+                edited.extend([&line[..range.start], "=", value, &line[range.end..]]);
             }
-            Some(value) => made.extend([&line[..range.start], value, &line[range.end..]]),
+            Some(value) => edited.extend([&line[..range.start], value, &line[range.end..]]),
             None => {
                 let is_quoted = line[..range.start].ends_with(['"', '\'']);
                 let rest = [
@@ -25,28 +29,33 @@ pub fn replace_assignment(text: &str, prefix: &str, value: Option<&str>) -> Opti
                 ]
                 .concat();
                 let bare = rest.replace(['"', '\''], "");
-                // An empty line ends a command whose line before it ends with a backslash.
-                let is_needed = bare.trim().is_empty() && made.ends_with("\\\n");
+                // After a line that ends with a backslash, the empty line is needed to end the
+                // command.
+                let is_needed = bare.trim().is_empty() && edited.ends_with("\\\n");
                 if is_needed || !["", "-", "export", "Environment="].contains(&bare.trim()) {
-                    made.push_str(&rest);
+                    edited.push_str(&rest);
                 }
             }
         }
     }
-    is_found.then_some(made)
+
+    is_found.then_some(edited)
 }
 
-/// Where the assignment begins, and its value without quotes.
+/// Returns the offset at which the assignment begins, and the range of its value without quotes.
+/// Returns `None` if the line is a comment or has no such assignment.
 fn find_value(line: &str, prefix: &str) -> Option<(usize, Range<usize>)> {
     if line.trim_start().starts_with(['#', ';']) {
         return None;
     }
+
     let is_end = |letter: char| letter.is_whitespace() || matches!(letter, '"' | '\'' | '\\');
     line.match_indices(prefix).find_map(|(start, _)| {
         let before = line[..start].chars().next_back();
         if before.is_some_and(|letter| !is_end(letter) && letter != '=') {
             return None;
         }
+
         let end = start + prefix.len();
         let rest = &line[end..];
         let is_flag = prefix.starts_with('-');
@@ -61,13 +70,14 @@ fn find_value(line: &str, prefix: &str) -> Option<(usize, Range<usize>)> {
             }
             None => rest.trim_start(),
         };
+
         let value = value.strip_prefix(['"', '\'']).unwrap_or(value);
         let at = line.len() - value.len();
         Some((start, at..at + value.find(is_end).unwrap_or(value.len())))
     })
 }
 
-/// The manifest with one more flag behind its last one.
+/// Returns the manifest with one more flag after its last one, or `None` if it has no flags.
 pub fn append_pod_flag(manifest: &str, flag: &str, value: &str) -> Option<String> {
     let mut lines: Vec<String> = manifest.lines().map(str::to_owned).collect();
     let is_flag = |line: &String| {
@@ -81,20 +91,21 @@ pub fn append_pod_flag(manifest: &str, flag: &str, value: &str) -> Option<String
     Some(lines.join("\n") + "\n")
 }
 
-/// A key at the top of a YAML document gets this value; `None` removes it.
+/// Sets a top-level key of a YAML document, or removes it if `value` is `None`.
 pub fn set_yaml_key(document: &str, key: &str, value: Option<&str>) -> String {
     let mut new = value.map(|value| format!("{key}: {}\n", serde_json::Value::from(value)));
-    let (mut made, mut is_inside) = (String::new(), false);
+    let mut edited = String::new();
+    let mut is_inside = false;
     for line in document.lines() {
-        // A value may go on in indented lines.
+        // A value may continue in indented lines.
         is_inside = line.starts_with(&format!("{key}:")) || is_inside && line.starts_with(' ');
         if is_inside {
-            made.extend(new.take());
+            edited.extend(new.take());
         } else {
-            made.extend([line, "\n"]);
+            edited.extend([line, "\n"]);
         }
     }
-    made + &new.unwrap_or_default()
+    edited + &new.unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -134,6 +145,7 @@ mod tests {
                 Some(removed)
             );
         }
+
         assert_eq!(replace_assignment("x ${A} --peer-a=1\n", "A", None), None);
         assert_eq!(
             set_yaml_key("a: >\n  1\nb: 1\n", "a", Some("2")),

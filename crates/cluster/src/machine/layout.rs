@@ -1,4 +1,4 @@
-//! Where installers put things.
+//! The paths and unit names that installers and kopsrun use on a host.
 
 pub const KUBE_DIR: &str = "/etc/kubernetes";
 /// The kubelet's `staticPodPath`, with kubeadm and kubespray.
@@ -9,7 +9,7 @@ pub const MANIFESTS_ASIDE: &str = "/etc/kubernetes/kopsrun-restore";
 
 pub const KUBEADM_PKI: &str = "/etc/kubernetes/pki";
 pub const KUBEADM_ETCD_PKI: &str = "/etc/kubernetes/pki/etcd";
-/// kubespray makes [`KUBEADM_PKI`] a link to it.
+/// kubespray's certificate directory. kubespray makes [`KUBEADM_PKI`] a link to it.
 pub const KUBESPRAY_PKI: &str = "/etc/kubernetes/ssl";
 pub const KUBESPRAY_ETCD_DIR: &str = "/etc/ssl/etcd";
 pub const KUBESPRAY_ETCD_PKI: &str = "/etc/ssl/etcd/ssl";
@@ -24,15 +24,16 @@ pub const ROOT_KUBECONFIG: &str = "/root/.kube/config";
 pub const KUBELET_KUBECONFIG: &str = "/etc/kubernetes/kubelet.conf";
 pub const BOOTSTRAP_KUBECONFIG: &str = "/etc/kubernetes/bootstrap-kubelet.conf";
 
-/// What kubeadm writes for a kubelet.
+/// The kubelet's flags. kubeadm writes this file and the next two.
 pub const KUBEADM_FLAGS: &str = "/var/lib/kubelet/kubeadm-flags.env";
 pub const KUBEADM_KUBELET_CONFIG: &str = "/var/lib/kubelet/config.yaml";
 pub const KUBEADM_INSTANCE_CONFIG: &str = "/var/lib/kubelet/instance-config.yaml";
-/// The inventory's patches, which each `kubeadm upgrade` has to get.
+/// The directory of the inventory's patches, which must be passed to each `kubeadm upgrade`.
 pub const KUBEADM_PATCHES: &str = "/etc/kubernetes/kopsrun-patches";
-/// Has the encryption configuration that kopsrun writes, and the keys that a rotation has retired.
+/// The directory of the encryption configuration that kopsrun writes, and of the keys that a
+/// rotation has retired.
 pub const ENCRYPTION_DIR: &str = "/etc/kubernetes/encryption";
-/// Where kubespray keeps what it gives to kubeadm.
+/// The configuration file that kubespray passes to kubeadm.
 pub const KUBEADM_CONFIG: &str = "/etc/kubernetes/kubeadm-config.yaml";
 
 /// kubespray's wrapper that gives etcdctl the host's certificates.
@@ -42,7 +43,8 @@ pub const KEEPALIVED_CONFIG: &str = "/etc/keepalived/keepalived.conf";
 pub const KUBELET_UNIT: &str = "kubelet.service";
 pub const ETCD_UNIT: &str = "etcd.service";
 pub const ETCD_DATA: &str = "/var/lib/etcd";
-/// An older backup set has no list of etcd's files. It has these, and maybe the unit.
+/// The usual environment files of etcd. An older backup set has no list of etcd's files, but has
+/// these, and maybe the unit.
 pub const ETCD_ENVIRONMENT_FILES: [&str; 3] =
     ["/etc/etcd.env", "/etc/etcd/etcd.env", "/etc/default/etcd"];
 pub const UNIT_DIRECTORY: &str = "/etc/systemd/system";
@@ -53,8 +55,9 @@ pub const TEMPORARY_ETCD: &str = "/var/lib/kopsrun-etcd.";
 /// The program directories to which only root can write.
 pub const PROGRAM_DIRECTORIES: [&str; 3] = ["/usr/local/bin", "/usr/bin", "/opt/bin"];
 
-/// What a complete set holds of control-plane nodes and etcd members, beside the certificates: settings of etcd and its
-/// service, kubeconfigs, and the usual places of the encryption configuration. The files that an API server or etcd names are added.
+/// The paths that a complete backup set has of control-plane nodes and etcd members, besides the
+/// certificates: settings of etcd and its service, kubeconfigs, and the usual paths of the
+/// encryption configuration. The files that an API server or etcd names are added.
 pub const CONTROL_PLANE_SETTINGS: &[&str] = &[
     "/etc/etcd.env",
     "/etc/etcd/etcd.env",
@@ -73,14 +76,16 @@ pub const CONTROL_PLANE_SETTINGS: &[&str] = &[
     "/etc/kubernetes/secrets_encryption.yaml",
 ];
 
-/// The files that a complete set has of every node. A worker is asked only for these and [`MACHINE_SETTINGS`].
+/// The files that a complete backup set has of every node. Only these and [`MACHINE_SETTINGS`] are
+/// read from a worker node.
 pub const NODE_SETTINGS: &[&str] = &[
     "/etc/kubernetes/kubeadm-client.conf",
     KUBELET_KUBECONFIG,
     "/var/lib/kubelet/pki",
 ];
 
-/// Settings in which one node may differ from the others on purpose. Its successor gets them from a backup set.
+/// Settings in which one node may differ from the others on purpose. The node that replaces it gets
+/// them from a backup set.
 pub const MACHINE_SETTINGS: &[&str] = &[
     MANIFESTS,
     KUBEADM_FLAGS,

@@ -1,6 +1,7 @@
 //! The model of a machine: its components, their supervisors and their configuration.
 //!
-//! A process is a component's because its supervisor says so, never because of its name. Everything here is a host's data.
+//! A process belongs to a component because its supervisor says so, never because of its name.
+//! Everything here is untrusted data from a host.
 
 pub mod config;
 pub mod edit;
@@ -40,7 +41,7 @@ pub enum ComponentKind {
 impl ComponentKind {
     pub const CONTROL_PLANE: [Self; 3] =
         [Self::ApiServer, Self::ControllerManager, Self::Scheduler];
-    /// Only [`MachineModel::read_with_runtime`] looks for them.
+    /// The container runtime's components. Only [`MachineModel::read_with_runtime`] looks for them.
     pub const RUNTIME: [Self; 4] = [
         Self::Containerd,
         Self::Crio,
@@ -73,13 +74,13 @@ impl ComponentKind {
     }
 }
 
-/// What starts a component.
+/// The systemd unit or static pod that starts a component.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ComponentSupervisor {
     Unit(String),
     /// A static pod, with the path of its manifest.
     StaticPod(String),
-    /// This unit calls `docker run`.
+    /// A Docker container, with the name of the unit that calls `docker run`.
     ContainerOf(String),
 }
 
@@ -118,13 +119,14 @@ pub struct ComponentState {
     /// The configuration of the next start.
     pub config: ComponentConfig,
     pub process: Option<InspectedProcess>,
-    /// A restart of the machine would start it.
+    /// True if a reboot of the machine would start the component.
     pub is_enabled: bool,
-    /// It has a process, or its unit is starting, stopping or about to start again.
+    /// True if the component has a process, or its unit is starting, stopping or about to restart.
     pub is_active: bool,
-    /// The user that it runs as.
+    /// The user that the component runs as.
     pub user: String,
-    /// The files that start and configure it, with their texts. A later one overrides an earlier one.
+    /// The paths and texts of the files that start and configure the component. A later file
+    /// overrides an earlier one.
     pub files: Vec<(String, String)>,
     /// The path in `files` of the script that the unit starts, if any.
     pub script: Option<String>,
@@ -132,7 +134,7 @@ pub struct ComponentState {
     pub config_file: Option<String>,
     /// Further manifests of the same pod that the kubelet reads, such as `etcd.yaml.bak`.
     pub copies: Vec<String>,
-    /// A line of its unit that the model can't follow, so that `config` may be wrong.
+    /// A line of the unit that the model can't follow, so that `config` may be wrong.
     pub unresolved: Option<String>,
 }
 
@@ -141,12 +143,13 @@ impl ComponentState {
         matches!(self.supervisor, ComponentSupervisor::StaticPod(_))
     }
 
-    /// It runs, or would after a restart of the machine.
+    /// Returns true if the component runs, or would run after a reboot.
     pub fn is_in_use(&self) -> bool {
         self.is_active || self.is_enabled
     }
 
-    /// Its unit or manifest is called after its program, as kubeadm and kubespray do it.
+    /// Returns true if the unit or manifest is named after the program, as with kubeadm and
+    /// kubespray.
     pub fn has_usual_name(&self) -> bool {
         self.supervisor.file_name() == self.usual_name()
     }
@@ -161,7 +164,8 @@ impl ComponentState {
         self.running_config().unwrap_or_else(|| self.config.clone())
     }
 
-    /// The file of its flag `--kubeconfig`, as the host sees it.
+    /// Returns the host's path of the file that the flag `--kubeconfig` names, or `None` if there
+    /// is no such flag or no valid path.
     pub fn kubeconfig(&self) -> Option<String> {
         let config = self.current_config();
         let path = config.host_path(config.flag("kubeconfig")?);
@@ -195,7 +199,8 @@ impl ComponentState {
         })
     }
 
-    /// Where root on the host finds its program: for a container, inside the running one.
+    /// Returns the path at which root on the host finds the component's program, if it is known.
+    /// For a container, the path leads into the running container.
     pub fn program_on_host(&self) -> Option<String> {
         let running = self
             .process
@@ -213,7 +218,7 @@ impl ComponentState {
     }
 }
 
-/// A host, at one moment.
+/// The components of a host at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachineModel {
     pub components: Vec<ComponentState>,
@@ -229,20 +234,23 @@ impl MachineModel {
         &self.inspection.kernel
     }
 
-    /// The one of this kind that runs, else one that would. For etcd, see `EtcdInstances`.
+    /// Returns the component of this kind that runs, or else one that would run. For etcd, see
+    /// `EtcdInstances`.
     pub fn component(&self, kind: ComponentKind) -> Option<&ComponentState> {
-        self.instances(kind).min_by_key(|one| {
+        self.instances(kind).min_by_key(|state| {
             (
-                one.process.is_none(),
-                !one.is_in_use(),
-                !one.is_pod(),
-                !one.has_usual_name(),
+                state.process.is_none(),
+                !state.is_in_use(),
+                !state.is_pod(),
+                !state.has_usual_name(),
             )
         })
     }
 
     pub fn instances(&self, kind: ComponentKind) -> impl Iterator<Item = &ComponentState> {
-        self.components.iter().filter(move |one| one.kind == kind)
+        self.components
+            .iter()
+            .filter(move |state| state.kind == kind)
     }
 
     /// Returns the address and port at which this host reaches its own API server. A kubeconfig can't say that: it may name a load balancer.
@@ -254,7 +262,7 @@ impl MachineModel {
     /// Returns the kubelet's unit, even if its command isn't understood.
     pub fn kubelet_unit(&self) -> Option<&InspectedUnit> {
         let kubelet = self.component(ComponentKind::Kubelet);
-        let name = kubelet.and_then(|one| one.supervisor.unit());
+        let name = kubelet.and_then(|state| state.supervisor.unit());
         let mut units = self.inspection.units.iter();
         units.find(|unit| unit.name == name.unwrap_or(layout::KUBELET_UNIT))
     }
@@ -267,7 +275,7 @@ impl MachineModel {
         self.kubelet_unit().is_some_and(|unit| unit.main_pid != 0)
     }
 
-    /// The file by which the kubelet reaches the API server.
+    /// Returns the path of the kubeconfig with which the kubelet reaches the API server.
     pub fn kubelet_kubeconfig(&self) -> String {
         let path = self
             .component(ComponentKind::Kubelet)
@@ -275,7 +283,7 @@ impl MachineModel {
         path.unwrap_or_else(|| layout::KUBELET_KUBECONFIG.to_owned())
     }
 
-    /// The kubelet's `staticPodPath`, if that is not [`layout::MANIFESTS`].
+    /// Returns the kubelet's `staticPodPath`, or `None` unless it differs from [`layout::MANIFESTS`].
     pub fn unusual_pod_path(&self) -> Option<String> {
         let kubelet = self.component(ComponentKind::Kubelet)?;
         let file = kubelet.config_file.as_ref();
@@ -289,19 +297,23 @@ impl MachineModel {
         (path != layout::MANIFESTS && HostPath::new(path).is_some()).then(|| path.to_owned())
     }
 
-    /// Processes of this kind in pods of `kube-system`, by the runtime's records: of a DaemonSet, or of a manifest that is gone.
+    /// Returns the processes of this kind that the container runtime places in pods of
+    /// `kube-system`, and that belong to no component. They are from a DaemonSet, or from a
+    /// manifest that is gone.
     pub fn system_pod_processes(
         &self,
         kind: ComponentKind,
     ) -> impl Iterator<Item = &InspectedProcess> {
         self.inspection.processes.iter().filter(move |process| {
-            let mut known = self.instances(kind).filter_map(|one| one.process.as_ref());
+            let mut known = self
+                .instances(kind)
+                .filter_map(|state| state.process.as_ref());
             process.program == kind.program()
                 && process.has_host_network
-                && process.container.as_ref().is_some_and(|one| {
-                    one.pod_namespace == "kube-system" && one.name == kind.program()
+                && process.container.as_ref().is_some_and(|container| {
+                    container.pod_namespace == "kube-system" && container.name == kind.program()
                 })
-                && known.all(|one| one.pid != process.pid)
+                && known.all(|other| other.pid != process.pid)
         })
     }
 

@@ -6,7 +6,7 @@ use host::modules::inspect::{ProcessesArgs, SelectedProcess};
 use indexmap::IndexMap;
 use serde_json::json;
 
-/// Where root on the host sees the files of a process, which may be in a container.
+/// Returns the path at which root on the host sees the files of a process, even in a container.
 pub fn process_root(pid: u32) -> String {
     format!("/proc/{pid}/root")
 }
@@ -32,8 +32,14 @@ impl RemoteHost {
                 self.name
             ))
         })?;
-        if let Some(signal) = signal.filter(|_| !processes.is_empty()) {
-            let ids = Vec::from_iter(processes.iter().map(|one| one.pid.to_string()));
+
+        if !processes.is_empty()
+            && let Some(signal) = signal
+        {
+            let ids: Vec<_> = processes
+                .iter()
+                .map(|process| process.pid.to_string())
+                .collect();
             let signal = format!("{signal:?}").to_uppercase();
             self.report_change(format!("Send SIG{signal} to process {}", ids.join(", ")));
         }
@@ -52,7 +58,7 @@ impl RemoteHost {
             .map(drop)
     }
 
-    /// `systemctl start`, `restart` and the like.
+    /// Runs `systemctl` with a verb such as `start` or `restart`, and reports the change.
     ///
     /// # Errors
     /// The host can't be reached, or systemd reports a failure.

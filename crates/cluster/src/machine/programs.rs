@@ -1,4 +1,5 @@
-//! etcd's programs on a host. They are run as root, so only those count that root has put there.
+//! Finds etcd's programs on a host. They are run as root, so only programs that root has installed
+//! are used.
 
 use super::layout::PROGRAM_DIRECTORIES;
 use crate::etcd::etcd_instance::EtcdInstances;
@@ -18,7 +19,8 @@ unpack() {
   elif m=$(podman image mount "$1"); then take "$m"; podman image unmount "$1"; fi
 } >/dev/null 2>&1"#;
 
-/// Since 3.6 `etcdctl` can't restore.
+/// The script that finds a directory with etcd and a program that restores snapshots. Since 3.6,
+/// `etcdctl` can't restore.
 const FIND: &str = r#"found=; unpacked=; programs='etcd etcdctl etcdutl'
 fits() { [ -x "$1/etcd" ] && { [ -z "$release" ] || "$1/etcd" --version | grep -q "Version: $release$"; } &&
   { [ -x "$1/etcdutl" ] || ETCDCTL_API=3 "$1/etcdctl" snapshot restore --help 2>&1 | grep -q data-dir; } && found=$1; }
@@ -32,11 +34,13 @@ fi
 [ -n "$found" ] || exit 0
 "#;
 
-/// The beginning of a script. It sets `$found` to a directory with an etcd and what restores its snapshots, or ends the script
-/// without output. If they came out of an image, `$unpacked` is that directory too, and goes at the end unless `$keep` is set.
+/// Returns the beginning of a script that sets `$found` to a directory with etcd and a program that
+/// restores its snapshots, or exits without output. If the programs came out of an image,
+/// `$unpacked` is that directory too, and is removed at exit unless `$keep` is set.
 ///
-/// `release` is a pattern of their version for grep, or empty. They are looked for beside the member's program, in root's
-/// directories, in `image`, in the member's image, and in other tags of the first of these images.
+/// `release` is a grep pattern for their version, or empty. The script looks next to the member's
+/// program, in root's program directories, in `image`, in the member's image, and in other tags of
+/// the first of these images.
 ///
 /// # Errors
 /// The host can't be read.
@@ -47,21 +51,24 @@ pub async fn find_programs_script(
 ) -> Result<String, RemoteHostError> {
     let member = EtcdInstances::read(remote).await?.member;
     let state = member.as_ref().map(|member| &member.state);
+
     let program = state.and_then(|state| state.program_on_host());
-    let own = program
+    let member_directory = program
         .as_ref()
         .and_then(|path| Some(path.rsplit_once('/')?.0));
     // A script that is called etcd would start a container, or a second member.
     let script = state.and_then(|state| state.script.as_ref()?.strip_suffix("/etcd"));
-    let directories = own
+    let directories = member_directory
         .into_iter()
         .chain(PROGRAM_DIRECTORIES)
         .filter(|directory| Some(*directory) != script);
     let directories: Vec<String> = directories.map(quote).collect();
+
     let images = image
         .into_iter()
         .chain(state.and_then(|state| state.config.image.as_deref()));
     let images: Vec<&str> = images.filter(|image| !image.starts_with('-')).collect();
+
     Ok(format!(
         "prefix={UNPACKED_PROGRAMS}; release={}; images={}; set -- {}\n{UNPACK_IMAGE}\n{FIND}",
         quote(release),

@@ -12,7 +12,8 @@ use host::modules::inspect::{HostInspection, InspectedUnit, LARGEST_FILE};
 use serde_json::json;
 use std::io;
 
-/// A unit may name a script, which names an environment file, which names a configuration file. Each takes one round.
+/// The limit on rounds of reading files. A unit may name a script, which names an environment file,
+/// which names a configuration file. Each takes one round.
 const MOST_ROUNDS: usize = 4;
 const MOST_ENTRIES: usize = 512;
 
@@ -46,7 +47,7 @@ async fn read_components(
     host_access: &dyn HostAccess,
     kinds: &[ComponentKind],
 ) -> io::Result<MachineModel> {
-    let programs = Vec::from_iter(kinds.iter().map(|kind| kind.program()));
+    let programs: Vec<_> = kinds.iter().map(|kind| kind.program()).collect();
     let model = read_model(host_access, &programs, MANIFESTS).await?;
     match model.unusual_pod_path() {
         Some(path) => read_model(host_access, &programs, &path).await,
@@ -60,8 +61,8 @@ impl RemoteHost {
     /// # Errors
     /// The host can't be reached, or its answer is no inspection.
     pub async fn read_kernel(&self) -> Result<KernelState, RemoteHostError> {
-        let found = inspect_host(self, &[], &[]).await?;
-        Ok(found.unwrap_or_default().kernel)
+        let inspection = inspect_host(self, &[], &[]).await?;
+        Ok(inspection.unwrap_or_default().kernel)
     }
 }
 
@@ -75,6 +76,7 @@ async fn read_model(
             Some(inspection) => inspection,
             None => inspect_files(host_access).await?,
         };
+
     for _ in 0..MOST_ROUNDS {
         let (model, unread) = recognise(inspection);
         if unread.is_empty() {
@@ -86,6 +88,7 @@ async fn read_model(
     Ok(recognise(inspection).0)
 }
 
+/// Runs the module `_inspect` and limits the size of its answer. Returns `None` for an archive.
 async fn inspect_host(
     host_access: &dyn HostAccess,
     programs: &[&str],
@@ -99,6 +102,7 @@ async fn inspect_host(
     let Some(mut outcome) = host_access.inspect(args).await? else {
         return Ok(None);
     };
+
     let Some(answer) = outcome.data.remove("inspection") else {
         let why = outcome.data.get("msg").and_then(|why| why.as_str());
         let why = why.unwrap_or("no answer");
@@ -106,23 +110,25 @@ async fn inspect_host(
             "its services can't be read: {why:.300}"
         )));
     };
-    let found: HostInspection = serde_json::from_value(answer).map_err(io::Error::other)?;
+
+    let inspection: HostInspection = serde_json::from_value(answer).map_err(io::Error::other)?;
     let counts = [
-        found.units.len(),
-        found.manifests.len(),
-        found.processes.len(),
-        found.files.len(),
+        inspection.units.len(),
+        inspection.manifests.len(),
+        inspection.processes.len(),
+        inspection.files.len(),
     ];
-    let mut texts = found.files.values().flatten();
+    let mut texts = inspection.files.values().flatten();
     if counts.iter().any(|count| *count > MOST_ENTRIES)
         || texts.any(|text| text.len() > LARGEST_FILE)
     {
         return Err(io::Error::other("its list of services is too long"));
     }
-    Ok(Some(found))
+    Ok(Some(inspection))
 }
 
-/// The components of an archive, in the files that it lists. Without a list: etcd, where kubespray and kubeadm have it.
+/// Builds an inspection from the files that an archive lists. Without a list, it reads only etcd's
+/// files, at the paths of kubespray and kubeadm.
 async fn inspect_files(host_access: &dyn HostAccess) -> io::Result<HostInspection> {
     let usual_unit = format!("{UNIT_DIRECTORY}/{ETCD_UNIT}");
     let mut paths = host_access.list_configuration();
@@ -133,36 +139,41 @@ async fn inspect_files(host_access: &dyn HostAccess) -> io::Result<HostInspectio
         paths.push(usual_unit.clone());
     }
     paths.truncate(32);
-    let mut found = HostInspection::default();
-    read_files(host_access, paths.iter().cloned(), &mut found).await?;
-    paths.retain(|path| matches!(found.files.get(path), Some(Some(_))));
+
+    let mut inspection = HostInspection::default();
+    read_files(host_access, paths.iter().cloned(), &mut inspection).await?;
+    paths.retain(|path| matches!(inspection.files.get(path), Some(Some(_))));
     // Files that are not pod manifests are skipped later.
-    found.manifests.clone_from(&paths);
+    inspection.manifests.clone_from(&paths);
+
     let has_unit = paths.iter().any(|path| path.ends_with(".service"));
     let environment = paths
         .iter()
         .find(|path| ETCD_ENVIRONMENT_FILES.contains(&path.as_str()));
-    // Older sets lack a unit that a package had installed. Its environment file still says who the member was.
-    if let Some(file) = environment.filter(|_| !has_unit) {
+    // Older backup sets lack a unit that a package had installed. Its environment file still
+    // identifies the member.
+    if !has_unit && let Some(file) = environment {
         let unit = format!("[Service]\nEnvironmentFile={file}\nExecStart=/usr/local/bin/etcd\n");
-        found.files.insert(usual_unit.clone(), Some(unit));
+        inspection.files.insert(usual_unit.clone(), Some(unit));
         paths.push(usual_unit);
     }
+
     for path in paths.iter().filter(|path| path.ends_with(".service")) {
         let name = path.rsplit('/').next().unwrap_or_default();
         let drop_ins = paths
             .iter()
             .filter(|other| other.contains(&format!("/{name}.d/")));
-        found.units.push(InspectedUnit {
+        inspection.units.push(InspectedUnit {
             name: name.to_owned(),
             paths: [path].into_iter().chain(drop_ins).cloned().collect(),
             is_enabled: true,
             ..InspectedUnit::default()
         });
     }
-    Ok(found)
+    Ok(inspection)
 }
 
+/// Reads these files concurrently into the inspection. A file that is too large counts as missing.
 async fn read_files(
     host_access: &dyn HostAccess,
     paths: impl Iterator<Item = String>,

@@ -1,4 +1,4 @@
-//! Recognises the components in a host's inspection. Pure.
+//! Recognises the components in a host's inspection, without I/O.
 
 use super::config::{self, ComponentConfig, parse_yaml, text, unit_values};
 use super::layout::{ETCD_UNIT, MANIFESTS_ASIDE, TEMPORARY_ETCD};
@@ -18,14 +18,19 @@ pub(super) struct FileCollector<'a> {
 }
 
 impl FileCollector<'_> {
-    /// None: it is missing, or still has to be read.
+    /// Returns a file's text, and records the file as used. Returns `None` if the file is missing
+    /// or still has to be read, if the path is invalid, or if 32 files are in use already.
     pub(super) fn use_file(&mut self, path: &str) -> Option<String> {
         HostPath::new(path)?;
         let Some(text) = self.inspection.files.get(path) else {
             self.unread.insert(path.to_owned());
             return None;
         };
-        let text = text.clone().filter(|_| self.used.len() < 32)?;
+        if self.used.len() >= 32 {
+            return None;
+        }
+
+        let text = text.clone()?;
         if self.used.iter().all(|(known, _)| known != path) {
             self.used.push((path.to_owned(), text.clone()));
         }
@@ -33,16 +38,19 @@ impl FileCollector<'_> {
     }
 }
 
-/// The model, and the files that it needs and the inspection lacks.
+/// Returns the model, and the paths of the files that it needs and the inspection lacks.
 pub(super) fn recognise(inspection: HostInspection) -> (MachineModel, BTreeSet<String>) {
-    let (mut components, mut unread) = (Vec::new(), BTreeSet::new());
+    let mut components = Vec::new();
+    let mut unread = BTreeSet::new();
     for kind in ComponentKind::ALL.into_iter().chain(ComponentKind::RUNTIME) {
-        let mut found: Vec<ComponentState> = Vec::new();
+        let mut states: Vec<ComponentState> = Vec::new();
         for unit in &inspection.units {
-            found.extend(recognise_unit(&inspection, &mut unread, unit, kind));
+            states.extend(recognise_unit(&inspection, &mut unread, unit, kind));
         }
-        found.extend(recognise_pods(&inspection, kind));
-        for state in &mut found {
+        states.extend(recognise_pods(&inspection, kind));
+
+        // etcd and the kubelet may have a configuration file of their own.
+        for state in &mut states {
             let mut files = FileCollector {
                 inspection: &inspection,
                 unread: &mut unread,
@@ -60,26 +68,28 @@ pub(super) fn recognise(inspection: HostInspection) -> (MachineModel, BTreeSet<S
             };
             let path = path.filter(|path| !path.is_empty());
             state.config_file = path.and_then(|path| config.host_path(path));
-            state
-                .config_file
-                .as_ref()
-                .and_then(|path| files.use_file(path));
+            if let Some(path) = &state.config_file {
+                files.use_file(path);
+            }
             state.files.extend(files.used);
         }
-        components.extend(found);
+        components.extend(states);
     }
+
     let is_supervised = |process: &InspectedProcess| {
-        let mut own = components.iter().filter_map(|one| one.process.as_ref());
-        // A script that starts the component may be called like it.
-        let mut units = components.iter().filter_map(|one| one.supervisor.unit());
-        own.any(|one| one.pid == process.pid)
+        let mut supervised = components.iter().filter_map(|state| state.process.as_ref());
+        // A script that starts the component may have the same name as the component.
+        let mut units = components
+            .iter()
+            .filter_map(|state| state.supervisor.unit());
+        supervised.any(|other| other.pid == process.pid)
             || units.any(|unit| process.unit.as_deref() == Some(unit))
     };
     let unsupervised = inspection.processes.iter().filter(|process| {
         let is_foreign_pod = process
             .container
             .as_ref()
-            .is_some_and(|one| one.pod_uid.contains('-'));
+            .is_some_and(|container| container.pod_uid.contains('-'));
         let is_server = config::find_program(&process.argv, &process.program).is_some();
         process.has_host_network
             && process.uid < FIRST_LOGIN_UID
@@ -88,6 +98,7 @@ pub(super) fn recognise(inspection: HostInspection) -> (MachineModel, BTreeSet<S
             && !is_foreign_pod
             && !is_supervised(process)
     });
+
     let model = MachineModel {
         unsupervised: unsupervised.cloned().collect(),
         has_docker: inspection.tools.iter().any(|tool| tool == "docker"),
@@ -97,6 +108,8 @@ pub(super) fn recognise(inspection: HostInspection) -> (MachineModel, BTreeSet<S
     (model, unread)
 }
 
+/// Returns the component of this kind that the unit starts, or `None` if it starts none. Adds the
+/// files that still have to be read to `unread`.
 fn recognise_unit(
     inspection: &HostInspection,
     unread: &mut BTreeSet<String>,
@@ -108,6 +121,7 @@ fn recognise_unit(
     if !unit.name.chars().all(is_valid) || unit.name.starts_with('-') || unit.name.len() > 255 {
         return None;
     }
+
     // Only a unit that turns out to be a component may have files read for it.
     let mut wanted = BTreeSet::new();
     let mut files = FileCollector {
@@ -127,6 +141,7 @@ fn recognise_unit(
         .filter_map(|path| files.use_file(path.trim_start_matches('-')));
     let environment: Vec<String> = environment.collect();
     let (mut words, mut variables) = config::expand_unit(&whole, &environment)?;
+
     let first = words
         .first()?
         .trim_start_matches(['-', '@', ':', '+', '!'])
@@ -140,15 +155,17 @@ fn recognise_unit(
             .unwrap_or_default();
         script = Some(first);
     } else if let Some(commands) = script::find_inline_script(&whole)
-        && let Some(found) =
+        && let Some(inline_words) =
             script::follow_script(&commands, &[], &mut variables, program, &mut files)
     {
-        words = found;
+        words = inline_words;
     }
+
     let config = match script::parse_docker_run(&words, &variables, program, &mut files) {
         Some(config) => config,
         None => ComponentConfig::from_words(&words, variables, &whole, program),
     };
+
     let is_own = |process: &&InspectedProcess| match (&config.container, &process.container) {
         (Some(name), Some(container)) => container.name == *name && container.pod_uid.is_empty(),
         (None, None) => process.unit.as_ref() == Some(&unit.name),
@@ -157,6 +174,7 @@ fn recognise_unit(
     let process = find_process(inspection, program, is_own).filter(|process| {
         config::find_program(&process.argv, program).is_some() || process.argv.is_empty()
     });
+
     // A job such as `mkdir /var/lib/kubelet` or `systemctl restart etcd` only names the program.
     let is_job =
         config.image.is_none() && unit_values(&whole, "Type").pop().as_deref() == Some("oneshot");
@@ -169,6 +187,7 @@ fn recognise_unit(
     if !is_component && !is_opaque {
         return None;
     }
+
     unread.extend(wanted);
     let name = unit.name.clone();
     Some(ComponentState {
@@ -208,6 +227,7 @@ fn find_process(
         .cloned()
 }
 
+/// Returns the static pods of this kind. Further manifests of the same pod become its `copies`.
 fn recognise_pods(inspection: &HostInspection, kind: ComponentKind) -> Vec<ComponentState> {
     let program = kind.program();
     let mut manifests: Vec<&String> = inspection
@@ -215,13 +235,15 @@ fn recognise_pods(inspection: &HostInspection, kind: ComponentKind) -> Vec<Compo
         .iter()
         .filter(|path| HostPath::new(path).is_some())
         .collect();
-    // The installer's own file first, wherever it is now; then what the kubelet reads.
+    // The installer's own file comes first, wherever it is now. Then come the files that the
+    // kubelet reads.
     manifests.sort_by_key(|path| {
         (
             !path.ends_with(&format!("/{program}.yaml")),
             path.starts_with(MANIFESTS_ASIDE),
         )
     });
+
     let mut pods: Vec<(String, ComponentState)> = Vec::new();
     for path in manifests {
         let Some(Some(manifest)) = inspection.files.get(path) else {
@@ -234,16 +256,18 @@ fn recognise_pods(inspection: &HostInspection, kind: ComponentKind) -> Vec<Compo
         let Some((config, pod)) = config.filter(is_component).zip(parse_yaml(manifest)) else {
             continue;
         };
+
         let metadata = |key| text(pod.get("metadata")?, key);
-        let (name, namespace) = (
-            metadata("name").unwrap_or_default(),
-            metadata("namespace").unwrap_or("default"),
-        );
+        let name = metadata("name").unwrap_or_default();
+        let namespace = metadata("namespace").unwrap_or("default");
         let is_enabled = !path.starts_with(MANIFESTS_ASIDE);
         if let Some((_, first)) = pods.iter_mut().find(|(known, _)| known == name) {
-            first.copies.extend(is_enabled.then(|| path.clone()));
+            if is_enabled {
+                first.copies.push(path.clone());
+            }
             continue;
         }
+
         // The API server gives a pod a UUID. The kubelet gives a static pod a hash, which has no dashes.
         let is_own = |process: &&InspectedProcess| {
             process.container.as_ref().is_some_and(|container| {
@@ -256,6 +280,7 @@ fn recognise_pods(inspection: &HostInspection, kind: ComponentKind) -> Vec<Compo
             })
         };
         let process = find_process(inspection, program, is_own);
+
         let state = ComponentState {
             kind,
             supervisor: ComponentSupervisor::StaticPod(path.clone()),

@@ -1,4 +1,5 @@
-//! Start scripts and `docker run`. Nothing is executed: what a script computes stays unknown, and shows as a difference from its process.
+//! Parses start scripts and `docker run` commands. Nothing is executed, so a value that a script
+//! computes stays unknown, and shows up as a difference from the running process.
 
 use super::config::{self, ComponentConfig, assignments, collect_variables, logical_lines};
 use super::recognise::FileCollector;
@@ -23,7 +24,8 @@ const SWITCHES: [&str; 12] = [
 /// Programs that run the command which follows their own options.
 const LAUNCHERS: [&str; 5] = ["nice", "ionice", "taskset", "chrt", "nohup"];
 
-/// The words of the line that starts `program` or a container. `variables` get what the script sets or sources before it.
+/// Returns the words of the command that starts `program` or a container, or `None` if there is
+/// none. Adds to `variables` what the script sets or sources before that command.
 pub(super) fn follow_script(
     script: &str,
     arguments: &[String],
@@ -54,28 +56,31 @@ pub(super) fn follow_script(
             }
             _ => {}
         }
+
         let is_prefix =
             |word: &&String| word.contains('=') || ["exec", "env"].contains(&word.as_str());
         let count = words.iter().take_while(is_prefix).count();
-        let own = collect_variables(words.drain(..count));
+        let command_variables = collect_variables(words.drain(..count));
         let first = words.first().and_then(|word| word.rsplit('/').next());
         let starts_program = first.is_some_and(|name| name == program || LAUNCHERS.contains(&name))
             && config::find_program(&words, program).is_some();
         if starts_program || is_docker_run(&words) {
-            variables.extend(own);
+            variables.extend(command_variables);
             let is_redirection = |word: &String| {
                 word.trim_start_matches(['1', '2', '&'])
                     .starts_with(['>', '<', '|'])
             };
             words.truncate(words.iter().position(is_redirection).unwrap_or(words.len()));
-            words.extend(arguments.iter().filter(|_| line.contains("$@")).cloned());
+            if line.contains("$@") {
+                words.extend_from_slice(arguments);
+            }
             return Some(words);
         }
     }
     None
 }
 
-/// The commands of `ExecStart=/bin/sh -c "…"`.
+/// Returns the commands of `ExecStart=/bin/sh -c "…"`, or `None` if the unit has another form.
 pub(super) fn find_inline_script(unit: &str) -> Option<String> {
     let words = config::split_words(config::unit_values(unit, "ExecStart").last()?);
     let [shell, option, commands, ..] = &words[..] else {
@@ -87,7 +92,7 @@ pub(super) fn find_inline_script(unit: &str) -> Option<String> {
 
 /// Splits a line at `;` and `&&`, unless one of them is inside quotes.
 fn split_commands(line: &str) -> Vec<&str> {
-    let commands = Vec::from_iter(line.split(';').flat_map(|part| part.split("&&")));
+    let commands: Vec<_> = line.split(';').flat_map(|part| part.split("&&")).collect();
     let is_whole =
         |command: &&str| command.trim().is_empty() || !config::split_words(command).is_empty();
     if commands.iter().all(is_whole) {
@@ -101,19 +106,25 @@ fn is_docker_run(words: &[String]) -> bool {
     matches!(words, [docker, run, ..] if run == "run" && docker.rsplit('/').next() == Some("docker"))
 }
 
-/// None: these words are no `docker run`.
+/// Parses a `docker run` command. Returns `None` if the words are another command, or incomplete.
 pub(super) fn parse_docker_run(
     words: &[String],
     variables: &BTreeMap<String, String>,
     program: &str,
     files: &mut FileCollector<'_>,
 ) -> Option<ComponentConfig> {
-    let mut rest = words.iter().skip(2).filter(|_| is_docker_run(words));
+    if !is_docker_run(words) {
+        return None;
+    }
+
+    let mut rest = words.iter().skip(2);
     let mut config = ComponentConfig {
         directory: "/".to_owned(),
         ..ComponentConfig::default()
     };
-    let (mut mounts, mut command) = (Vec::new(), Vec::new());
+    let mut mounts = Vec::new();
+    let mut command = Vec::new();
+
     let image = loop {
         let word = rest.next()?;
         if !word.starts_with('-') {
@@ -122,6 +133,7 @@ pub(super) fn parse_docker_run(
         if SWITCHES.contains(&word.as_str()) {
             continue;
         }
+
         let (option, value) = match word.split_once('=') {
             Some(pair) => pair,
             None => (word.as_str(), rest.next()?.as_str()),
@@ -143,14 +155,16 @@ pub(super) fn parse_docker_run(
             }
             "-v" | "--volume" => {
                 let mut parts = value.split(':');
-                let (outside, inside) = (parts.next()?, parts.next().unwrap_or(value));
-                // A named volume has no path that is ours to use.
+                let outside = parts.next()?;
+                let inside = parts.next().unwrap_or(value);
+                // A named volume has no host path that kopsrun may use.
                 let is_path = outside.starts_with('/') && value.contains(':');
                 mounts.push((inside.to_owned(), is_path.then(|| outside.to_owned())));
             }
             _ => {}
         }
     };
+
     command.extend(rest.cloned());
     let repository = image.rsplit('/').next()?.split([':', '@']).next();
     let has_own_command = command.first().is_none_or(|word| word.starts_with('-'));

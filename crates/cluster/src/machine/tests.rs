@@ -20,33 +20,35 @@ spec:
   volumes: [{name: data, hostPath: {path: /var/lib/etcd-from-backup}}]
 ";
 
-/// A host with these files, whose units are enabled.
+/// Returns the etcd instances of a host that has these files and processes. Its units are enabled.
 fn read_host(files: &[(&str, &str)], processes: Vec<InspectedProcess>) -> EtcdInstances {
-    let mut found = HostInspection {
+    let mut inspection = HostInspection {
         processes,
         ..HostInspection::default()
     };
+
     for (path, text) in files {
-        found
+        inspection
             .files
             .insert((*path).to_owned(), Some((*text).to_owned()));
-        found
-            .manifests
-            .extend(path.contains("/manifests/").then(|| (*path).to_owned()));
-        let own = files
-            .iter()
-            .map(|(other, _)| *other)
-            .filter(|other| other.starts_with(path));
-        found
-            .units
-            .extend(path.ends_with(".service").then(|| InspectedUnit {
+        if path.contains("/manifests/") {
+            inspection.manifests.push((*path).to_owned());
+        }
+        if path.ends_with(".service") {
+            let unit_files = files
+                .iter()
+                .map(|(other, _)| *other)
+                .filter(|other| other.starts_with(path));
+            inspection.units.push(InspectedUnit {
                 name: path.rsplit('/').next().unwrap_or_default().to_owned(),
-                paths: own.map(str::to_owned).collect(),
+                paths: unit_files.map(str::to_owned).collect(),
                 is_enabled: true,
                 ..InspectedUnit::default()
-            }));
+            });
+        }
     }
-    EtcdInstances::from_machine(recognise(found).0, EtcdClusterKind::Main)
+
+    EtcdInstances::from_machine(recognise(inspection).0, EtcdClusterKind::Main)
 }
 
 fn read_member(files: &[(&str, &str)]) -> EtcdInstance {
@@ -90,6 +92,7 @@ fn etcd_settings_are_read_and_changed_in_every_layout() {
     let debian = "[Service]\nEnvironment=ETCD_NAME=%H\nEnvironmentFile=-/%p\nExecStart=/bin/etcd $DAEMON_ARGS\n";
     let centos = "[Service]\nEnvironmentFile=/e\nExecStart=/bin/bash -c \"GOMAXPROCS=$(nproc) /bin/etcd --name=\\\"${ETCD_NAME}\\\"\"\n";
     let bound = format!("{with_file}BindPaths=/data:/old\n");
+
     let hosts: [&[(&str, &str)]; 11] = [
         &[(UNIT, debian), ("/etcd", &environment)],
         &[(UNIT, centos), ("/e", &environment)],
@@ -143,12 +146,14 @@ fn etcd_settings_are_read_and_changed_in_every_layout() {
             ("/e", &stale),
         ],
     ];
+
     for files in hosts {
         let member = read_member(files);
         let found = (member.settings.name(), member.settings.data_dir());
         assert_eq!(found, (Some("a"), Some("/data")), "{files:?}");
         assert_eq!(member.state.config.program.as_deref(), Some("/bin/etcd"));
         assert_eq!(member.obstacles(), [], "{files:?}");
+
         let wanted = [
             ("NAME", "b"),
             ("INITIAL_CLUSTER", "a=https://a:2,b=https://b:2"),
@@ -189,12 +194,14 @@ fn process_belongs_to_the_member_only_through_its_supervisor() {
         in_pod(3, "kube-system", "0-1-2"),
         in_pod(4, "default", "0-1-2"),
     ];
+
     let stopped = read_host(&[(MANIFEST, POD)], decoys.clone());
     assert!(!stopped.may_run());
     assert_eq!(
         stopped.member.expect("a member").state.program_on_host(),
         None
     );
+
     let running = read_host(
         &[(MANIFEST, POD)],
         [decoys, vec![in_pod(9, "kube-system", "0af3")]].concat(),
@@ -220,11 +227,14 @@ fn stray_process_and_specifier_are_obstacles_but_start_script_is_not() {
     let reasons = |unit: &str, processes| {
         let member = read_host(&[(UNIT, unit), ("/e", URLS)], processes).member;
         let obstacles = member.expect("a member").obstacles().into_iter();
-        String::from_iter(obstacles.map(|one| one.reason))
+        obstacles
+            .map(|obstacle| obstacle.reason)
+            .collect::<String>()
     };
     let unit = "[Service]\nEnvironmentFile=/e\nExecStart=/bin/etcd";
     assert!(reasons(unit, vec![etcd_process(7, &[])]).contains("process 7"));
     assert!(reasons(&format!("{unit} --cert-file=/%H.pem"), Vec::new()).contains("%H"));
+
     let script = InspectedProcess {
         unit: Some("etcd.service".to_owned()),
         executable: "/bin/bash".to_owned(),
@@ -258,6 +268,7 @@ fn unsupported_etcd_settings_are_named_as_obstacles() {
     let mut moved = etcd_process(7, &["--data-dir=/other"]);
     moved.unit = Some("etcd.service".to_owned());
     let copy = format!("{MANIFEST}.bak");
+
     for (host, name) in [
         (
             read_host(&[(UNIT, &unit("--force-new-cluster"))], Vec::new()),
@@ -292,7 +303,9 @@ fn unsupported_etcd_settings_are_named_as_obstacles() {
     ] {
         let obstacles = host.member.expect("a member").obstacles();
         assert!(
-            obstacles.iter().any(|one| one.reason.contains(name)),
+            obstacles
+                .iter()
+                .any(|obstacle| obstacle.reason.contains(name)),
             "{name}: {obstacles:?}"
         );
     }
@@ -305,11 +318,15 @@ fn unusual_control_plane_layout_is_an_obstacle() {
         .map(|end| format!("/etc/kubernetes/manifests/kube-apiserver.{end}"));
     let kubelet = ("/u/kubelet.service", "ExecStart=/bin/kubelet --config /k");
     let reasons = |files: &[(&str, &str)]| {
-        let found = read_host(files, Vec::new())
+        let obstacles = read_host(files, Vec::new())
             .machine
             .obstacles(&ComponentKind::CONTROL_PLANE);
-        String::from_iter(found.into_iter().map(|one| one.reason))
+        obstacles
+            .into_iter()
+            .map(|obstacle| obstacle.reason)
+            .collect::<String>()
     };
+
     assert_eq!(
         reasons(&[
             (&usual, &pod),
@@ -347,8 +364,9 @@ fn system_pod_is_recognised_by_the_runtime_record() {
         in_pod(4, "kube-system", "0-1"),
     ];
     let machine = read_host(&[], processes).machine;
-    let found = machine.system_pod_processes(ComponentKind::Etcd);
-    assert_eq!(Vec::from_iter(found.map(|one| one.pid)), [4]);
+    let processes = machine.system_pod_processes(ComponentKind::Etcd);
+    let pids: Vec<_> = processes.map(|process| process.pid).collect();
+    assert_eq!(pids, [4]);
 }
 
 #[test]

@@ -4,13 +4,15 @@ use super::reissue::IssuedCertificate;
 use jiff::Timestamp;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// Chains come from hosts, and CAs may sign each other in circles. Go's verifier stops at the same number.
+/// The limit on signature checks in one search, because chains come from hosts, and CAs may sign
+/// each other in cycles. Go's verifier has the same limit.
 const MOST_SIGNATURES: usize = 100;
 
-/// The CAs above the first of `presented`: its issuer first, one of `trusted` last. None: no TLS peer would accept it.
+/// Returns the CAs above the first certificate of `presented`: its issuer first, and one of
+/// `trusted` last. Returns `None` if no TLS peer would accept the certificate.
 ///
-/// The rest of `presented` may come in any order, and every one of `trusted` ends a chain. A chain with an expired CA is returned only
-/// if there is no other, so that the caller can name that CA.
+/// The rest of `presented` may come in any order, and any certificate of `trusted` ends a chain. A
+/// chain with an expired CA is returned only if there is no other, so that the caller can name it.
 pub fn build_chain<'a>(
     presented: &'a [IssuedCertificate],
     trusted: &'a [IssuedCertificate],
@@ -41,6 +43,7 @@ struct ChainSearch<'a> {
 }
 
 impl ChainSearch<'_> {
+    /// Extends the chain from `below` to a trusted CA, depth first. Returns false if it can't.
     fn extend_from(&mut self, below: &IssuedCertificate) -> bool {
         let trusted = self.trusted.iter().map(|ca| (ca, true));
         for (ca, is_trusted) in trusted.chain(self.intermediates.iter().map(|ca| (ca, false))) {
@@ -52,6 +55,7 @@ impl ChainSearch<'_> {
             {
                 continue;
             }
+
             self.signatures_left -= 1;
             if below.signed_by(ca) {
                 self.chain.push(ca);
@@ -65,7 +69,8 @@ impl ChainSearch<'_> {
     }
 }
 
-/// Whether the CA may sign with so many CAs below it (RFC 5280, 6.1.4). A root of version 1 has no extension that could call it a CA.
+/// Returns true if the CA may sign with `cas_below` CAs below it (RFC 5280, 6.1.4). A trusted root
+/// of version 1 counts as a CA, because that version has no extension that could say so.
 pub fn may_sign(ca: &IssuedCertificate, is_trusted: bool, cas_below: usize) -> bool {
     let Ok((_, parsed)) = X509Certificate::from_der(&ca.der) else {
         return false;
@@ -103,19 +108,23 @@ mod tests {
         let ca = || IsCa::Ca(BasicConstraints::Unconstrained);
         let length = |presented: &[&IssuedCertificate], trusted: &[&IssuedCertificate]| {
             let [presented, trusted] =
-                [presented, trusted].map(|all| Vec::from_iter(all.iter().copied().cloned()));
+                [presented, trusted].map(|all| all.iter().copied().cloned().collect::<Vec<_>>());
             build_chain(&presented, &trusted, Timestamp::now()).map(|chain| chain.len())
         };
+
         let (root, by_root) = sign("root", ca(), None);
         let (middle, by_middle) = sign("middle", ca(), Some(&by_root));
         let (leaf, by_leaf) = sign("leaf", IsCa::NoCa, Some(&by_middle));
         assert_eq!(length(&[&leaf], &[&root, &middle]), Some(1));
         assert_eq!(length(&[&leaf, &root, &middle], &[&root]), Some(2));
         assert_eq!(length(&[&leaf], &[&root]), None);
+
         let (namesake, _) = sign("root", ca(), None);
         assert_eq!(length(&[&leaf, &middle, &root], &[&namesake]), None);
+
         let (forged, _) = sign("forged", IsCa::NoCa, Some(&by_leaf));
         assert_eq!(length(&[&forged, &leaf, &middle], &[&root]), None);
+
         let (narrow, by_narrow) = sign("narrow", IsCa::Ca(BasicConstraints::Constrained(0)), None);
         let (middle, by_middle) = sign("middle", ca(), Some(&by_narrow));
         let (leaf, _) = sign("leaf", IsCa::NoCa, Some(&by_middle));

@@ -1,4 +1,4 @@
-//! The real openssl issues the old certificates, signs the new ones and verifies them.
+//! Tests in which the real openssl issues the old certificates, and signs and verifies the new ones.
 
 use super::reissue::{IssuedCertificate, UnsignedCertificate};
 use jiff::{SignedDuration, Timestamp};
@@ -57,7 +57,8 @@ impl OpensslCa {
         fs::write(self.dir.path().join(name), content).expect("written");
     }
 
-    /// `string_mask` selects the string types of the subject. Without extensions, openssl before 3.2 issues X.509 v1.
+    /// Issues a certificate. `string_mask` selects the string types of the subject. Without
+    /// extensions, openssl before 3.2 issues X.509 v1.
     fn issue(&self, string_mask: &str, serial: &str, extensions: &str) -> IssuedCertificate {
         self.write(
             "req.cnf",
@@ -68,6 +69,7 @@ impl OpensslCa {
             "req -new -utf8 -config req.cnf -nodes -newkey {EC_KEY} -keyout key -out csr -subj {subject}"
         );
         run_openssl(&self.dir, &request);
+
         self.write("extensions", extensions);
         let file = if extensions.is_empty() {
             ""
@@ -101,8 +103,9 @@ impl OpensslCa {
             &self.dir,
             &format!("x509 -in print.crt -noout -text -certopt {only}"),
         );
+
         let text = String::from_utf8_lossy(&text);
-        let mut lines = Vec::from_iter(text.lines());
+        let mut lines: Vec<_> = text.lines().collect();
         if let Some(at) = lines
             .iter()
             .position(|line| line.contains("Subject Key Identifier"))
@@ -122,6 +125,7 @@ fn reissued_certificates_of_any_style_pass_openssl_verify() {
         ("default", "-5", KUBEADM_EXTENSIONS),
         ("pkix", &long_serial, UNUSUAL_EXTENSIONS),
     ];
+
     for ca in ["rsa:2048", EC_KEY].map(OpensslCa::new) {
         let key = run_openssl(&ca.dir, "pkey -in ca.key -pubout -outform DER");
         for (string_mask, serial, extensions) in styles {
@@ -171,7 +175,8 @@ fn a_group_behind_an_empty_part_of_the_subject_is_noticed() {
     let honest = OpensslCa::new(EC_KEY).issue("utf8only", "1", KUBEADM_EXTENSIONS);
     assert!(honest.is_fully_parsed());
 
-    // The first part, O=system:nodes, becomes an empty one and a shorter one. Go skips the empty one and reads the rest.
+    // The first part, O=system:nodes, becomes an empty part and a shorter one. Go skips the empty
+    // part and reads the rest.
     let part = b"\x31\x15\x30\x13\x06\x03\x55\x04\x0a\x0c\x0csystem:nodes";
     let forged_part = b"\x31\x00\x31\x13\x30\x11\x06\x03\x55\x04\x0a\x0c\x0asystem:all";
     let mut der = honest.der;

@@ -1,4 +1,5 @@
-//! Probes a TLS port without verifying it, to read its certificate or an HTTP status. Nothing is trusted, so nothing that could be used again may be sent.
+//! Probes a TLS port without verifying it, to read its certificate or an HTTP status. The server is
+//! not trusted, so a probe must send no credentials that could be reused.
 
 use crate::host_access::HostAccess;
 use kopsrun_connection::HostTunnel;
@@ -20,14 +21,16 @@ use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, Signature
 
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
-/// The certificate (DER) that is shown at `address:port` as the host sees it; None where nobody listens or speaks TLS.
+/// Returns the certificate (DER) that is presented at `address:port`, as the host sees that
+/// address. Returns `None` if no TLS server listens there.
 pub async fn server_certificate(
     host_access: &dyn HostAccess,
     address: &str,
     port: u16,
 ) -> Option<Vec<u8>> {
     let probe = Arc::new(CertificateProbe::new());
-    // A server that wants a certificate of ours may end the handshake; it has shown its own by then.
+    // A server that requires a client certificate may abort the handshake, but has presented its
+    // own by then.
     drop(tls_handshake(host_access, address, port, &probe, None).await);
     probe
         .seen
@@ -36,23 +39,18 @@ pub async fn server_certificate(
         .take()
 }
 
-/// The status of `GET path` by HTTPS at `address:port`, as the host sees it; None where no HTTP is answered.
+/// Returns the status of `GET path` over HTTPS at `address:port`, as the host sees that address.
+/// Returns `None` if there is no HTTP response.
 pub async fn status(
     host_access: &dyn HostAccess,
     address: &str,
     port: u16,
     path: &str,
 ) -> Option<u16> {
-    status_for(
-        host_access,
-        (address, port),
-        path,
-        &ProbeIdentity::default(),
-    )
-    .await
+    status_for(host_access, address, port, path, &ProbeIdentity::default()).await
 }
 
-/// Who a probe says that it is.
+/// The credentials that a probe presents.
 #[derive(Default)]
 pub struct ProbeIdentity {
     /// PEM text with a client certificate, its chain and its key. TLS doesn't reveal the key.
@@ -61,10 +59,12 @@ pub struct ProbeIdentity {
     pub headers: String,
 }
 
-/// Like [`status`]. A server that rejects the certificate in the handshake gives None.
+/// Like [`status`], but presents these credentials. Returns `None` also if the server rejects the
+/// certificate in the handshake.
 pub async fn status_for(
     host_access: &dyn HostAccess,
-    (address, port): (&str, u16),
+    address: &str,
+    port: u16,
     path: &str,
     identity: &ProbeIdentity,
 ) -> Option<u16> {
@@ -74,13 +74,14 @@ pub async fn status_for(
         .as_ref()
         .map(|pem| pem.expose().as_bytes());
     let mut stream = tls_handshake(host_access, address, port, &probe, certificate).await?;
+
     let headers = &identity.headers;
     let request =
         format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{headers}Connection: close\r\n\r\n");
     let answer = timeout(HANDSHAKE, async {
         stream.write_all(request.as_bytes()).await.ok()?;
         let mut line = Vec::new();
-        // `HTTP/1.1 200`
+        // Reads only the start of the status line, such as `HTTP/1.1 200`.
         while line.len() < 12 {
             let mut rest = [0; 12];
             let left = 12 - line.len();
@@ -92,6 +93,7 @@ pub async fn status_for(
         }
         String::from_utf8(line).ok()
     });
+
     let line = answer.await.ok()??;
     line.strip_prefix("HTTP/1.")?.get(2..)?.parse().ok()
 }
@@ -107,6 +109,7 @@ async fn tls_handshake(
         .await
         .ok()?
         .ok()?;
+
     let config = ClientConfig::builder_with_provider(Arc::clone(&probe.provider))
         .with_safe_default_protocol_versions()
         .ok()?
@@ -121,6 +124,7 @@ async fn tls_handshake(
         }
         None => config.with_no_client_auth(),
     };
+
     let name = ServerName::try_from("localhost").ok()?;
     let connector = TlsConnector::from(Arc::new(config));
     timeout(HANDSHAKE, connector.connect(name, stream))

@@ -1,8 +1,10 @@
 //! Renews a certificate, or issues one like it for another host. The CA key stays on its host: the bytes to sign go there, and the
 //! signature comes back.
 //!
-//! `x509-parser` reads, because it accepts the irregular certificates of old tools. `x509-cert` and `der` write the fields that change.
-//! The other fields are copied: `x509_cert::Certificate` would refuse some, and sort the issuer's name so that it no longer matches.
+//! Parsing uses `x509-parser`, because it accepts the irregular certificates of old tools.
+//! `x509-cert` and `der` write the fields that change. The other fields are copied, because
+//! `x509_cert::Certificate` would refuse some, and sort the issuer's name so that it no longer
+//! matches.
 
 use base64::Engine as _;
 use der::asn1::{AnyRef, BitStringRef, ContextSpecific, Ia5String, OctetStringRef};
@@ -31,7 +33,7 @@ pub(super) const EXTENSIONS: TagNumber = TagNumber(3);
 const DNS_NAME: u32 = 2;
 const IP_ADDRESS: u32 = 7;
 
-/// Gives the new host's name or address for one of the old host.
+/// A function that maps a name or address of the old host to that of the new host.
 type RenameHost<'a> = &'a dyn Fn(&str) -> String;
 
 /// A certificate, with the fields that are needed to reissue it.
@@ -40,7 +42,7 @@ pub struct IssuedCertificate {
     pub der: Vec<u8>,
     pub subject: String,
     pub issuer: String,
-    /// The certificate is a CA.
+    /// True if the certificate is a CA.
     pub ca: bool,
     pub not_before: Timestamp,
     pub not_after: Timestamp,
@@ -49,7 +51,7 @@ pub struct IssuedCertificate {
 }
 
 impl IssuedCertificate {
-    /// The first certificate of PEM text; none when it holds none that can be read.
+    /// Parses the first certificate in PEM text. Returns `None` if it is missing or malformed.
     pub fn read(pem: &[u8]) -> Option<Self> {
         let block = Pem::iter_from_buffer(pem)
             .filter_map(Result::ok)
@@ -57,7 +59,7 @@ impl IssuedCertificate {
         Self::der(&block.contents)
     }
 
-    /// All certificates of PEM text that can be read: a chain, or a bundle of CAs.
+    /// Parses all readable certificates in PEM text, such as a chain or a bundle of CAs.
     pub fn read_all(pem: &[u8]) -> Vec<Self> {
         let blocks = Pem::iter_from_buffer(pem).filter_map(Result::ok);
         blocks
@@ -140,7 +142,8 @@ impl IssuedCertificate {
         })
     }
 
-    /// Builds the part that is signed. `last_fields` gives the encoded subject and all fields after it.
+    /// Builds the part of the certificate that is signed. `last_fields` returns the encoded subject
+    /// and all fields after it.
     pub(super) fn reissue(
         &self,
         authority: &Self,
@@ -150,6 +153,7 @@ impl IssuedCertificate {
         let issuer = authority.parse()?;
         let algorithm = choose_algorithm(issuer.public_key().raw, &authority.subject)?;
         let old = self.parse()?;
+
         let encode = || {
             let mut serial = [0; 16];
             rand::rng().fill_bytes(&mut serial);
@@ -170,6 +174,7 @@ impl IssuedCertificate {
             ];
             join_elements(Tag::Sequence, &fields)
         };
+
         let to_sign = encode().map_err(|error| {
             format!(
                 "the certificate of '{}' can't be reissued: {error}",
@@ -207,7 +212,7 @@ pub(super) fn choose_algorithm(key: &[u8], subject: &str) -> Result<AlgorithmIde
     Ok(AlgorithmIdentifier { oid, parameters })
 }
 
-/// One block of PEM text, such as that with the label `CERTIFICATE`.
+/// Encodes `der` as one PEM block, with a label such as `CERTIFICATE`.
 pub fn encode_pem(label: &str, der: &[u8]) -> String {
     let text = base64::engine::general_purpose::STANDARD.encode(der);
     let lines: Vec<&str> = text
@@ -256,7 +261,8 @@ fn fields_from<'a>(certificate: &'a X509Certificate<'_>, first: &[u8]) -> der::R
     Ok(&signed[start.ok_or(ErrorKind::Failed)?..])
 }
 
-/// Each attribute keeps its position and its string type.
+/// Encodes the subject with `rename` applied to its texts. Each attribute keeps its position and
+/// its string type.
 pub(super) fn rename_subject(
     subject: &X509Name<'_>,
     rename: RenameHost<'_>,
@@ -282,7 +288,8 @@ pub(super) fn rename_subject(
     join_elements(Tag::Sequence, &parts)
 }
 
-/// The subject key identifier is left out: it names the old key, and only helps to find chains.
+/// Encodes the extensions with the alternative names renamed and `hosts` added. The subject key
+/// identifier is left out: it names the old key, and only helps to find chains.
 fn rename_extensions(
     old: &[X509Extension<'_>],
     rename: RenameHost<'_>,
@@ -301,6 +308,7 @@ fn rename_extensions(
             extensions.push(encode_extension(oid, extension.critical, extension.value)?);
         }
     }
+
     if !hosts.is_empty()
         && old
             .iter()
@@ -309,11 +317,13 @@ fn rename_extensions(
         let names = rename_alternative_names(&[], rename, hosts)?;
         extensions.push(encode_extension(names_oid.as_bytes(), false, &names)?);
     }
+
     let tag = EXTENSIONS.context_specific(true);
     join_elements(tag, &[join_elements(Tag::Sequence, &extensions)?])
 }
 
-/// `x509_cert::ext::Extension` has no room for all object identifiers, such as those made of a UUID.
+/// Encodes one extension. `x509_cert::ext::Extension` is not used, because it can't hold all object
+/// identifiers, such as those made of a UUID.
 pub(super) fn encode_extension(oid: &[u8], critical: bool, value: &[u8]) -> der::Result<Vec<u8>> {
     let fields = [
         AnyRef::new(Tag::ObjectIdentifier, oid)?.to_der()?,
@@ -331,7 +341,7 @@ fn rename_alternative_names(
     let mut names = Vec::new();
     for name in old {
         names.push(match (name.class(), name.tag().0) {
-            // It is no `Ia5String`, because openssl also writes names that are not ASCII.
+            // `Ia5String` is not used, because openssl also writes names that are not ASCII.
             (Class::ContextSpecific, DNS_NAME) => {
                 let tag = TagNumber(DNS_NAME).context_specific(false);
                 AnyRef::new(tag, rename(str::from_utf8(name.data)?).as_bytes())?.to_der()?
@@ -343,6 +353,7 @@ fn rename_alternative_names(
             _ => copy_element(name)?,
         });
     }
+
     for host in hosts {
         let name = match host.parse::<IpAddr>() {
             Ok(address) => GeneralName::from(address).to_der()?,
@@ -369,7 +380,8 @@ fn split_elements(bytes: &[u8]) -> der::Result<Vec<asn1_rs::Any<'_>>> {
         .collect()
 }
 
-/// `der` can't copy every element: it refuses tags that it doesn't know, such as UniversalString.
+/// Encodes an element unchanged. The crate `der` can't do that for every element: it refuses tags
+/// that it doesn't know, such as UniversalString.
 fn copy_element(element: &asn1_rs::Any<'_>) -> der::Result<Vec<u8>> {
     element.to_der_vec().map_err(|_| ErrorKind::Failed.into())
 }
@@ -398,14 +410,16 @@ mod tests {
         ca.distinguished_name.push(DnType::CommonName, "etcd-ca");
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let ca_pem = ca.self_signed(&ca_key).expect("signed").pem();
+
         let names = ["node1", "node2", "10.0.0.1", "fd00::1", "localhost"];
         let mut leaf = CertificateParams::new(names.map(str::to_owned)).expect("names");
         leaf.distinguished_name
             .push(DnType::CommonName, "etcd-member-node1");
         leaf.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+
         let issuer = Issuer::new(ca, ca_key);
-        let (old_key, new_key) = (KeyPair::generate(), KeyPair::generate());
-        let (old_key, new_key) = (old_key.expect("a key"), new_key.expect("a key"));
+        let old_key = KeyPair::generate().expect("a key");
+        let new_key = KeyPair::generate().expect("a key");
         let pem = leaf.signed_by(&old_key, &issuer).expect("signed").pem();
         let authority = IssuedCertificate::read(ca_pem.as_bytes()).expect("read");
         let old = IssuedCertificate::read(pem.as_bytes()).expect("read");
@@ -422,6 +436,7 @@ mod tests {
         let sibling = sibling.expect("can be signed");
         let signature = issuer.key().sign(&sibling.to_sign).expect("signed");
         let new = sibling.finish(&signature, &authority).expect("fits");
+
         assert_eq!(new.subject, "CN=etcd-member-node6");
         let (_, parsed) = X509Certificate::from_der(&new.der).expect("a certificate");
         assert_eq!(parsed.public_key().raw, key);
@@ -447,6 +462,7 @@ mod tests {
         ca.distinguished_name.push(DnType::CommonName, "etcd-ca");
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let ca_pem = ca.self_signed(&ca_key).expect("signed").pem();
+
         let key = KeyPair::generate().expect("a key");
         let mut leaf = CertificateParams::new(vec!["node3".to_owned()]).expect("names");
         leaf.distinguished_name.push(DnType::CommonName, "etcd3");
@@ -462,6 +478,7 @@ mod tests {
         let old = IssuedCertificate::read(pem.as_bytes()).expect("read");
         assert!(old.signed_by(&authority) && !authority.signed_by(&old));
         assert_eq!(old.pem().replace('\r', ""), pem.replace('\r', ""));
+
         // X.509 encodes times from 2050 on in another format.
         for year in ["2049", "2051"] {
             let from: Timestamp = "2026-11-21T10:11:12Z".parse().expect("a time");
@@ -477,6 +494,7 @@ mod tests {
             wrong[10] ^= 1;
             assert_eq!(renewal.finish(&wrong, &authority), None);
         }
+
         assert_ne!(authority.identity, old.identity);
         assert_eq!(
             IssuedCertificate::read(b"-----BEGIN CERTIFICATE-----"),

@@ -1,4 +1,5 @@
-//! A certificate like an existing one, for another key and from another CA. Or the request for it, where that CA's key is elsewhere.
+//! Issues a certificate like an existing one, for another key and from another CA. If that CA's key
+//! is elsewhere, builds the signing request instead.
 
 use super::reissue::{
     EXTENSIONS, IssuedCertificate, UnsignedCertificate, choose_algorithm, encode_extension,
@@ -12,9 +13,9 @@ use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, KeyUsages};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo, X509Certificate};
 
-/// The extensions of the certificate that follows `old`, for the public `key`.
+/// Returns the extensions of the certificate that replaces `old`, for the public `key`.
 fn choose_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<Vec<Vec<u8>>> {
-    // X.509 v1 has none.
+    // X.509 v1 has no extensions.
     if old.is_ca() || old.extensions().is_empty() {
         copy_extensions(old, key)
     } else {
@@ -22,8 +23,9 @@ fn choose_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<Vec<V
     }
 }
 
-/// A fixed profile, filled with the names and usages that were parsed. No byte is copied: a thief of the CA's key may have made `old`, and
-/// Go may read in it what our parser doesn't.
+/// Builds a fixed set of extensions, filled with the parsed names and usages of `old`. No raw bytes
+/// are copied: somebody who stole the CA key may have made `old`, and Go may read something in it
+/// that kopsrun's parser doesn't.
 fn build_leaf_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<Vec<Vec<u8>>> {
     let is_rsa = SubjectPublicKeyInfo::from_der(key).is_ok_and(|(_, info)| {
         info.algorithm.algorithm.as_bytes() == rfc5912::RSA_ENCRYPTION.as_bytes()
@@ -57,7 +59,7 @@ fn build_leaf_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<V
         .map(|(oid, _)| oid)
         .collect();
     if usages.is_empty() {
-        // Without the extension, it would be good for everything.
+        // Without the extension, the certificate would be valid for every purpose.
         return Err(der::ErrorKind::Failed.into());
     }
     extensions.push(encode_extension(
@@ -93,6 +95,7 @@ fn build_leaf_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<V
     Ok(extensions)
 }
 
+/// Returns whether the certificate is valid for a TLS server, and for a TLS client.
 fn read_tls_usages(certificate: &X509Certificate<'_>) -> [bool; 2] {
     match certificate.extended_key_usage() {
         Ok(Some(usage)) => [
@@ -103,12 +106,13 @@ fn read_tls_usages(certificate: &X509Certificate<'_>) -> [bool; 2] {
     }
 }
 
-/// The extensions of `old`, without those that are about its CA or, unless `key` is the same, its key.
+/// Returns the extensions of `old`, except those about its issuer, the extended key usage of a CA
+/// and, if `key` is another key, the subject key identifier.
 fn copy_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<Vec<Vec<u8>>> {
     let kept = old
         .extensions()
         .iter()
-        .filter(|one| match one.parsed_extension() {
+        .filter(|extension| match extension.parsed_extension() {
             ParsedExtension::SubjectKeyIdentifier(_) => old.public_key().raw == key,
             ParsedExtension::AuthorityKeyIdentifier(_)
             | ParsedExtension::AuthorityInfoAccess(_)
@@ -116,11 +120,18 @@ fn copy_extensions(old: &X509Certificate<'_>, key: &[u8]) -> der::Result<Vec<Vec
             ParsedExtension::ExtendedKeyUsage(_) => !old.is_ca(),
             _ => true,
         });
-    kept.map(|one| encode_extension(one.oid.as_bytes(), one.critical, one.value))
-        .collect()
+    kept.map(|extension| {
+        encode_extension(
+            extension.oid.as_bytes(),
+            extension.critical,
+            extension.value,
+        )
+    })
+    .collect()
 }
 
-/// Go ignores a wrong authority key identifier, but OpenSSL rejects the certificate.
+/// Returns the authority key identifier for this CA, or `None` if the CA has no key identifier. Go
+/// ignores a wrong one, but OpenSSL rejects the certificate.
 fn identify_authority(authority: &X509Certificate<'_>) -> der::Result<Option<Vec<u8>>> {
     for extension in authority.extensions() {
         if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
@@ -134,14 +145,14 @@ fn identify_authority(authority: &X509Certificate<'_>) -> der::Result<Option<Vec
 }
 
 impl IssuedCertificate {
-    /// Its SubjectPublicKeyInfo, in DER.
+    /// Returns the certificate's SubjectPublicKeyInfo, in DER.
     pub fn public_key(&self) -> Vec<u8> {
         self.parse()
             .map(|parsed| parsed.public_key().raw.to_vec())
             .unwrap_or_default()
     }
 
-    /// Empty if the subject has none.
+    /// Returns the subject's common name, or an empty string if it has none.
     pub fn common_name(&self) -> &str {
         let mut parts = self.subject.split([',', '+']);
         parts
@@ -149,14 +160,14 @@ impl IssuedCertificate {
             .unwrap_or_default()
     }
 
-    /// Whether a TLS server may present it, and whether a client may.
+    /// Returns whether a TLS server may present the certificate, and whether a client may.
     pub fn tls_usages(&self) -> [bool; 2] {
         self.parse()
             .map_or([true; 2], |parsed| read_tls_usages(&parsed))
     }
 
-    /// Returns whether our parser has read all of its subject and extensions. Otherwise another parser may find more in them, such as a
-    /// group or the right to sign.
+    /// Returns true if kopsrun's parser has read the whole subject and all extensions. Otherwise
+    /// another parser may find more in them, such as a group or the right to sign.
     pub fn is_fully_parsed(&self) -> bool {
         let Ok(parsed) = self.parse() else {
             return false;
@@ -165,11 +176,12 @@ impl IssuedCertificate {
         let mut extensions = parsed.extensions().iter();
         subject.is_ok_and(|written| written == parsed.subject().as_raw())
             && parsed.extensions_map().is_ok()
-            && extensions.all(|one| one.parsed_extension().error().is_none())
+            && extensions.all(|extension| extension.parsed_extension().error().is_none())
     }
 
-    /// Returns a certificate with this one's subject, names and usages, for the public `key` (SubjectPublicKeyInfo, DER). For a CA and its
-    /// own key, that is a cross-certificate. It can't be revoked, so it vouches only for servers, and lets no client in.
+    /// Returns a certificate with this one's subject, names and usages, for the public `key`
+    /// (SubjectPublicKeyInfo, DER). For a CA and its own key, that is a cross-certificate. A
+    /// cross-certificate can't be revoked, so it is valid only for servers, never for clients.
     ///
     /// # Errors
     /// As for [`Self::renewal`].
@@ -192,7 +204,8 @@ impl IssuedCertificate {
                     &servers,
                 )?);
             }
-            // X.509 v1 has none.
+
+            // X.509 v1 has no extensions.
             if !extensions.is_empty() {
                 extensions.extend(identify_authority(&issuer)?);
                 let list = join_elements(Tag::Sequence, &extensions)?;
@@ -202,7 +215,8 @@ impl IssuedCertificate {
         })
     }
 
-    /// The same as a signing request (RFC 2986), which the private part of `key` has to sign.
+    /// Like [`Self::rekey`], but returns a signing request (RFC 2986), which the private part of
+    /// `key` has to sign.
     ///
     /// # Errors
     /// The key is neither RSA nor ECDSA.
@@ -223,6 +237,7 @@ impl IssuedCertificate {
             ];
             join_elements(Tag::Sequence, &fields)
         };
+
         Ok(UnsignedCertificate {
             to_sign: encode().map_err(|error| {
                 format!(
@@ -236,7 +251,8 @@ impl IssuedCertificate {
 }
 
 impl UnsignedCertificate {
-    /// The PEM text of a [signing request](IssuedCertificate::signing_request).
+    /// Adds the signature to a [signing request](IssuedCertificate::signing_request), and returns
+    /// its PEM text. Returns `None` if it can't be encoded.
     pub fn finish_request(&self, signature: &[u8]) -> Option<String> {
         Some(encode_pem(
             "CERTIFICATE REQUEST",

@@ -1,9 +1,11 @@
-//! magnum-auto-healer: conditions and endpoints are checked; machines are restarted, and then replaced by OpenStack.
+//! Imports the settings of magnum-auto-healer, which checks node conditions and endpoints, reboots
+//! unhealthy machines, and then replaces them through OpenStack.
 
 use super::{FlatTree, ImportedSettings, duration, finish_import, settings};
 use kopsrun_language::yaml::YamlNode;
 use serde_json::{Value, json};
 
+/// The keys that are not reported as unknown.
 const KNOWN: [&str; 32] = [
     "cluster-name",
     "dry-run",
@@ -41,11 +43,12 @@ const KNOWN: [&str; 32] = [
 
 pub(super) fn import(from: &FlatTree) -> ImportedSettings {
     let mut notes = Vec::new();
-    let text =
-        |key: &str, usual: &str| duration(&from.text(key).unwrap_or_else(|| usual.to_owned()));
-    let every = text("monitor-interval", "60s");
-    let grace = text("check-delay-after-add", "10m");
-    let wait = text("rebuild-delay-after-reboot", "5m");
+    let read_duration =
+        |key: &str, default: &str| duration(&from.text(key).unwrap_or_else(|| default.to_owned()));
+    let every = read_duration("monitor-interval", "60s");
+    let grace = read_duration("check-delay-after-add", "10m");
+    let wait = read_duration("rebuild-delay-after-reboot", "5m");
+
     let mut rules = Vec::new();
     for (name, key, labels, enabled) in [
         (
@@ -64,11 +67,12 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
         if !from.flag(enabled, true) {
             continue;
         }
+
         let written = from.get("healthcheck").and_then(|checks| checks.get(key));
         let written = written.and_then(YamlNode::as_seq).unwrap_or_default();
         let checks: Vec<Value> = written
             .iter()
-            .flat_map(|check| self::check(check, name, &mut notes))
+            .flat_map(|check| import_check(check, name, &mut notes))
             .collect();
         if checks.is_empty() {
             notes.push(format!(
@@ -76,6 +80,7 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
             ));
             continue;
         }
+
         rules.push(json!({
             "name": name,
             "nodes": labels,
@@ -86,6 +91,7 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
         }));
     }
     let mut settings = settings(&every, &rules);
+
     let mut auth = json!({ "auth_url": from.text("auth-url").unwrap_or_default() });
     for (theirs, ours) in [
         ("user-id", "user_id"),
@@ -101,6 +107,7 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
             auth[ours] = value.into();
         }
     }
+
     let mut cloud = json!({
         "kind": "magnum",
         "cluster": from.text("cluster-name").unwrap_or_default(),
@@ -112,6 +119,7 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
         }
     }
     settings.insert("clouds".to_owned(), json!({ "magnum": cloud }));
+
     notes.push("the password is not copied: set OS_PASSWORD, OS_APPLICATION_CREDENTIAL_SECRET or `token_file`".to_owned());
     notes.push("nodes are rebooted and replaced one at a time, control-plane nodes only if etcd keeps its quorum".to_owned());
     notes.push("endpoint certificates are verified with the cluster CA".to_owned());
@@ -123,19 +131,22 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
     )
 }
 
-fn check(check: &YamlNode, whose: &str, notes: &mut Vec<String>) -> Vec<Value> {
+/// Converts one health check of magnum-auto-healer into checks of kopsrun. For an unsupported type,
+/// it returns no checks and adds a note. `whose` names the group of nodes in that note.
+fn import_check(check: &YamlNode, whose: &str, notes: &mut Vec<String>) -> Vec<Value> {
     let params = check.get("params").unwrap_or(check);
-    let text = |key: &str, usual: &str| {
+    let text = |key: &str, default: &str| {
         let value = params.get(key).and_then(super::scalar);
-        value.unwrap_or_else(|| usual.to_owned())
+        value.unwrap_or_else(|| default.to_owned())
     };
-    let list = |key: &str, usual: &[&str]| -> Vec<String> {
+    let list = |key: &str, default: &[&str]| -> Vec<String> {
         let written = params.get(key).and_then(YamlNode::as_seq);
         match written {
             Some(items) => items.iter().filter_map(super::scalar).collect(),
-            None => usual.iter().map(ToString::to_string).collect(),
+            None => default.iter().map(ToString::to_string).collect(),
         }
     };
+
     let lasting = duration(&text("unhealthy-duration", "300s"));
     match check
         .get("type")
@@ -143,7 +154,8 @@ fn check(check: &YamlNode, whose: &str, notes: &mut Vec<String>) -> Vec<Value> {
         .unwrap_or_default()
     {
         "Endpoint" => {
-            let (protocol, port) = (text("protocol", "https"), text("port", "6443"));
+            let protocol = text("protocol", "https");
+            let port = text("port", "6443");
             let codes: Vec<u16> = list("ok-codes", &["200"])
                 .iter()
                 .filter_map(|code| code.parse().ok())
@@ -158,7 +170,8 @@ fn check(check: &YamlNode, whose: &str, notes: &mut Vec<String>) -> Vec<Value> {
             checks.collect()
         }
         "NodeCondition" => {
-            let (bad, good) = (list("error-values", &[]), list("ok-values", &["True"]));
+            let bad = list("error-values", &[]);
+            let good = list("ok-values", &["True"]);
             let types = list("types", &["Ready"]).into_iter();
             let checks = types.map(|kind| {
                 if bad.is_empty() {

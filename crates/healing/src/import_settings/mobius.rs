@@ -1,8 +1,10 @@
-//! Digital Mobius: a node of DigitalOcean whose kubelet is silent is replaced.
+//! Imports the settings of Digital Mobius, which replaces a DigitalOcean node whose kubelet has
+//! stopped reporting.
 
 use super::{FlatTree, ImportedSettings, duration, finish_import, settings};
 use serde_json::json;
 
+/// The keys that are not reported as unknown.
 const KNOWN: [&str; 8] = [
     "DELAY_NODE_CREATION",
     "DIGITAL_OCEAN_TOKEN",
@@ -21,6 +23,7 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
     let delay = duration(&delay);
     let cluster = ["DIGITAL_OCEAN_CLUSTER_ID", "DIGITALOCEAN_CLUSTER_ID"];
     let cluster = cluster.iter().find_map(|name| from.text(name));
+
     let rule = json!({
         "name": "nodes",
         "nodes": "doks.digitalocean.com/node-id",
@@ -29,11 +32,13 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
         "steps": [{ "replace": "digitalocean" }],
     });
     let mut settings = settings("15s", &[rule]);
+
     let mut cloud = json!({ "kind": "digitalocean", "skip_drain": true });
     if let Some(cluster) = cluster {
         cloud["cluster"] = cluster.into();
     }
     settings.insert("clouds".to_owned(), json!({ "digitalocean": cloud }));
+
     let notes = vec![
         "Digital Mobius compared DELAY_NODE_CREATION with the node's age; kopsrun compares it with how long the node has been unhealthy".to_owned(),
         "Ready=False also counts as unhealthy (Digital Mobius documents this but does not implement it)".to_owned(),

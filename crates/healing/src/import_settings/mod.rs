@@ -1,4 +1,5 @@
-//! Settings of three other healers, turned into ours. What can't be said here is reported, not dropped.
+//! Converts the settings of three other node healing tools into kopsrun's settings. Settings
+//! without an equivalent are reported, not silently dropped.
 
 mod magnum;
 mod mobius;
@@ -7,33 +8,35 @@ mod node_checker;
 use kopsrun_language::yaml::{YamlNode, YamlNodeKind};
 use serde_json::{Map, Value, json};
 
-/// Settings of ours, as they are written, and what they leave out of the others'.
+/// The converted settings, with notes on what differs from the other tool.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ImportedSettings {
-    /// Whose they were.
+    /// The name of the other tool.
     pub from: &'static str,
+    /// The settings in the form of kopsrun's settings file.
     pub settings: Value,
-    /// A sentence each.
+    /// Notes for the operator, one sentence each.
     pub notes: Vec<String>,
 }
 
-/// The settings of magnum-auto-healer (its YAML), of the node service checker (values of its chart, or its environment) or of
-/// Digital Mobius (the same two). None: they are nobody's that we know.
+/// Imports the settings of magnum-auto-healer (its YAML file), or of the node service checker or
+/// Digital Mobius (their Helm values or environment variables). Returns `None` if the settings
+/// belong to none of these tools.
 pub fn import(root: &YamlNode) -> Option<ImportedSettings> {
     let flat = FlatTree::from_yaml(root);
-    match () {
-        () if flat.has_key("cluster-name") || flat.has_key("healthcheck") => {
-            Some(magnum::import(&flat))
-        }
-        () if flat.has_key("DELAY_NODE_CREATION") => Some(mobius::import(&flat)),
-        () if flat.has_key("nodeCheckScriptPath") || flat.has_key("CHECKER_CMD") => {
-            Some(node_checker::import(&flat))
-        }
-        () => None,
+    if flat.has_key("cluster-name") || flat.has_key("healthcheck") {
+        Some(magnum::import(&flat))
+    } else if flat.has_key("DELAY_NODE_CREATION") {
+        Some(mobius::import(&flat))
+    } else if flat.has_key("nodeCheckScriptPath") || flat.has_key("CHECKER_CMD") {
+        Some(node_checker::import(&flat))
+    } else {
+        None
     }
 }
 
-/// Lines like `CHECKER_PERIOD=5`, as environment files and shell scripts have them, as a mapping.
+/// Parses lines like `CHECKER_PERIOD=5` from an environment file or a shell script into a mapping.
+/// Returns `None` if there is no assignment, or if a line is neither an assignment nor a comment.
 pub fn environment(text: &str) -> Option<Value> {
     let mut map = Map::new();
     for line in text.lines().map(str::trim) {
@@ -44,8 +47,8 @@ pub fn environment(text: &str) -> Option<Value> {
             .strip_prefix("export ")
             .unwrap_or(line)
             .split_once('=')?;
-        let named = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        if name.is_empty() || !name.chars().all(named) {
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_';
+        if name.is_empty() || !name.chars().all(is_name_char) {
             return None;
         }
         map.insert(name.to_owned(), value.trim_matches(['"', '\'']).into());
@@ -53,7 +56,8 @@ pub fn environment(text: &str) -> Option<Value> {
     (!map.is_empty()).then_some(Value::Object(map))
 }
 
-/// A tree whose values are found by their key, wherever charts and versions have put them.
+/// All entries of nested YAML mappings in one list. A value is found by its key at any depth,
+/// because charts and versions put it in different places.
 struct FlatTree(Vec<(String, YamlNode)>);
 
 impl FlatTree {
@@ -76,15 +80,15 @@ impl FlatTree {
         scalar(self.get(key)?)
     }
 
-    /// A switch, or what it is without being written.
-    fn flag(&self, key: &str, usual: bool) -> bool {
+    /// Returns the value of a boolean setting, or `default` if it is not set.
+    fn flag(&self, key: &str, default: bool) -> bool {
         match self.text(key).as_deref() {
-            None => usual,
+            None => default,
             Some(text) => ["true", "yes", "1"].contains(&text.to_lowercase().as_str()),
         }
     }
 
-    /// The keys that are there and that nobody knows what to do with.
+    /// Returns the keys that have a scalar value and are not in `known`.
     fn unknown_keys(&self, known: &[&str]) -> Vec<String> {
         let scalars = self.0.iter().filter(|(_, node)| scalar(node).is_some());
         let unknown = scalars.filter(|(name, _)| !known.contains(&name.as_str()));
@@ -92,6 +96,7 @@ impl FlatTree {
     }
 }
 
+/// Adds the entries of a mapping, and of all mappings below it, to `found`.
 fn gather(node: &YamlNode, found: &mut Vec<(String, YamlNode)>) {
     for (key, value) in node.as_map().unwrap_or_default() {
         if let Some(name) = key.as_str() {
@@ -110,7 +115,7 @@ fn scalar(node: &YamlNode) -> Option<String> {
     }
 }
 
-/// Go writes `1h0m0s` and `300s`; a number alone means seconds.
+/// Adds the unit `s` to a plain number. Go durations such as `1h0m0s` and `300s` stay unchanged.
 fn duration(text: &str) -> String {
     match text.parse::<u64>() {
         Ok(seconds) => format!("{seconds}s"),
@@ -118,27 +123,28 @@ fn duration(text: &str) -> String {
     }
 }
 
-/// What came out, with the keys that nobody has looked at listed in the last note.
+/// Builds the result of an import. If there are unknown keys, a last note lists them.
 fn finish_import(
-    whose: &'static str,
+    tool: &'static str,
     settings: Map<String, Value>,
     mut notes: Vec<String>,
-    others: &[String],
+    unknown_keys: &[String],
 ) -> ImportedSettings {
-    if !others.is_empty() {
+    if !unknown_keys.is_empty() {
         notes.push(format!(
             "not imported, because kopsrun has no equivalent: {}",
-            others.join(", ")
+            unknown_keys.join(", ")
         ));
     }
     ImportedSettings {
-        from: whose,
+        from: tool,
         settings: settings.into(),
         notes,
     }
 }
 
-/// Every import begins with a plan: what heals now should go on until somebody has read it.
+/// Returns the base settings of an import. They have the mode `plan`, because the other tool should
+/// keep healing until the operator has reviewed the plan.
 fn settings(every: &str, rules: &[Value]) -> Map<String, Value> {
     let all = json!({ "mode": "plan", "every": every, "rules": rules });
     all.as_object().cloned().unwrap_or_default()

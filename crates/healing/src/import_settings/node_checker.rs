@@ -1,8 +1,10 @@
-//! The node service checker: a script on each node, and cordon, drain and taint while it fails.
+//! Imports the settings of the node service checker, which runs a script on each node, and cordons,
+//! drains and taints the node while the script fails.
 
 use super::{FlatTree, ImportedSettings, duration, finish_import, settings};
 use serde_json::{Value, json};
 
+/// The keys that are not reported as unknown.
 const KNOWN: [&str; 32] = [
     "nodeCheckScriptPath",
     "CHECKER_CMD",
@@ -39,8 +41,10 @@ const KNOWN: [&str; 32] = [
 ];
 
 pub(super) fn import(from: &FlatTree) -> ImportedSettings {
+    // Most settings have two names: a Helm value and an environment variable.
     let either = |a: &str, b: &str| from.text(a).or_else(|| from.text(b));
     let flag = |a: &str, b: &str| from.flag(a, from.flag(b, true));
+
     let command = either("nodeCheckScriptPath", "CHECKER_CMD");
     let mut command = command.unwrap_or_else(|| "/nsc/checker.sh".to_owned());
     if let Some(arguments) = from.text("CHECKER_ARGS") {
@@ -65,17 +69,21 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
     if !codes.is_empty() {
         check["ok_codes"] = codes.into();
     }
+
     let mut isolate = json!({ "cordon": flag("cordonNodeOnFailure", "CHECKER_CORDON_NODE") });
     if flag("drainNodeOnFailure", "CHECKER_DRAIN_NODE") {
         isolate["drain"] = json!({ "delete_emptydir_data": true });
     }
     let key = either("CHECKER_TAINT_KEY", "key");
-    if let Some(key) = key.filter(|_| flag("taintNodeOnFailure", "CHECKER_TAINT_NODE")) {
+    if let Some(key) = key
+        && flag("taintNodeOnFailure", "CHECKER_TAINT_NODE")
+    {
         let value = either("CHECKER_TAINT_VALUE", "value").unwrap_or_default();
         let effect = either("CHECKER_TAINT_EFFECT", "effect");
         let effect = effect.unwrap_or_else(|| "NoSchedule".to_owned());
         isolate["taint"] = format!("{key}={value}:{effect}").into();
     }
+
     let selector = from.get("nodeSelector").and_then(|node| node.as_map());
     let selector = selector
         .unwrap_or_default()
@@ -87,6 +95,7 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
     } else {
         selector.join(",")
     };
+
     let rule = json!({
         "name": "service",
         "nodes": selector,
@@ -97,6 +106,7 @@ pub(super) fn import(from: &FlatTree) -> ImportedSettings {
     });
     let mut settings = settings(&period, &[rule]);
     settings.insert("compat".to_owned(), Value::Bool(true));
+
     let mut notes = vec![
         "kopsrun removes only its own cordon and taint; the checker also removed those set by others"
             .to_owned(),

@@ -1,4 +1,4 @@
-//! Documented settings of the three, as their users have them.
+//! Imports settings of the three tools, written as in their documentation.
 
 use super::*;
 use crate::settings::{HealSettings, RemedyKind};

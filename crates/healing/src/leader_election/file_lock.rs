@@ -1,4 +1,5 @@
-//! One daemon on this machine, told apart by a file that the kernel locks: for `--once`, and where no other machine heals.
+//! Leader election among the daemons of one controller, by a kernel file lock. It is for `--once`,
+//! and for setups in which no other controller runs healing.
 
 use super::status::LeaderStatusSender;
 use kopsrun_journal::{FileLock, LockError, LockHolder};
@@ -8,7 +9,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 const RETRY: Duration = Duration::from_secs(2);
-/// The kernel takes nothing back.
+/// The duration of the leadership. It is practically endless, because a file lock doesn't expire.
 const ALWAYS: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 pub(super) struct FileLockCandidate {
@@ -66,24 +67,31 @@ mod tests {
             };
             PendingElection::local(dir.path().to_owned(), "heal".to_owned(), holder)
         };
-        let (first, second) = (election("first"), election("second"));
-        let (one, two) = (first.leader_status(), second.leader_status());
-        let (stop, never) = (CancellationToken::new(), CancellationToken::new());
+        let first = election("first");
+        let second = election("second");
+        let first_status = first.leader_status();
+        let second_status = second.leader_status();
+        let stop = CancellationToken::new();
+        let never = CancellationToken::new();
+
         let running = tokio::spawn(first.run(stop.clone()));
-        one.wait_known().await;
-        assert!(one.leadership_deadline().is_some());
+        first_status.wait_known().await;
+        assert!(first_status.leadership_deadline().is_some());
+
         let waiting = tokio::spawn(second.run(never));
-        two.wait_known().await;
-        assert!(two.leadership_deadline().is_none());
+        second_status.wait_known().await;
+        assert!(second_status.leadership_deadline().is_none());
         assert!(
-            two.other_leader()
+            second_status
+                .other_leader()
                 .is_some_and(|who| who.contains("run first"))
         );
+
         stop.cancel();
         running.await.expect("it ends");
-        assert!(one.leadership_deadline().is_none());
+        assert!(first_status.leadership_deadline().is_none());
         let takes_over = async {
-            while two.leadership_deadline().is_none() {
+            while second_status.leadership_deadline().is_none() {
                 sleep(Duration::from_millis(20)).await;
             }
         };

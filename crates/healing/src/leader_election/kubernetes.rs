@@ -1,4 +1,5 @@
-//! Election by a Lease of Kubernetes: [`LeaseState`] decides, here it is asked and written.
+//! Leader election by a Kubernetes Lease. This module reads and writes the Lease, and
+//! [`LeaseState`] makes the decisions.
 
 use super::lease_state::{LeaseDecision, LeaseRecord, LeaseState, LeaseTiming};
 use super::status::LeaderStatusSender;
@@ -12,14 +13,14 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// One lease, wherever it is kept. Writes fail when it isn't any more as it was read.
+/// The storage of one Lease. A write reports a conflict if the Lease has changed since it was read.
 pub trait LeaseStore: Send + Sync {
     fn get(&self) -> BoxFuture<'_, Result<Option<Lease>, KubeError>>;
     fn create(&self, lease: Lease) -> BoxFuture<'_, Result<WriteResult<Lease>, KubeError>>;
     fn replace(&self, lease: Lease) -> BoxFuture<'_, Result<WriteResult<Lease>, KubeError>>;
 }
 
-/// `NAMESPACE/NAME` of a cluster.
+/// The Lease with this namespace and name in a Kubernetes cluster.
 pub struct KubeLease {
     pub kube: KubeClient,
     pub namespace: String,
@@ -72,19 +73,21 @@ impl LeaseCandidate {
             }
         };
         cancel.run_until_cancelled(candidacy).await;
+
         self.lease_state.resign();
         self.status_sender.follow(None);
-        // A lease that can't be given back ends by itself.
+        // If the release fails, the lease expires.
         timeout(self.timing.retry, self.release_lease()).await.ok();
     }
 
-    /// One look at the lease, and our name in it if it may be there. The time until the next one.
+    /// Reads the lease, and renews or acquires it if possible. Returns the pause until the next
+    /// attempt.
     async fn campaign_once(&mut self) -> Duration {
         match self.renew_or_acquire().await {
             Ok(pause) => pause,
             Err(why) => {
                 self.status_sender.report_error(why);
-                // A leader has little time to find an API server that lives.
+                // A leader retries sooner, because it must reach an API server before its deadline.
                 match self.lease_state.leadership_left(self.status_sender.now()) {
                     Some(_) => self.timing.retry / 5,
                     None => self.timing.retry,
@@ -95,7 +98,7 @@ impl LeaseCandidate {
 
     async fn renew_or_acquire(&mut self) -> Result<Duration, String> {
         let found = self.with_timeout(self.store.get()).await?;
-        let record = found.as_ref().map(|lease| read(lease, self.timing));
+        let record = found.as_ref().map(|lease| parse_lease(lease, self.timing));
         let term = match self
             .lease_state
             .read(self.status_sender.now(), record.as_ref())
@@ -111,6 +114,7 @@ impl LeaseCandidate {
             }
             LeaseDecision::Claim { term } => term,
         };
+
         let sent = self.status_sender.now();
         let claim = self.claim(found, term);
         let written = match claim.metadata.resource_version {
@@ -118,9 +122,11 @@ impl LeaseCandidate {
             None => self.with_timeout(self.store.create(claim)).await?,
         };
         if let WriteResult::Conflict = written {
-            // The next look tells who it was: another candidate, or an earlier claim of ours whose answer was lost.
+            // The next read shows the cause: another candidate, or an earlier claim of this one
+            // whose response was lost.
             return Ok(self.timing.retry / 5);
         }
+
         self.lease_state.record_claim(sent, term);
         if let Some(until) = self.lease_state.leadership_deadline() {
             self.status_sender.lead(until, term);
@@ -128,8 +134,8 @@ impl LeaseCandidate {
         Ok(self.timing.retry)
     }
 
-    /// A request that takes longer than the time between two looks is given up. It may still be carried out, which is as if its
-    /// answer were lost.
+    /// Abandons a request that takes longer than the retry interval. The API server may still
+    /// execute it, which has the same effect as a lost response.
     async fn with_timeout<T>(
         &self,
         request: impl Future<Output = Result<T, KubeError>>,
@@ -140,9 +146,12 @@ impl LeaseCandidate {
         }
     }
 
+    /// Returns the Lease to write: the existing one or a new one, with this candidate as its
+    /// holder.
     fn claim(&self, found: Option<Lease>, term: u64) -> Lease {
         let mut lease = found.unwrap_or_default();
-        let (now, spec) = (Timestamp::now(), lease.spec.get_or_insert_default());
+        let now = Timestamp::now();
+        let spec = lease.spec.get_or_insert_default();
         if spec.holder_identity.as_deref() != Some(self.lease_state.holder_identity()) {
             spec.acquire_time = Some(MicroTime(now));
         }
@@ -151,13 +160,14 @@ impl LeaseCandidate {
             holder_identity: Some(self.lease_state.holder_identity().to_owned()),
             lease_duration_seconds: i32::try_from(seconds).ok(),
             lease_transitions: i32::try_from(term).ok(),
-            // For people. Nobody decides by it.
+            // The renew time is only informational. No decision depends on it.
             renew_time: Some(MicroTime(now)),
             ..spec.clone()
         };
         lease
     }
 
+    /// Clears the holder if it is this candidate, so that another one can take over at once.
     async fn release_lease(&self) -> Result<(), KubeError> {
         let Some(mut lease) = self.store.get().await? else {
             return Ok(());
@@ -173,7 +183,7 @@ impl LeaseCandidate {
     }
 }
 
-fn read(lease: &Lease, timing: LeaseTiming) -> LeaseRecord {
+fn parse_lease(lease: &Lease, timing: LeaseTiming) -> LeaseRecord {
     let spec = lease.spec.clone().unwrap_or_default();
     let seconds = spec
         .lease_duration_seconds

@@ -1,19 +1,24 @@
-//! Who holds a Lease of Kubernetes, and for how long: client-go's rules, without any request.
+//! Decides who holds a Kubernetes Lease and for how long, by client-go's rules. It makes no
+//! requests.
 //!
-//! Time is handed in and only ever compared with itself: clocks of other machines, also the one that wrote the lease, count for
-//! nothing. A holder stops [`LeaseTiming::deadline`] after it has *sent* its last renewal, others wait [`LeaseTiming::duration`] after they
-//! have *heard* of it. So two would lead at once only if their clocks ran at speeds that differ by a quarter.
+//! The caller passes in the times of one monotonic clock. The clocks of other machines, including
+//! the one that wrote the lease, are never used. A holder stops leading [`LeaseTiming::deadline`]
+//! after it *sent* its last renewal. Other candidates wait for [`LeaseTiming::duration`] after they
+//! *saw* that renewal. So two candidates could lead at once only if the speeds of their clocks
+//! differed by a quarter.
 
 use std::time::Duration;
 
-/// client-go's three times, with the values that OpenStack's healer has.
+/// The three durations of client-go's leader election. The defaults are those of
+/// magnum-auto-healer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseTiming {
-    /// How long a silent holder is respected.
+    /// The time for which other candidates wait for a holder that has stopped renewing.
     pub duration: Duration,
-    /// How long a holder believes in a renewal. Shorter than `duration`: what it runs is cancelled before another may begin.
+    /// The time for which a holder leads after a renewal. It is shorter than `duration`, so that
+    /// the holder's work is cancelled before another leader may begin.
     pub deadline: Duration,
-    /// Between two looks at the lease.
+    /// The interval between two reads of the lease.
     pub retry: Duration,
 }
 
@@ -27,44 +32,46 @@ impl Default for LeaseTiming {
     }
 }
 
-/// What a lease says.
+/// The fields of a Lease that the election uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaseRecord {
-    /// Empty: it was given back.
+    /// The holder's identity, or empty if the lease was released.
     pub holder: String,
     pub duration: Duration,
-    /// How often the lease has changed hands.
+    /// The number of times that the holder has changed.
     pub term: u64,
-    /// Differs after every change.
+    /// The resource version, which differs after every write.
     pub version: String,
 }
 
-/// What follows from a look at the lease.
+/// The next step of a candidate after it has read the lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseDecision {
-    /// Write ourselves into it, if it still is as it was read.
+    /// Write this candidate into the lease, unless the lease has changed since it was read.
     Claim { term: u64 },
-    /// It is another's for at least this long.
+    /// Another candidate may hold the lease for at least this long.
     Wait(Duration),
 }
 
-/// One candidate's view.
+/// The state of the election as one candidate knows it.
 #[derive(Debug)]
 pub struct LeaseState {
     who: String,
     timing: LeaseTiming,
-    /// The version of the lease that was read last (none: there was no lease), and when it was new to us.
+    /// The version of the lease that was read last, and the time at which that version was first
+    /// seen. The version is `None` if there was no lease.
     seen: Option<(Option<String>, Duration)>,
-    /// Somebody else has renewed the lease since we look at it.
+    /// True if another candidate was seen to renew the lease.
     other_lives: bool,
-    /// When the last claim that was accepted had been sent.
+    /// The time at which the last accepted claim was sent.
     held: Option<Duration>,
-    /// The highest term that was seen, to go on from when somebody has deleted the lease.
+    /// The highest term that was seen. Terms continue from it if the lease is deleted.
     highest: u64,
 }
 
 impl LeaseState {
-    /// `who` must be nobody else's, also not that of an earlier process.
+    /// Creates the state of a candidate. The identity `who` must be unique, and must also differ
+    /// from that of any earlier process.
     pub fn new(who: String, timing: LeaseTiming) -> Self {
         Self {
             who,
@@ -80,13 +87,16 @@ impl LeaseState {
         &self.who
     }
 
-    /// The lease was read; `now` is when the answer was here.
+    /// Decides what to do after the lease was read. `now` is the time at which the response
+    /// arrived, and `found` is `None` if the lease doesn't exist.
     pub fn read(&mut self, now: Duration, found: Option<&LeaseRecord>) -> LeaseDecision {
         self.highest = self.highest.max(found.map_or(0, |record| record.term));
         if let Some(record) = found.filter(|record| record.holder == self.who) {
-            // Perhaps the answer to our claim was lost. Nobody has come in between, because the name is still ours.
+            // The response to a claim may have been lost. No other candidate has led in the
+            // meantime, because the lease still names this one.
             return LeaseDecision::Claim { term: record.term };
         }
+
         self.held = None;
         let next = LeaseDecision::Claim {
             term: self.highest + 1,
@@ -94,6 +104,7 @@ impl LeaseState {
         if found.is_some_and(|record| record.holder.is_empty()) {
             return next;
         }
+
         let version = found.map(|record| &record.version);
         let since = match &self.seen {
             Some((seen, since)) if seen.as_ref() == version => *since,
@@ -103,7 +114,8 @@ impl LeaseState {
                 now
             }
         };
-        // A lease that is missing may have been deleted under a holder who doesn't know yet: he is waited for as well.
+
+        // Wait for a missing lease too: it may have been deleted without its holder noticing yet.
         let promised = found.map_or(Duration::ZERO, |record| record.duration);
         let free = since + promised.max(self.timing.duration);
         match free.checked_sub(now) {
@@ -112,29 +124,32 @@ impl LeaseState {
         }
     }
 
-    /// Whether the one whose name is in the lease is known to be there: he may as well have died long ago.
+    /// Returns true if the other holder was seen to renew the lease. Otherwise it may have stopped
+    /// long ago.
     pub fn other_lives(&self) -> bool {
         self.other_lives
     }
 
-    /// A claim that was sent at `sent` was accepted. Everything counts from then, however long the answer took.
+    /// Records that a claim was accepted. The leadership counts from `sent`, the time at which the
+    /// claim was sent, however long the response took.
     pub fn record_claim(&mut self, sent: Duration, term: u64) {
         self.highest = self.highest.max(term);
         self.held = Some(sent);
     }
 
-    /// Lead no more, whatever the lease says.
+    /// Ends the leadership, even if the lease still names this candidate.
     pub fn resign(&mut self) {
         self.held = None;
     }
 
-    /// How long we still lead without another renewal.
+    /// Returns the time that is left to lead without another renewal, or `None` if not leading.
     pub fn leadership_left(&self, now: Duration) -> Option<Duration> {
         let left = self.leadership_deadline()?.checked_sub(now)?;
         (!left.is_zero()).then_some(left)
     }
 
-    /// The moment from which on we don't lead without another renewal.
+    /// Returns the time at which the leadership ends without a renewal, or `None` if no claim is
+    /// held.
     pub fn leadership_deadline(&self) -> Option<Duration> {
         Some(self.held? + self.timing.deadline)
     }
@@ -172,7 +187,7 @@ mod tests {
             we.read(at(110), Some(&record("a", 1, 4))),
             LeaseDecision::Wait(at(10))
         );
-        // It has renewed: everything from the beginning.
+        // The holder has renewed the lease, so the wait starts again.
         assert_eq!(
             we.read(at(119), Some(&record("a", 2, 4))),
             LeaseDecision::Wait(at(20))
@@ -224,7 +239,7 @@ mod tests {
         we.record_claim(at(10), 1);
         assert_eq!(we.leadership_left(at(12)), Some(at(13)));
         assert_eq!(we.leadership_left(at(25)), None);
-        // Nobody has taken it: it goes on in the same term.
+        // No other candidate has taken the lease, so the term stays the same.
         let again = we.read(at(26), Some(&record("we", 3, 1)));
         assert_eq!(again, LeaseDecision::Claim { term: 1 });
         we.record_claim(at(26), 1);

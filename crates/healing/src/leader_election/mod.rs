@@ -1,7 +1,9 @@
-//! Several daemons, one that acts: whoever holds a lease, which ends when it isn't renewed.
+//! Leader election among healing daemons. Only the daemon that holds the lease acts, and the lease
+//! expires unless it is renewed.
 //!
-//! Neither Kubernetes nor a cloud refuses what a deposed leader still sends. So a leader knows how long it leads without hearing
-//! of the others ([`LeaderStatus::leadership_deadline`]), begins nothing that takes longer, and cancels what runs when it is over
+//! Neither Kubernetes nor a cloud refuses the requests of a former leader. So a leader knows how
+//! long it leads without another renewal ([`LeaderStatus::leadership_deadline`]), and starts
+//! nothing that takes longer. It cancels its work when the leadership ends
 //! ([`LeaderStatus::wait_deposed`]).
 
 mod etcd;
@@ -24,7 +26,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// A candidacy that waits to be run.
+/// A leader election that is configured, but starts only with [`Self::run`].
 pub struct PendingElection(ElectionBackend);
 
 enum ElectionBackend {
@@ -34,7 +36,8 @@ enum ElectionBackend {
 }
 
 impl PendingElection {
-    /// By a Lease of Kubernetes. `who` is for people: `heal@controller1`.
+    /// Creates an election by a Kubernetes Lease. `who` is a readable name of the candidate, such
+    /// as `heal@controller1`.
     pub fn kubernetes(store: Arc<dyn LeaseStore>, who: &str, timing: LeaseTiming) -> Self {
         let status_sender = LeaderStatusSender::new(monotonic_clock::since_boot());
         let candidate =
@@ -42,20 +45,21 @@ impl PendingElection {
         Self(ElectionBackend::Kubernetes(candidate))
     }
 
-    /// The same by another clock: one of virtual time.
+    /// Creates an election by a Kubernetes Lease with another clock, for tests in virtual time.
     #[cfg(test)]
     pub fn by_clock(
         store: Arc<dyn LeaseStore>,
         who: &str,
         clock: monotonic_clock::MonotonicClock,
     ) -> Self {
-        let (timing, status_sender) = (LeaseTiming::default(), LeaderStatusSender::new(clock));
+        let timing = LeaseTiming::default();
+        let status_sender = LeaderStatusSender::new(clock);
         let candidate =
             kubernetes::LeaseCandidate::new(store, unique_identity(who), timing, status_sender);
         Self(ElectionBackend::Kubernetes(candidate))
     }
 
-    /// By a key of etcd, such as `/kopsrun/heal/leader`.
+    /// Creates an election by a key in etcd, such as `/kopsrun/heal/leader`.
     pub fn etcd(open: Arc<OpenEtcd>, key: &str, who: &str, timing: LeaseTiming) -> Self {
         Self(ElectionBackend::Etcd(etcd::EtcdCandidate {
             open,
@@ -66,7 +70,8 @@ impl PendingElection {
         }))
     }
 
-    /// By the lock file of `name` in `dir`: nobody heals from another machine.
+    /// Creates an election by the lock file of `name` in `dir`. It is safe only if no other
+    /// controller runs healing.
     pub fn local(dir: PathBuf, name: String, holder: LockHolder) -> Self {
         Self(ElectionBackend::Local(file_lock::FileLockCandidate {
             status_sender: LeaderStatusSender::new(monotonic_clock::since_boot()),
@@ -76,7 +81,8 @@ impl PendingElection {
         }))
     }
 
-    /// Tells whether we lead, also while the election runs elsewhere.
+    /// Returns a handle that shows whether this process leads. It can be used while the election
+    /// runs in another task.
     pub fn leader_status(&self) -> LeaderStatus {
         match &self.0 {
             ElectionBackend::Kubernetes(candidate) => candidate.status_sender.leader_status(),
@@ -85,8 +91,9 @@ impl PendingElection {
         }
     }
 
-    /// Stand for leader until cancelled, then give the lease back, so that the next leader begins at once. By then nothing may
-    /// run any more that only a leader does.
+    /// Takes part in the election until it is cancelled. Then it releases the lease, so that the
+    /// next leader can begin at once. All work of the leader must have stopped before it is
+    /// cancelled.
     pub async fn run(self, cancel: CancellationToken) {
         match self.0 {
             ElectionBackend::Kubernetes(candidate) => candidate.run(cancel).await,
@@ -96,7 +103,7 @@ impl PendingElection {
     }
 }
 
-/// A process that was started again isn't the one that died.
+/// Adds a random suffix to `who`, so that a restarted process is not mistaken for its predecessor.
 pub fn unique_identity(who: &str) -> String {
     format!("{who}_{:08x}", rand::random::<u32>())
 }

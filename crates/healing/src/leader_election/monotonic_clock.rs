@@ -1,14 +1,15 @@
-//! The time by which leadership is judged.
+//! The clock with which the duration of a leadership is measured.
 
 use rustix::time::clock_gettime;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Any time that only goes forward. Tests bring their own.
+/// A clock that never goes backward. Tests supply their own.
 pub type MonotonicClock = Arc<dyn Fn() -> Duration + Send + Sync>;
 
-/// Time since the machine was started, including when it slept: `Instant` stands still then, and a holder that wakes up would
-/// believe in a lease that another has long taken.
+/// Returns a clock of the time since boot, including the time in which the machine was suspended.
+/// `Instant` stops during a suspend, so after it a holder would still rely on a lease that another
+/// candidate has taken.
 pub fn since_boot() -> MonotonicClock {
     Arc::new(|| {
         let time = clock_gettime(host::platform::CLOCK_WITH_SLEEP);

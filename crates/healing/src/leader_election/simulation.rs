@@ -1,6 +1,6 @@
-//! Candidates against one lease while everything goes wrong that can: requests are lost, late, or carried out without an answer,
-//! processes stand still, clocks run at other speeds, people delete the lease. Time is simulated, so hours take moments, and a
-//! seed that fails can be run again.
+//! Simulates several candidates for one lease under faults: requests are lost, late, or executed
+//! without a response, processes pause, clocks run at different speeds, and the lease is deleted.
+//! Time is virtual, so the test is fast, and a failing seed can be run again.
 
 use super::kubernetes::{LeaseCandidate, LeaseStore};
 use super::lease_state::LeaseTiming;
@@ -22,10 +22,12 @@ use tokio_util::sync::CancellationToken;
 
 const STEP: Duration = Duration::from_millis(100);
 
-/// An API server with one lease, and the line to it.
+/// A simulated API server with one lease, and the network to it.
 struct SimulatedLease {
+    /// The lease and its last resource version.
     lease: Mutex<(Option<Lease>, u64)>,
     random: Mutex<StdRng>,
+    /// True while faults are injected.
     trouble: AtomicBool,
 }
 
@@ -47,17 +49,17 @@ impl SimulatedLease {
     }
 
     fn write(&self, mut lease: Lease) -> WriteResult<Lease> {
-        let mut now = self.lease.lock().expect("unpoisoned");
-        let known = now
+        let mut stored = self.lease.lock().expect("unpoisoned");
+        let known = stored
             .0
             .as_ref()
             .and_then(|l| l.metadata.resource_version.clone());
         if known != lease.metadata.resource_version {
             return WriteResult::Conflict;
         }
-        now.1 += 1;
-        lease.metadata.resource_version = Some(now.1.to_string());
-        now.0 = Some(lease.clone());
+        stored.1 += 1;
+        lease.metadata.resource_version = Some(stored.1.to_string());
+        stored.0 = Some(lease.clone());
         WriteResult::Done(lease)
     }
 }
@@ -65,7 +67,7 @@ impl SimulatedLease {
 struct SimulatedLink(Arc<SimulatedLease>);
 
 impl SimulatedLink {
-    /// What was sent is carried out also when nobody waits for it any more.
+    /// Sends a request. It may still be executed after the caller has stopped waiting for it.
     fn request<T: Send + 'static>(
         &self,
         change: impl FnOnce(&SimulatedLease) -> T + Send + 'static,
@@ -110,27 +112,27 @@ struct SimulatedCandidate {
 }
 
 fn start(world: &Arc<SimulatedLease>, name: &str) -> SimulatedCandidate {
-    // Up to a tenth too fast or too slow.
-    let (offset, speed) = (world.below(100_000), 90 + world.below(21));
+    // The clock runs up to 10% too fast or too slow.
+    let offset = world.below(100_000);
+    let speed = 90 + world.below(21);
     let begin = Instant::now();
     let clock: MonotonicClock = Arc::new(move || {
         let speed = u32::try_from(speed).expect("small");
         Duration::from_secs(offset) + begin.elapsed() * speed / 100
     });
-    let (line, status_sender) = (
-        Arc::new(SimulatedLink(Arc::clone(world))),
-        LeaderStatusSender::new(clock),
-    );
+
+    let link = Arc::new(SimulatedLink(Arc::clone(world)));
+    let status_sender = LeaderStatusSender::new(clock);
     let candidate =
-        LeaseCandidate::new(line, name.to_owned(), LeaseTiming::default(), status_sender);
-    let (leader_status, stop) = (
-        candidate.status_sender.leader_status(),
-        CancellationToken::new(),
-    );
-    let (run, world) = (candidate.run(stop.clone()), Arc::clone(world));
+        LeaseCandidate::new(link, name.to_owned(), LeaseTiming::default(), status_sender);
+    let leader_status = candidate.status_sender.leader_status();
+    let stop = CancellationToken::new();
+
+    let run = candidate.run(stop.clone());
+    let world = Arc::clone(world);
     let running = tokio::spawn(async move {
         let mut run = pin!(run);
-        // What isn't polled stands still.
+        // Simulate a paused process: the election makes no progress while it is not polled.
         while timeout(Duration::from_secs(1 + world.below(30)), &mut run)
             .await
             .is_err()
@@ -147,7 +149,8 @@ fn start(world: &Arc<SimulatedLease>, name: &str) -> SimulatedCandidate {
     }
 }
 
-/// Who leads, after a look that no two do. Terms belong to one leader each.
+/// Returns the index of the leader, or `None` if there is none. Asserts that at most one candidate
+/// leads, and that each term has only one leader.
 fn leader(
     processes: &[SimulatedCandidate],
     terms: &mut BTreeMap<u64, usize>,
@@ -165,12 +168,15 @@ fn leader(
         "seed {seed}: {all:?} lead at the same moment"
     );
     let (index, term) = all.first().copied()?;
-    let of = *terms.entry(term).or_insert(index);
-    assert_eq!(of, index, "seed {seed}: two have led in term {term}");
+    let first_leader = *terms.entry(term).or_insert(index);
+    assert_eq!(
+        first_leader, index,
+        "seed {seed}: two have led in term {term}"
+    );
     Some(index)
 }
 
-/// How long it takes until somebody leads.
+/// Waits until a candidate leads, and returns how long that took.
 async fn until_led(
     processes: &[SimulatedCandidate],
     terms: &mut BTreeMap<u64, usize>,
@@ -185,8 +191,8 @@ async fn until_led(
     begin.elapsed()
 }
 
-/// The number of terms there were.
-async fn live(seed: u64) -> usize {
+/// Runs the simulation with one seed, and returns the number of terms.
+async fn simulate_election(seed: u64) -> usize {
     let world = Arc::new(SimulatedLease {
         lease: Mutex::default(),
         random: Mutex::new(StdRng::seed_from_u64(seed)),
@@ -196,19 +202,22 @@ async fn live(seed: u64) -> usize {
     let names = (0..count).map(|index| format!("process{index}"));
     let mut processes: Vec<SimulatedCandidate> = names.map(|name| start(&world, &name)).collect();
     let mut terms = BTreeMap::new();
+
     for _ in 0..6000 {
         leader(&processes, &mut terms, seed);
         sleep(STEP).await;
     }
+
     world.trouble.store(false, Ordering::Relaxed);
-    // What was late has arrived, and whoever stood still goes on.
+    // Wait until late requests have arrived and paused processes have resumed.
     for _ in 0..600 {
         leader(&processes, &mut terms, seed);
         sleep(STEP).await;
     }
     until_led(&processes, &mut terms, seed).await;
 
-    // A leader that crashes is succeeded when its lease has ended by the slowest clock, and a look later.
+    // After a crash, a new leader follows once the lease has expired on the slowest clock, plus one
+    // retry interval.
     let dead = leader(&processes, &mut terms, seed).expect("just seen");
     processes[dead].running.abort();
     processes[dead] = start(&world, "reborn");
@@ -219,7 +228,7 @@ async fn live(seed: u64) -> usize {
         "seed {seed}: {took:?} after a crash"
     );
 
-    // One that goes as planned leaves the lease to the next look.
+    // After an orderly stop, the next candidate that reads the lease takes it.
     let old = leader(&processes, &mut terms, seed).expect("just seen");
     processes[old].stop.cancel();
     sleep(STEP).await;
@@ -229,7 +238,7 @@ async fn live(seed: u64) -> usize {
         "seed {seed}: {took:?} after a farewell"
     );
 
-    // A person deletes the lease. Terms go on only as far as those who are left have seen them.
+    // An operator deletes the lease. Terms continue from the highest that the new leader has seen.
     world.lease.lock().expect("unpoisoned").0 = None;
     for _ in 0..500 {
         leader(&processes, &mut BTreeMap::new(), seed);
@@ -250,7 +259,7 @@ fn never_two_lead_and_soon_one_does() {
             .start_paused(true)
             .build()
             .expect("a runtime");
-        terms += runtime.block_on(live(seed));
+        terms += runtime.block_on(simulate_election(seed));
     }
     assert!(
         terms > 75,

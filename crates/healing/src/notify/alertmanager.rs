@@ -1,7 +1,8 @@
-//! Alerts for Alertmanager, which decides who hears of them.
+//! Sends alerts to Alertmanager, which decides who is notified.
 //!
-//! It forgets an alert that isn't repeated, so what is true now is sent again and again, whole. Nothing waits in a queue: an alert
-//! that changes while Alertmanager can't be reached is sent once, as it then is.
+//! Alertmanager drops an alert that isn't repeated, so all current alerts are sent periodically.
+//! There is no queue: an alert that changes while Alertmanager is unreachable is sent once, in its
+//! latest state.
 
 use super::json_client::{HttpTarget, JsonClient, TargetError, note};
 use jiff::{SignedDuration, Timestamp};
@@ -14,24 +15,25 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 const REPEAT: Duration = Duration::from_secs(60);
-/// An alert ends by itself when it was not repeated for so long: the healer is gone.
+/// An alert expires if it is not repeated within this time, for example after the daemon died.
 const LASTS: SignedDuration = SignedDuration::from_mins(4);
-/// The first pause after a failure; each is twice as long, up to [`REPEAT`].
+/// The pause after the first failure. It doubles with each further failure, up to [`REPEAT`].
 const PAUSE: Duration = Duration::from_secs(1);
-/// More than a fleet can have reasons for.
+/// Maximum number of alerts, which is more than any cluster should produce.
 const MOST: usize = 5000;
 
 type NodeAlertLabels = BTreeMap<String, String>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeAlert {
-    /// Who it is: `alertname` and what else tells it from others. Names of labels are letters, digits and `_`.
+    /// The identity of the alert: `alertname` and the labels that distinguish it from others. Label
+    /// names consist of letters, digits and `_`.
     pub labels: NodeAlertLabels,
-    /// What people read: `summary`, `description`.
+    /// Texts for people, such as `summary` and `description`.
     pub annotations: NodeAlertLabels,
 }
 
-/// The alerts that Alertmanager should know. Copies share them.
+/// A client that keeps Alertmanager informed of a set of alerts. Clones share that set.
 #[derive(Clone)]
 pub struct AlertmanagerClient(Arc<SharedAlerts>);
 
@@ -50,7 +52,7 @@ struct KnownAlert {
     over: Option<Timestamp>,
 }
 
-/// As Alertmanager's second API takes it.
+/// An alert in the format of Alertmanager's API v2.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct PostedAlert<'a> {
@@ -61,7 +63,7 @@ struct PostedAlert<'a> {
 }
 
 impl AlertmanagerClient {
-    /// The URL is that of Alertmanager itself, with its path prefix if it has one.
+    /// Creates a client. The target is Alertmanager's base URL, including any path prefix.
     pub fn new(target: &HttpTarget) -> Result<Self, TargetError> {
         Self::with_repeat_interval(target, REPEAT)
     }
@@ -76,28 +78,29 @@ impl AlertmanagerClient {
         })))
     }
 
-    /// The alert is true from now on, or still is. Returns at once.
+    /// Starts or updates an alert. It is sent in the background.
     pub fn fire_alert(&self, alert: NodeAlert) {
         let mut known = self.lock_alerts();
         if known.len() >= MOST && !known.contains_key(&alert.labels) {
             self.set_last_error(Some(format!("more than {MOST} alerts")));
             return;
         }
-        let fires = known
+
+        let firing = known
             .get(&alert.labels)
             .filter(|known| known.over.is_none());
-        let now = KnownAlert {
-            since: fires.map_or_else(Timestamp::now, |known| known.since),
+        let updated = KnownAlert {
+            since: firing.map_or_else(Timestamp::now, |known| known.since),
             annotations: alert.annotations,
             over: None,
         };
-        if fires != Some(&now) {
-            known.insert(alert.labels, now);
+        if firing != Some(&updated) {
+            known.insert(alert.labels, updated);
             self.0.changed.notify_one();
         }
     }
 
-    /// It isn't true any more. Returns at once.
+    /// Marks an alert as resolved. The change is sent in the background.
     pub fn resolve(&self, labels: &NodeAlertLabels) {
         if let Some(known) = self.lock_alerts().get_mut(labels)
             && known.over.is_none()
@@ -107,12 +110,12 @@ impl AlertmanagerClient {
         }
     }
 
-    /// Say nothing more of any alert, also not that it is over: somebody else speaks of them now.
+    /// Drops all alerts without resolving them, because another daemon sends them now.
     pub fn stop_alerting(&self) {
         self.lock_alerts().clear();
     }
 
-    /// Why Alertmanager didn't take the alerts the last time.
+    /// Returns why the last alerts could not be delivered, or `None` if they were.
     pub fn last_error(&self) -> Option<String> {
         self.0
             .trouble
@@ -130,7 +133,8 @@ impl AlertmanagerClient {
         self.0.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keep Alertmanager informed until cancelled. What fires then ends by itself soon, unless another daemon goes on with it.
+    /// Sends the alerts until cancelled. Those that still fire then expire soon, unless another
+    /// daemon repeats them.
     pub async fn run(&self, cancel: CancellationToken) {
         cancel.run_until_cancelled(self.inform()).await;
     }
@@ -145,13 +149,15 @@ impl AlertmanagerClient {
                 self.0.post.send(&alerts_to_post(&sent)).await.err()
             };
             self.set_last_error(refusal.as_ref().map(|refusal| refusal.why.clone()));
+
             match refusal {
                 Some(refusal) if !refusal.lasting => {
-                    // Changes don't shorten it: what is down isn't asked more often because more is wrong.
+                    // Changes don't end this pause, so more alerts don't cause more retries.
                     sleep(refusal.pause.unwrap_or(pause)).await;
                     pause = (pause * 2).min(self.0.repeat);
                 }
-                // With a lasting one, Alertmanager has taken the others and doesn't like some.
+                // A permanent refusal means that Alertmanager rejected some alerts and accepted the
+                // others.
                 _ => {
                     pause = PAUSE;
                     self.forget(&sent);
@@ -164,7 +170,7 @@ impl AlertmanagerClient {
         }
     }
 
-    /// Alertmanager knows that these are over, unless they have begun anew meanwhile.
+    /// Drops the alerts that were sent as resolved, unless they have fired again since.
     fn forget(&self, sent: &BTreeMap<NodeAlertLabels, KnownAlert>) {
         self.lock_alerts()
             .retain(|labels, known| known.over.is_none() || sent.get(labels) != Some(known));
@@ -173,13 +179,13 @@ impl AlertmanagerClient {
 
 fn alerts_to_post(known: &BTreeMap<NodeAlertLabels, KnownAlert>) -> Vec<PostedAlert<'_>> {
     let later = Timestamp::now() + LASTS;
-    let each = known.iter().map(|(labels, known)| PostedAlert {
+    let alerts = known.iter().map(|(labels, known)| PostedAlert {
         labels,
         annotations: &known.annotations,
         starts_at: known.since,
         ends_at: known.over.unwrap_or(later),
     });
-    each.collect()
+    alerts.collect()
 }
 
 #[cfg(test)]
@@ -211,7 +217,8 @@ mod tests {
             AlertmanagerClient::with_repeat_interval(&target, repeat).expect("a good target");
         let cancel = CancellationToken::new();
         tokio::spawn({
-            let (manager, cancel) = (manager.clone(), cancel.clone());
+            let manager = manager.clone();
+            let cancel = cancel.clone();
             async move { manager.run(cancel).await }
         });
         (manager, cancel)
@@ -233,6 +240,7 @@ mod tests {
             password: "secret".to_owned().into(),
         };
         let (manager, _cancel) = open(&receiver, login);
+
         manager.fire_alert(alert("node1", "it is sick"));
         let first = receiver.next().await;
         assert_eq!(first.path, "/prefix/api/v2/alerts");
@@ -243,8 +251,10 @@ mod tests {
         assert_eq!(first.body[0]["labels"]["node"], "node1");
         assert_eq!(first.body[0]["annotations"]["summary"], "it is sick");
         assert!(ends(&first.body[0]) > Timestamp::now());
+
         let again = receiver.next().await;
         assert_eq!(again.body[0]["startsAt"], first.body[0]["startsAt"]);
+
         manager.resolve(&alert("node1", "").labels);
         let last = receiver.next().await;
         assert!(ends(&last.body[0]) <= Timestamp::now());
@@ -254,7 +264,7 @@ mod tests {
         );
     }
 
-    /// The next leader goes on with it: that it is over would be wrong.
+    /// The next leader repeats the alert, so it must not be reported as resolved.
     #[tokio::test]
     async fn who_leads_no_more_falls_silent() {
         let mut receiver = TestReceiver::start().await;
@@ -262,7 +272,7 @@ mod tests {
         manager.fire_alert(alert("node1", "it is sick"));
         drop(receiver.next().await);
         manager.stop_alerting();
-        // One may have been on its way.
+        // A request may already have been in flight.
         receiver.silent(Duration::from_millis(100)).await;
         assert!(receiver.silent(Duration::from_millis(700)).await);
     }
@@ -274,6 +284,7 @@ mod tests {
         let (manager, _cancel) = open(&receiver, HttpLogin::None);
         manager.fire_alert(alert("node1", "first"));
         drop(receiver.next().await);
+
         for summary in ["second", "third"] {
             manager.fire_alert(alert("node1", summary));
         }
@@ -284,11 +295,13 @@ mod tests {
         }
         let why = manager.last_error().expect("refused");
         assert_eq!(why, "127.0.0.1 answered 503 Service Unavailable");
+
         receiver.refuse(200);
         let next = receiver.next().await;
         assert_eq!(next.body[0]["annotations"]["summary"], "third");
         assert!(ends(&next.body[1]) <= Timestamp::now());
         assert_eq!(next.body.as_array().map(Vec::len), Some(2));
+
         let rest = receiver.next().await;
         assert_eq!(rest.body.as_array().map(Vec::len), Some(1));
         assert_eq!(manager.last_error(), None);

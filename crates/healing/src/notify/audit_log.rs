@@ -1,7 +1,8 @@
-//! What was decided and done, one line each, in a file that shows when somebody has changed it.
+//! A tamper-evident log of the daemon's decisions and actions, with one JSON record per line.
 //!
-//! Each line has the hash of the one before it. So a line can't be changed, taken out or put in without all that follow; only the
-//! end can be cut off, which shows to whoever has kept [`IntactAuditFile::last`] elsewhere.
+//! Each line contains the hash of the previous one, so a line can't be changed, removed or inserted
+//! without rewriting all later lines. Truncation can be detected only by comparing with a copy of
+//! [`IntactAuditFile::last`] that is kept elsewhere.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ pub enum AuditError {
     Io { path: PathBuf, source: io::Error },
     #[error("{0}: another process is writing to this audit log")]
     InUse(PathBuf),
-    /// Nothing was changed in it.
+    /// The file has lines, but no audit record. Its content was not changed.
     #[error("{0} is not a kopsrun audit log")]
     Strange(PathBuf),
     #[error("{path}, line {line}: {why}")]
@@ -31,31 +32,32 @@ pub enum AuditError {
 
 #[derive(Serialize, Deserialize)]
 struct AuditLine<T> {
-    /// The hash of the line before, as it stands in the file; none in the first line of all.
+    /// The hash of the previous line's exact bytes, or `None` in the very first line of the log.
     after: Option<String>,
     at: Timestamp,
     event: T,
 }
 
-/// The file, open for more.
+/// An audit log that is locked and open for appending.
 pub struct AuditLog {
     path: PathBuf,
     file: File,
     last: Option<String>,
 }
 
-/// A file whose lines all follow from each other.
+/// Summary of an audit file whose hash chain is intact.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IntactAuditFile {
     pub lines: usize,
-    /// The file goes on from another one, whose last line has this hash.
+    /// The hash of the last line of the previous file, if this file continues a rotated log.
     pub after: Option<String>,
     /// The hash of the last line.
     pub last: Option<String>,
 }
 
 impl AuditLog {
-    /// Go on with the file, or begin it. What a crash or a full disk has left of a last line is moved to a file beside it.
+    /// Opens or creates the log. An incomplete last line, left by a crash or a full disk, is moved
+    /// to a separate file in the same directory.
     pub fn open(path: &Path) -> Result<Self, AuditError> {
         let mut file = open(path).map_err(|source| io_at(path, source))?;
         match file.try_lock() {
@@ -63,11 +65,13 @@ impl AuditLog {
             Err(TryLockError::WouldBlock) => return Err(AuditError::InUse(path.to_owned())),
             Err(TryLockError::Error(source)) => return Err(io_at(path, source)),
         }
+
         let end = find_intact_end(&file).map_err(|source| io_at(path, source))?;
         if end.length == 0 && end.lines > 0 {
             return Err(AuditError::Strange(path.to_owned()));
         }
         let torn = set_aside(path, &mut file, end.length).map_err(|source| io_at(path, source))?;
+
         let mut audit = Self {
             path: path.to_owned(),
             file,
@@ -79,7 +83,7 @@ impl AuditLog {
         Ok(audit)
     }
 
-    /// Returns when the line is on the disk. After an error it isn't in the file.
+    /// Appends a record and syncs it to disk. After an error, the record is not in the file.
     pub fn append(&mut self, event: &impl Serialize) -> Result<(), AuditError> {
         self.follow()?;
         let line = AuditLine {
@@ -87,6 +91,7 @@ impl AuditLog {
             at: Timestamp::now(),
             event,
         };
+
         let written = serde_json::to_vec(&line).map_err(io::Error::from);
         let written = written.and_then(|mut line| {
             let hash = hash(&line);
@@ -97,16 +102,19 @@ impl AuditLog {
                 .write_all(&line)
                 .and_then(|()| self.file.sync_data());
             if written.is_err() {
-                // Half a line would spoil the next one. Where even this fails, opening the file does it.
+                // A partial line would corrupt the next one. If this fails too, the next `open`
+                // removes the partial line.
                 self.file.set_len(length).ok();
             }
             written.map(|()| hash)
         });
+
         self.last = Some(written.map_err(|source| io_at(&self.path, source))?);
         Ok(())
     }
 
-    /// A file that was moved away, as logrotate does, is followed by a new one that goes on from it.
+    /// Opens a new file if the current one was moved away, as logrotate does. The hash chain
+    /// continues in the new file.
     fn follow(&mut self) -> Result<(), AuditError> {
         let id = |file: &fs::Metadata| (file.dev(), file.ino());
         let ours = self
@@ -114,7 +122,7 @@ impl AuditLog {
             .metadata()
             .map_err(|source| io_at(&self.path, source))?;
         match fs::metadata(&self.path) {
-            Ok(there) if id(&there) == id(&ours) => Ok(()),
+            Ok(at_path) if id(&at_path) == id(&ours) => Ok(()),
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
                 Err(io_at(&self.path, source))
             }
@@ -128,7 +136,7 @@ impl AuditLog {
     }
 }
 
-/// Whether nobody has changed the file; the error names the first line that isn't right.
+/// Verifies the hash chain of a file. The error names the first line that is invalid.
 pub fn verify(path: &Path) -> Result<IntactAuditFile, AuditError> {
     let io = |source| io_at(path, source);
     let broken = |line, why| AuditError::Broken {
@@ -141,6 +149,7 @@ pub fn verify(path: &Path) -> Result<IntactAuditFile, AuditError> {
         after: None,
         last: None,
     };
+
     let mut reader = BufReader::new(File::open(path).map_err(io)?);
     let mut text = Vec::new();
     while reader.read_until(b'\n', &mut text).map_err(io)? > 0 {
@@ -185,16 +194,16 @@ fn open(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// None: it isn't a whole line of ours.
+/// Parses a line. Returns `None` unless it is a complete audit record that ends with a newline.
 fn read(text: &[u8]) -> Option<AuditLine<Value>> {
     serde_json::from_slice(text.strip_suffix(b"\n")?).ok()
 }
 
-/// What of the file can be gone on from.
+/// The end of the last complete record in a file, where appending can continue.
 struct AuditFileEnd {
     /// Bytes up to the end of the last whole record.
     length: u64,
-    /// Lines of any kind.
+    /// The number of complete lines, whether they are records or not.
     lines: usize,
     last: Option<String>,
 }
@@ -205,7 +214,9 @@ fn find_intact_end(file: &File) -> io::Result<AuditFileEnd> {
         lines: 0,
         last: None,
     };
-    let (mut reader, mut text, mut read_so_far) = (BufReader::new(file), Vec::new(), 0);
+    let mut reader = BufReader::new(file);
+    let mut text = Vec::new();
+    let mut read_so_far = 0;
     while reader.read_until(b'\n', &mut text)? > 0 {
         read_so_far += text.len() as u64;
         end.lines += usize::from(text.ends_with(b"\n"));
@@ -218,7 +229,8 @@ fn find_intact_end(file: &File) -> io::Result<AuditFileEnd> {
     Ok(end)
 }
 
-/// Move what lies behind the last whole record to a file of its own, whose name is returned.
+/// Moves the bytes after offset `length` to a new file and returns its name, or `None` if there are
+/// no such bytes.
 fn set_aside(path: &Path, file: &mut File, length: u64) -> io::Result<Option<String>> {
     let mut torn = Vec::new();
     file.seek(SeekFrom::Start(length))?;
@@ -226,6 +238,7 @@ fn set_aside(path: &Path, file: &mut File, length: u64) -> io::Result<Option<Str
     if torn.is_empty() {
         return Ok(None);
     }
+
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(
         Timestamp::now()
@@ -240,6 +253,7 @@ fn set_aside(path: &Path, file: &mut File, length: u64) -> io::Result<Option<Str
         .open(path.with_file_name(&name))?;
     aside.write_all(&torn)?;
     aside.sync_all()?;
+
     file.set_len(length)?;
     file.sync_all()?;
     Ok(Some(name.to_string_lossy().into_owned()))
@@ -296,7 +310,8 @@ mod tests {
                 other => panic!("{other:?}"),
             }
         };
-        // The line itself still looks well: the next one tells.
+
+        // The changed line still looks valid; the hash in the next line reveals the change.
         assert_eq!(
             broken(good.replace("cordon\"}}\n{\"after\":\"", "nothing\"}}\n{\"after\":\"")),
             2
@@ -309,7 +324,7 @@ mod tests {
     #[test]
     fn a_torn_last_line_is_set_aside() {
         let (dir, path) = file();
-        // Half a line; a whole one of zeros, as some file systems leave after a power cut; both.
+        // A partial line; zeros, as some file systems leave after a power failure; and both.
         for (round, rest) in [&b"{\"after\":\"12"[..], b"\0\0\0\0", b"{\"af\n\0\0"]
             .into_iter()
             .enumerate()
@@ -318,9 +333,11 @@ mod tests {
             let mut file = OpenOptions::new().append(true).open(&path).expect("there");
             file.write_all(rest).expect("written");
             assert!(verify(&path).is_err());
+
             three(&path);
-            // The note about it is a line too.
+            // The record about the torn line counts as a line too.
             assert_eq!(verify(&path).expect("whole again").lines, 7 * (round + 1));
+
             let text = fs::read_to_string(&path).expect("text");
             let note = text
                 .lines()
@@ -343,7 +360,7 @@ mod tests {
         let (_dir, path) = file();
         let mut audit = AuditLog::open(&path).expect("a new file");
         audit.append(&"first").expect("written");
-        // Stands for a disk that is full: this end can't be written to.
+        // A read-only handle simulates a full disk.
         let good = std::mem::replace(&mut audit.file, File::open(&path).expect("there"));
         audit.append(&"lost").expect_err("not written");
         audit.file = good;
@@ -359,7 +376,8 @@ mod tests {
         let old = path.with_extension("1");
         fs::rename(&path, &old).expect("renamed");
         audit.append(&"after").expect("written");
-        let (old, new) = (verify(&old).expect("whole"), verify(&path).expect("whole"));
+        let old = verify(&old).expect("whole");
+        let new = verify(&path).expect("whole");
         assert!(old.last.is_some());
         assert_eq!((new.lines, new.after), (1, old.last));
     }

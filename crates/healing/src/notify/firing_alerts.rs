@@ -1,4 +1,4 @@
-//! Alerts that Alertmanager has sent here: one more way in which a node can be seen to be sick.
+//! Alerts received from Alertmanager, which the check `alert` uses to detect unhealthy nodes.
 
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -6,32 +6,32 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Labels that name a node, the best first. `instance` has a port in most cases.
+/// Labels that name a node, in order of preference. `instance` usually includes a port.
 const NAMES: [&str; 2] = ["node", "instance"];
-/// More than this is no cluster that is healed by us.
+/// Maximum number of stored alerts, which is more than any cluster should produce.
 const MOST: usize = 10_000;
 
 type AlertLabels = BTreeMap<String, String>;
 
-/// An alert that is true now.
+/// An alert that is currently firing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FiringAlert {
-    /// `alertname`
+    /// The value of the label `alertname`.
     pub name: String,
-    /// What its labels call the node: a name or an address.
+    /// The name or address of the node, taken from the labels.
     pub node: String,
     pub labels: AlertLabels,
     pub since: Timestamp,
 }
 
-/// All that is firing, as far as it was reported. Copies share it.
+/// All alerts that Alertmanager has reported as firing. Clones share them.
 #[derive(Debug, Clone)]
 pub struct FiringAlerts {
     known: Arc<Mutex<BTreeMap<AlertLabels, (FiringAlert, Instant)>>>,
     lasts: Duration,
 }
 
-/// What Alertmanager sends to a webhook.
+/// The body of a webhook request from Alertmanager.
 #[derive(Deserialize)]
 pub(super) struct AlertmanagerMessage {
     version: String,
@@ -46,7 +46,7 @@ struct SentAlert {
     starts_at: Timestamp,
 }
 
-/// Why a message wasn't taken.
+/// The reason for rejecting a message from Alertmanager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AlertRejection {
     Version,
@@ -54,8 +54,8 @@ pub(super) enum AlertRejection {
 }
 
 impl FiringAlerts {
-    /// An alert that isn't repeated within `lasts` is taken for over, so this has to be longer than the `repeat_interval` of
-    /// Alertmanager's route to here.
+    /// Creates an empty set. An alert that isn't repeated within `lasts` counts as resolved, so
+    /// `lasts` must be longer than the `repeat_interval` of Alertmanager's route to this daemon.
     pub fn new(lasts: Duration) -> Self {
         Self {
             known: Arc::default(),
@@ -63,7 +63,7 @@ impl FiringAlerts {
         }
     }
 
-    /// Everything that is firing, by node and name. Alerts that name no node aren't kept.
+    /// Returns all firing alerts, sorted by node and name. Alerts that name no node aren't kept.
     pub fn firing_alerts(&self) -> Vec<FiringAlert> {
         let mut all: Vec<FiringAlert> = self
             .lock_current()
@@ -74,24 +74,28 @@ impl FiringAlerts {
         all
     }
 
-    /// This alert about a node that is called so. With several, as one a disk, the oldest.
+    /// Returns the firing alert `name` for `node`, if any. If there are several, such as one per
+    /// disk, returns the oldest.
     pub fn alert_for_node(&self, node: &str, name: &str) -> Option<FiringAlert> {
         let known = self.lock_current();
         let all = known.values().map(|(firing, _)| firing);
-        let these = all.filter(|firing| firing.node == node && firing.name == name);
-        these.min_by_key(|firing| firing.since).cloned()
+        let matching = all.filter(|firing| firing.node == node && firing.name == name);
+        matching.min_by_key(|firing| firing.since).cloned()
     }
 
+    /// Stores the firing alerts of a message and removes the resolved ones.
     pub(super) fn take(&self, message: AlertmanagerMessage) -> Result<(), AlertRejection> {
         if message.version != "4" {
             return Err(AlertRejection::Version);
         }
+
         let mut known = self.lock_current();
         for alert in message.alerts {
             if alert.status != "firing" {
                 known.remove(&alert.labels);
                 continue;
             }
+
             let name = alert.labels.get("alertname").cloned().unwrap_or_default();
             let Some(node) = node(&alert.labels) else {
                 continue;
@@ -99,6 +103,7 @@ impl FiringAlerts {
             if known.len() >= MOST && !known.contains_key(&alert.labels) {
                 return Err(AlertRejection::TooMany);
             }
+
             let firing = FiringAlert {
                 name,
                 node,
@@ -110,7 +115,7 @@ impl FiringAlerts {
         Ok(())
     }
 
-    /// Without those that were not repeated.
+    /// Locks the alerts and drops those that were not repeated in time.
     fn lock_current(&self) -> MutexGuard<'_, BTreeMap<AlertLabels, (FiringAlert, Instant)>> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.retain(|_, (_, sent_at)| sent_at.elapsed() < self.lasts);
@@ -118,6 +123,7 @@ impl FiringAlerts {
     }
 }
 
+/// Returns the name or address of the node in the labels, without a port.
 fn node(labels: &AlertLabels) -> Option<String> {
     let name = NAMES
         .iter()

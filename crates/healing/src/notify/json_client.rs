@@ -1,4 +1,4 @@
-//! Handing JSON to other programs.
+//! An HTTP client that posts JSON to the receivers of notifications.
 
 use kopsrun_health::http_client::{TrustedCas, client_builder, error_chain};
 use kopsrun_safe_types::secret::Secret;
@@ -9,16 +9,16 @@ use std::time::Duration;
 
 const CONNECT: Duration = Duration::from_secs(5);
 const ANSWER: Duration = Duration::from_secs(15);
-/// The longest pause that a receiver may ask for.
+/// The longest pause that a receiver may request with `Retry-After`, in seconds.
 const PATIENCE: u64 = 600;
 
-/// Where something is sent.
+/// The URL and credentials of a receiver.
 #[derive(Debug, Clone)]
 pub struct HttpTarget {
-    /// Often a secret itself: whoever knows Slack's may write there.
+    /// A secret in many cases: anyone who knows the URL of a Slack webhook can post to it.
     pub url: Secret<String>,
     pub login: HttpLogin,
-    /// PEM of authorities that are trusted beside those of this machine.
+    /// CA certificates (PEM) that are trusted in addition to the system's.
     pub authorities: Option<Vec<u8>>,
 }
 
@@ -35,32 +35,32 @@ pub enum HttpLogin {
 
 #[derive(Debug, thiserror::Error)]
 pub enum TargetError {
-    /// Without the URL.
+    /// The message omits the URL, which may be a secret.
     #[error("invalid receiver URL: {0}")]
     Url(String),
     #[error("cannot use the receiver's CA certificates: {0}")]
     Authorities(String),
 }
 
-/// An open line to a target.
+/// An HTTP client for one receiver.
 pub(super) struct JsonClient {
     client: Client,
     url: Url,
     login: HttpLogin,
 }
 
-/// Why something wasn't taken.
+/// The reason why a request was not delivered or not accepted.
 #[derive(Debug)]
 pub(super) struct PostRefusal {
     pub why: String,
-    /// The same would be refused again.
+    /// True if the same request would be refused again.
     pub lasting: bool,
-    /// The receiver wants to be left alone for so long.
+    /// The pause that the receiver requested with `Retry-After`.
     pub pause: Option<Duration>,
 }
 
 impl JsonClient {
-    /// `path` is what follows the URL that people wrote.
+    /// Creates a client that posts to the target's URL with the segments of `path` appended.
     pub fn new(target: &HttpTarget, path: &[&str]) -> Result<Self, TargetError> {
         let url = Url::parse(target.url.expose());
         let mut url = url.map_err(|error| TargetError::Url(error.to_string()))?;
@@ -69,9 +69,12 @@ impl JsonClient {
                 "it must start with http or https".to_owned(),
             ));
         }
-        if let (false, Ok(mut segments)) = (path.is_empty(), url.path_segments_mut()) {
+        if !path.is_empty()
+            && let Ok(mut segments) = url.path_segments_mut()
+        {
             segments.pop_if_empty().extend(path);
         }
+
         let client = client_builder(TrustedCas::SystemAnd(target.authorities.as_deref()))
             .and_then(|builder| builder.connect_timeout(CONNECT).timeout(ANSWER).build())
             .map_err(|error| TargetError::Authorities(error_chain(&error)))?;
@@ -96,6 +99,7 @@ impl JsonClient {
         let request = request
             .header("content-type", "application/json")
             .body(body);
+
         let answer = request.send().await.map_err(|error| PostRefusal {
             // The URL may be a secret.
             why: format!("{}: {}", self.host(), error_chain(&error.without_url())),
@@ -106,15 +110,16 @@ impl JsonClient {
         if status.is_success() {
             return Ok(());
         }
+
         let pause = answer
             .headers()
             .get("retry-after")
             .and_then(|value| value.to_str().ok()?.parse().ok());
-        // What isn't taken now for other reasons than the request itself.
-        let passing = [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS];
+        // These client errors are not caused by the request's content, so a retry may succeed.
+        let temporary = [StatusCode::REQUEST_TIMEOUT, StatusCode::TOO_MANY_REQUESTS];
         Err(PostRefusal {
             why: format!("{} answered {status}", self.host()),
-            lasting: status.is_client_error() && !passing.contains(&status),
+            lasting: status.is_client_error() && !temporary.contains(&status),
             pause: pause.map(|seconds: u64| Duration::from_secs(seconds.min(PATIENCE))),
         })
     }
@@ -134,7 +139,8 @@ impl PostRefusal {
     }
 }
 
-/// Remembers why something wasn't taken the last time, and says it once: people would wait for messages that don't come.
+/// Stores the latest delivery error in `trouble` and logs each change once. Without the log entry,
+/// operators would wait for messages that never arrive.
 pub(super) fn note(trouble: &mut Option<String>, now: Option<String>) {
     if *trouble == now {
         return;

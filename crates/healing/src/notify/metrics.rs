@@ -1,4 +1,5 @@
-//! Numbers for Prometheus. They show the fleet as it was after the last round, whole: a scrape never sees half of a change.
+//! Prometheus metrics. They are replaced as a whole after each reconcile pass, so a scrape never
+//! sees a partial update.
 
 use prometheus_client::encoding::{EncodeLabelSet, text::encode};
 use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge};
@@ -6,10 +7,10 @@ use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What [`HealingMetrics::text`] is.
+/// The content type of [`HealingMetrics::text`].
 pub const KIND: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// What a check says of a node.
+/// The result of a check on a node, as a metric value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CheckHealth {
     Well = 0,
@@ -18,33 +19,33 @@ pub enum CheckHealth {
     Unknown = 2,
 }
 
-/// One node, as it is shown.
+/// The metrics of one node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeMetrics {
-    /// Its state in the words of `heal status`.
+    /// The state of the node, as `heal status` names it.
     pub state: String,
-    /// By the name of the check.
+    /// The result of each check, by check name.
     pub checks: BTreeMap<String, CheckHealth>,
 }
 
-/// All that is true after a round.
+/// The metrics of all nodes after one reconcile pass.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct FleetMetrics {
     pub nodes: BTreeMap<String, NodeMetrics>,
-    /// How many nodes each guard holds back.
+    /// The number of nodes whose remediation is blocked, by guard.
     pub blocked: BTreeMap<String, u32>,
-    /// Nodes that only a person can help.
+    /// The number of nodes that need manual action.
     pub needs_human: u32,
-    /// Receivers that refused a notification.
+    /// The number of receivers that did not accept the last notification.
     pub untold: u32,
     pub storm: bool,
     pub leader: bool,
 }
 
-/// What is shown now, and what was counted since the start.
+/// The current gauges, and the counters since the daemon started.
 #[derive(Default)]
 pub struct HealingMetrics {
-    /// Also show what the node service checker shows.
+    /// Also export the metric of the node service checker.
     compat: bool,
     state: Mutex<MetricsState>,
 }
@@ -91,12 +92,12 @@ impl HealingMetrics {
         }
     }
 
-    /// The fleet is so from now on.
+    /// Replaces all gauges with these values.
     pub fn show(&self, fleet: FleetMetrics) {
         self.state().fleet = fleet;
     }
 
-    /// A step has ended: `reboot`, `done`.
+    /// Counts a finished action by its kind and result, such as `reboot` and `done`.
     pub fn count_action(&self, step: &str, result: &str) {
         let key = (step.to_owned(), result.to_owned());
         *self.state().actions.entry(key).or_default() += 1;
@@ -106,13 +107,15 @@ impl HealingMetrics {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// In the format OpenMetrics.
+    /// Returns all metrics in the OpenMetrics text format.
     pub fn text(&self) -> String {
-        let (mut registry, mut text) = (Registry::with_prefix("kopsrun_heal"), String::new());
+        let mut registry = Registry::with_prefix("kopsrun_heal");
+        let mut text = String::new();
         let state = self.state();
         register(&mut registry, &state);
-        // Only a writer can fail, and a string doesn't.
+        // Encoding fails only if the writer does, and writing to a `String` can't fail.
         encode(&mut text, &registry).unwrap_or_default();
+
         if self.compat {
             let mut registry = Registry::default();
             let status = checker(&state.fleet);
@@ -121,7 +124,7 @@ impl HealingMetrics {
                 "0: ok, 1: failed, 127: unknown",
                 status,
             );
-            // The end is reported once.
+            // The output must have only one end marker.
             text.truncate(text.trim_end_matches("# EOF\n").len());
             encode(&mut text, &registry).unwrap_or_default();
         }
@@ -131,12 +134,10 @@ impl HealingMetrics {
 
 fn register(registry: &mut Registry, state: &MetricsState) {
     let fleet = &state.fleet;
-    let (states, checks) = (
-        Family::<NodeState, Gauge>::default(),
-        Family::<NodeCheck, Gauge>::default(),
-    );
+    let states = Family::<NodeState, Gauge>::default();
+    let checks = Family::<NodeCheck, Gauge>::default();
     for (node, shown) in &fleet.nodes {
-        let (node, state) = (node.clone(), shown.state.clone());
+        let state = shown.state.clone();
         states
             .get_or_create(&NodeState {
                 node: node.clone(),
@@ -157,9 +158,11 @@ fn register(registry: &mut Registry, state: &MetricsState) {
         "0: ok, 1: failed, 2: the check itself is broken",
         checks,
     );
+
     let actions = Family::<ActionLabels, Counter>::default();
     for ((step, result), count) in &state.actions {
-        let (step, result) = (step.clone(), result.clone());
+        let step = step.clone();
+        let result = result.clone();
         actions
             .get_or_create(&ActionLabels { step, result })
             .inc_by(*count);
@@ -169,6 +172,7 @@ fn register(registry: &mut Registry, state: &MetricsState) {
         "Remediation steps finished since the daemon started",
         actions,
     );
+
     let blocked = Family::<GuardLabels, Gauge>::default();
     for (guard, nodes) in &fleet.blocked {
         let guard = guard.clone();
@@ -181,6 +185,7 @@ fn register(registry: &mut Registry, state: &MetricsState) {
         "Nodes whose remediation is blocked, by guard",
         blocked,
     );
+
     for (name, help, value) in [
         (
             "storm",
@@ -209,7 +214,8 @@ fn register(registry: &mut Registry, state: &MetricsState) {
     }
 }
 
-/// The node service checker knows one check a node: the worst counts, and a failure more than what isn't known.
+/// Returns the metric of the node service checker, which has one value per node. The worst result
+/// wins, and a failed check is worse than a broken one.
 fn checker(fleet: &FleetMetrics) -> Family<NodeLabels, Gauge> {
     let status = Family::<NodeLabels, Gauge>::default();
     for (node, shown) in &fleet.nodes {
@@ -240,7 +246,7 @@ mod tests {
         }
     }
 
-    /// Lines with values, sorted: families have no order.
+    /// Returns the lines that have values, sorted because a metric family has no order.
     fn values(text: &str) -> Vec<&str> {
         let mut lines: Vec<&str> = text.lines().filter(|line| !line.starts_with('#')).collect();
         lines.sort_unstable();
@@ -258,6 +264,7 @@ mod tests {
             ..FleetMetrics::default()
         };
         metrics.show(fleet.clone());
+
         let disk = [
             ("ready", CheckHealth::Well),
             ("a \"disk\"\\\n", CheckHealth::Unknown),
@@ -266,10 +273,12 @@ mod tests {
             .nodes
             .insert("node1".to_owned(), shown("healthy", &disk));
         fleet.blocked.insert("G6".to_owned(), 2);
-        (fleet.storm, fleet.needs_human) = (true, 3);
+        fleet.storm = true;
+        fleet.needs_human = 3;
         metrics.show(fleet);
         metrics.count_action("reboot", "done");
         metrics.count_action("reboot", "done");
+
         let text = metrics.text();
         assert_eq!(
             values(&text),

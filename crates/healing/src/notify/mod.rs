@@ -1,4 +1,4 @@
-//! What the healer tells: people, other programs, and whoever asks later why something was done.
+//! Notifications, alerts, metrics and the audit log of the healing daemon.
 
 mod alertmanager;
 mod audit_log;

@@ -1,4 +1,7 @@
-//! Sends to all who have subscribed. It outlives the healer, which begins anew during a long outage: the alarm about that has to go on.
+//! Sends notifications to all subscribed receivers.
+//!
+//! The notifier outlives the reconciler, which is restarted during a long outage of the API server:
+//! the alert about that outage must keep firing.
 
 use super::{AlertmanagerClient, NodeAlert, WebhookNotice, WebhookReceiver};
 use crate::settings::NotifyOccasion;
@@ -9,11 +12,11 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// An API server that restarts is silent for less.
+/// An outage of the API server is announced after this time. A restart takes less.
 const OUTAGE: Duration = Duration::from_secs(30);
 const CLUSTER: &str = "cluster";
 
-/// Somebody who hears about some things.
+/// A receiver and the occasions about which it is notified.
 pub struct Subscription {
     pub about: Vec<NotifyOccasion>,
     pub to: ReportChannel,
@@ -25,30 +28,35 @@ pub enum ReportChannel {
     Webhook(WebhookReceiver),
 }
 
-/// Whose business an outage of the API server is. Without one nobody leads.
+/// The part that this daemon has in announcing an outage of the API server. It is decided in
+/// advance, because no daemon is the leader during an outage.
 #[derive(Debug, Clone, Copy)]
 enum OutageDuty {
-    /// This daemon led when it last saw the cluster, or has never seen it.
+    /// This daemon must announce it: it was the leader when it last read the cluster at this time,
+    /// or it started at this time and has never read the cluster.
     OursSince(Instant),
     Announced,
     Others,
 }
 
 pub struct Notifier {
-    /// Where this daemon runs.
+    /// The name of the machine on which this daemon runs.
     host: String,
     subscriptions: Vec<Subscription>,
     outage: Mutex<OutageDuty>,
-    /// Alerts that are firing: of what, about whom.
+    /// The firing alerts, as occasion and node.
     firing: Mutex<BTreeSet<(NotifyOccasion, String)>>,
-    /// They end when this is dropped.
+    /// The background tasks that deliver messages. They are aborted when the notifier is dropped.
     _senders: JoinSet<()>,
 }
 
 impl Notifier {
     pub fn start(subscriptions: Vec<Subscription>, host: String) -> Self {
         let mut senders = JoinSet::new();
-        for to in subscriptions.iter().map(|one| one.to.clone()) {
+        for to in subscriptions
+            .iter()
+            .map(|subscription| subscription.to.clone())
+        {
             senders.spawn(async move {
                 match to {
                     ReportChannel::Alertmanager(to) => to.run(CancellationToken::new()).await,
@@ -65,7 +73,8 @@ impl Notifier {
         }
     }
 
-    /// No API server answers.
+    /// Records that no API server answers. Fires an alert after [`OUTAGE`], if that is this
+    /// daemon's duty.
     pub fn note_outage(&self) {
         let mut duty = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
         if matches!(*duty, OutageDuty::OursSince(at) if at.elapsed() > OUTAGE) {
@@ -80,7 +89,8 @@ impl Notifier {
         }
     }
 
-    /// The cluster was seen. Who has announced an outage says that it is over, whoever leads now.
+    /// Records that the cluster was read. A daemon that announced an outage resolves that alert,
+    /// even if it is no longer the leader.
     pub fn note_sight(&self, leads: bool) {
         let mut duty = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
         if matches!(*duty, OutageDuty::Announced) {
@@ -93,7 +103,8 @@ impl Notifier {
         };
     }
 
-    /// These fire, with their texts. The others are over, unless one `goes_on`.
+    /// Fires the alerts in `now`, with their texts. Resolves all others, except those for which
+    /// `goes_on` returns true.
     pub fn set_alerts(
         &self,
         now: BTreeMap<(NotifyOccasion, String), String>,
@@ -113,13 +124,14 @@ impl Notifier {
         firing.extend(now.into_keys());
     }
 
-    /// Something that lasts. Without a text: it is over.
+    /// Fires an alert on all subscribed channels, or resolves it if `text` is `None`.
     fn send_alert(&self, occasion: NotifyOccasion, node: &str, text: Option<&str>) {
         let name = occasion_name(occasion);
         let labels = BTreeMap::from([
             ("alertname".to_owned(), format!("kopsrun-heal-{name}")),
             ("node".to_owned(), node.to_owned()),
         ]);
+
         for to in self.channels(occasion) {
             match (to, text) {
                 (ReportChannel::Alertmanager(to), Some(text)) => to.fire_alert(NodeAlert {
@@ -128,7 +140,8 @@ impl Notifier {
                 }),
                 (ReportChannel::Alertmanager(to), None) => to.resolve(&labels),
                 (ReportChannel::Webhook(to), _) => {
-                    let (firing, text) = (text.is_some(), text.unwrap_or("resolved"));
+                    let firing = text.is_some();
+                    let text = text.unwrap_or("resolved");
                     to.send_notice(WebhookNotice {
                         about: format!("{name}/{node}"),
                         text: format!("{node}: {text}"),
@@ -139,7 +152,8 @@ impl Notifier {
         }
     }
 
-    /// Something that has happened in the incident that began at `since`. It goes to people, and not to alerts, which stay.
+    /// Reports a one-time event of the incident that began at `since`. Only webhooks get it: an
+    /// alert in Alertmanager would keep firing.
     pub fn send_news(
         &self,
         occasion: NotifyOccasion,
@@ -152,7 +166,8 @@ impl Notifier {
             if let ReportChannel::Webhook(to) = to {
                 to.send_notice(WebhookNotice {
                     about: format!("{name}/{node}"),
-                    // The same words are sent once an hour; another incident is news.
+                    // Webhooks suppress an identical text for an hour. The start time ensures that
+                    // the same event in another incident is sent.
                     text: format!(
                         "{node}: {text} (incident started {})",
                         since.strftime("%F %T UTC")
@@ -163,7 +178,7 @@ impl Notifier {
         }
     }
 
-    /// Another daemon leads, and goes on with the alerts.
+    /// Drops all alerts without resolving them, because another daemon is the leader now.
     pub fn stop_alerting(&self) {
         self.firing
             .lock()
@@ -176,9 +191,9 @@ impl Notifier {
         }
     }
 
-    /// Receivers that didn't take the last message.
+    /// Counts the receivers that did not accept the last message.
     pub fn count_failing(&self) -> usize {
-        let fails = |one: &&Subscription| match &one.to {
+        let fails = |subscription: &&Subscription| match &subscription.to {
             ReportChannel::Alertmanager(to) => to.last_error().is_some(),
             ReportChannel::Webhook(to) => to.last_error().is_some(),
         };
@@ -186,13 +201,14 @@ impl Notifier {
     }
 
     fn channels(&self, occasion: NotifyOccasion) -> impl Iterator<Item = &ReportChannel> {
-        let all = self.subscriptions.iter();
-        all.filter(move |one| one.about.contains(&occasion))
-            .map(|one| &one.to)
+        self.subscriptions
+            .iter()
+            .filter(move |subscription| subscription.about.contains(&occasion))
+            .map(|subscription| &subscription.to)
     }
 }
 
-/// As the settings write it.
+/// Returns the name that the occasion has in the settings.
 fn occasion_name(occasion: NotifyOccasion) -> String {
     json!(occasion).as_str().unwrap_or_default().to_owned()
 }

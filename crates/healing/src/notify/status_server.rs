@@ -1,4 +1,4 @@
-//! Where others come to: Prometheus for metrics, a supervisor for our health, Alertmanager with its alerts.
+//! The daemon's HTTP server: serves metrics and health probes, and receives Alertmanager's alerts.
 
 use super::firing_alerts::{AlertRejection, FiringAlerts};
 use super::metrics::{HealingMetrics, KIND};
@@ -18,28 +18,29 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-/// A thousand alerts with long descriptions have a megabyte.
+/// Size limit of a request body, in bytes. A thousand alerts with long descriptions take 1 MB.
 const LONGEST: usize = 4 << 20;
-/// How long somebody may take to say what he wants.
+/// Time limit for receiving a request body.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Says why the daemon isn't ready to do its work.
+/// A function that returns the reason as an error if the daemon isn't ready.
 pub type ReadinessCheck = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 
-/// What is behind the port.
+/// The state that the HTTP handlers share.
 #[derive(Clone)]
 pub struct StatusServer {
     pub metrics: Arc<HealingMetrics>,
     pub alerts: FiringAlerts,
-    /// What Alertmanager has to show. Without one, only this machine may send alerts: whoever gets to the port could make a node look sick.
+    /// The bearer token that Alertmanager must send. Without one, alerts are accepted only on a
+    /// loopback address: anyone who reaches the port could make a node look unhealthy.
     pub token: Option<Secret<String>>,
-    /// Nobody else gets to the port.
+    /// True if the server listens on a loopback address.
     pub private: bool,
     pub ready: ReadinessCheck,
 }
 
 impl StatusServer {
-    /// Serve until cancelled.
+    /// Serves requests until cancelled.
     pub async fn serve(self, listener: TcpListener, cancel: CancellationToken) -> io::Result<()> {
         let router = Router::new()
             .route("/metrics", get(metrics))
@@ -51,6 +52,7 @@ impl StatusServer {
         served.await.unwrap_or(Ok(()))
     }
 
+    /// Returns true if the request may submit alerts.
     fn lets_in(&self, request: &Request) -> bool {
         let Some(token) = &self.token else {
             return self.private;
@@ -64,9 +66,10 @@ impl StatusServer {
     }
 }
 
-/// Takes as long for every wrong token, whatever is right of it.
+/// Compares two tokens in a time that does not depend on how much of them matches.
 pub fn tokens_match(shown: &[u8], token: &[u8]) -> bool {
-    let (shown, token) = (Sha256::digest(shown), Sha256::digest(token));
+    let shown = Sha256::digest(shown);
+    let token = Sha256::digest(token);
     let different = shown
         .iter()
         .zip(token.iter())
@@ -85,7 +88,7 @@ async fn ready(State(server): State<StatusServer>) -> Response {
     }
 }
 
-/// Alertmanager repeats what is answered with 5xx, and gives up what is answered with 4xx.
+/// Receives alerts. Alertmanager retries after a 5xx status, and gives up after a 4xx status.
 async fn alerts(State(server): State<StatusServer>, request: Request) -> StatusCode {
     if !server.lets_in(&request) {
         return StatusCode::UNAUTHORIZED;
@@ -131,10 +134,9 @@ mod tests {
     async fn serve_at(private: bool, token: Option<&str>) -> ServedStatus {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("its address"));
-        let (alerts, ready) = (
-            FiringAlerts::new(Duration::from_secs(60)),
-            Arc::new(AtomicBool::new(false)),
-        );
+
+        let alerts = FiringAlerts::new(Duration::from_secs(60));
+        let ready = Arc::new(AtomicBool::new(false));
         let is_ready = Arc::clone(&ready);
         let server = StatusServer {
             metrics: Arc::new(HealingMetrics::new(false)),
@@ -150,6 +152,7 @@ mod tests {
             }),
         };
         tokio::spawn(server.serve(listener, CancellationToken::new()));
+
         let builder = client_builder(TrustedCas::SystemAnd(None)).expect("a builder");
         ServedStatus {
             url,

@@ -1,4 +1,4 @@
-//! A program on loopback that takes JSON, for tests.
+//! An HTTP server on loopback that records JSON requests, for tests.
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -66,7 +66,7 @@ impl TestReceiver {
         format!("http://{}{path}", self.address)
     }
 
-    /// Answer everything from now on with this status.
+    /// Answers all further requests with this status.
     pub fn refuse(&self, status: u16) {
         self.answer.store(status, Ordering::Relaxed);
     }
@@ -76,7 +76,7 @@ impl TestReceiver {
         next.expect("something was sent").expect("the server runs")
     }
 
-    /// Nothing comes for so long.
+    /// Returns true if no request arrives within `long`.
     pub async fn silent(&mut self, long: Duration) -> bool {
         timeout(long, self.got.recv()).await.is_err()
     }

@@ -1,4 +1,4 @@
-//! Messages to people, through whatever takes JSON: a program of their own, Slack, or what speaks like it.
+//! Sends messages to webhooks: a generic JSON receiver, Slack, or a Slack-compatible service.
 
 use super::json_client::{HttpTarget, JsonClient, TargetError, note};
 use jiff::Timestamp;
@@ -10,33 +10,34 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// The same words about the same thing aren't sent twice within this time.
+/// An identical text about the same subject is not sent twice within this time.
 const QUIET: Duration = Duration::from_secs(3600);
-/// The first pause after a failure; each is twice as long, up to [`LONGEST`].
+/// The pause after the first failure. It doubles with each further failure, up to [`LONGEST`].
 const PAUSE: Duration = Duration::from_secs(1);
 const LONGEST: Duration = Duration::from_secs(300);
-/// The oldest ones go first: whoever was away for so long reads the newest.
+/// Maximum number of queued notices. The oldest are dropped first, as the newest matter most.
 const MOST: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WebhookFormat {
-    /// All of the notice.
+    /// A JSON object with all fields of the notice.
     Json,
-    /// `{"text": …}`
+    /// Slack's format, `{"text": …}`.
     Slack,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct WebhookNotice {
-    /// What it is about: `needs-human/node3`. A newer notice about the same takes the place of one that still waits.
+    /// The subject, such as `needs-human/node3`. A newer notice replaces a queued one that has the
+    /// same subject.
     pub about: String,
-    /// For people.
+    /// The message for people.
     pub text: String,
-    /// For programs.
+    /// Structured data for programs.
     pub details: Value,
 }
 
-/// A receiver of notices. Copies share it.
+/// A webhook and its queue of notices. Clones share the queue.
 #[derive(Clone)]
 pub struct WebhookReceiver(Arc<SharedWebhook>);
 
@@ -50,7 +51,7 @@ struct SharedWebhook {
 #[derive(Default)]
 struct WebhookState {
     waiting: VecDeque<(WebhookNotice, Timestamp)>,
-    /// The last words about each thing.
+    /// The last text and the time at which it was queued, by subject.
     said: BTreeMap<String, (String, Instant)>,
     trouble: Option<String>,
 }
@@ -65,9 +66,10 @@ impl WebhookReceiver {
         })))
     }
 
-    /// Returns at once; the notice is sent in the background, unless it was said already.
+    /// Queues a notice for sending in the background, unless it repeats a recent one.
     pub fn send_notice(&self, notice: WebhookNotice) {
-        let (mut state, now) = (self.state(), Instant::now());
+        let mut state = self.state();
+        let now = Instant::now();
         state
             .said
             .retain(|_, (_, when)| now.duration_since(*when) < QUIET);
@@ -77,6 +79,7 @@ impl WebhookReceiver {
             return;
         }
         state.said.insert(notice.about.clone(), said);
+
         state
             .waiting
             .retain(|(waiting, _)| waiting.about != notice.about);
@@ -87,7 +90,7 @@ impl WebhookReceiver {
         self.0.changed.notify_one();
     }
 
-    /// Why the last notice wasn't taken.
+    /// Returns why the last notice could not be delivered, or `None` if it was.
     pub fn last_error(&self) -> Option<String> {
         self.state().trouble.clone()
     }
@@ -109,15 +112,17 @@ impl WebhookReceiver {
                 self.0.changed.notified().await;
                 continue;
             };
+
             let refusal = self.0.post.send(&self.body(&notice, when)).await.err();
             let why = refusal.as_ref().map(|refusal| refusal.why.clone());
             note(&mut self.state().trouble, why);
+
             match refusal {
                 Some(refusal) if !refusal.lasting => {
                     sleep(refusal.pause.unwrap_or(pause)).await;
                     pause = (pause * 2).min(LONGEST);
                 }
-                // What is refused for good doesn't keep the others waiting.
+                // A permanently refused notice is dropped too, so that it doesn't block the queue.
                 _ => {
                     pause = PAUSE;
                     self.state()
@@ -141,7 +146,7 @@ impl WebhookReceiver {
     }
 }
 
-/// Slack's three letters with a meaning.
+/// Escapes the three characters that have a special meaning in Slack messages.
 fn escape_for_slack(text: &str) -> String {
     text.replace('&', "&amp;")
         .replace('<', "&lt;")
@@ -183,6 +188,7 @@ mod tests {
         for _ in 0..3 {
             webhook.send_notice(notice("node1", "it is sick"));
         }
+
         let first = receiver.next().await;
         assert_eq!(
             (first.path.as_str(), first.authorization.as_deref()),
@@ -193,6 +199,7 @@ mod tests {
             (&"node1".into(), &"it is sick".into())
         );
         assert_eq!(first.body["details"]["step"], "reboot");
+
         webhook.send_notice(notice("node1", "it is well"));
         assert_eq!(receiver.next().await.body["text"], "it is well");
         assert!(receiver.silent(Duration::from_millis(300)).await);
@@ -211,7 +218,8 @@ mod tests {
             receiver.next().await.body,
             json!({ "text": "load &lt; 1 &amp; well" })
         );
-        // One that is refused for good is dropped.
+
+        // A permanently refused notice is dropped.
         receiver.refuse(400);
         webhook.send_notice(notice("node2", "unwanted"));
         drop(receiver.next().await);

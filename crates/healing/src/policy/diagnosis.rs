@@ -1,4 +1,4 @@
-//! What is wrong with a node, from two views that don't depend on each other: Kubernetes', and ours over SSH.
+//! Diagnoses a node from two independent sources: the Kubernetes API and a probe over SSH.
 
 use super::observation::{ApiStatus, CheckResult, NodeObservation, SshStatus};
 use std::fmt;
@@ -6,29 +6,30 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Diagnosis {
     Well,
-    /// Something is bad, not yet for long enough.
+    /// A check fails, but not yet for long enough.
     Suspect(String),
     Sick {
         why: String,
         fault: FailureKind,
     },
-    /// A check doesn't work, so nobody knows.
+    /// A check is broken, so the health of the node is unknown.
     Unknown(String),
     /// Kubernetes has no such node.
     Gone,
 }
 
-/// What kind of sick, because that decides what helps.
+/// The kind of failure, which decides which remediation can help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
-    /// The machine lives, its kubelet doesn't work.
+    /// The machine is reachable, but its kubelet doesn't work.
     Kubelet,
-    /// The machine is silent on all ways that there are.
+    /// The node is not Ready, and the machine is unreachable or has no SSH access.
     Machine,
-    /// Machine and kubelet live and can't reach the API server: the network between them, or what balances its load. Nothing
-    /// that is done to the machine helps (github.com/gardener/machine-controller-manager/issues/127).
+    /// The kubelet runs but can't reach the API server, because of the network or a load balancer.
+    /// No remediation of the machine helps
+    /// (github.com/gardener/machine-controller-manager/issues/127).
     Network,
-    /// The node is ready, and a check finds that it doesn't do its work.
+    /// The node is Ready, but a check fails.
     Service,
 }
 
@@ -59,7 +60,9 @@ pub fn diagnose(observation: &NodeObservation) -> Diagnosis {
     if observation.api == ApiStatus::Gone {
         return Diagnosis::Gone;
     }
-    let said = |wanted: fn(&CheckResult, bool) -> bool| {
+
+    // Joins the reasons of the checks that `wanted` selects, or returns `None` if there are none.
+    let reasons = |wanted: fn(&CheckResult, bool) -> bool| {
         let matching = observation
             .findings
             .iter()
@@ -72,19 +75,20 @@ pub fn diagnose(observation: &NodeObservation) -> Diagnosis {
         });
         Some(words.collect::<Vec<_>>().join("; ")).filter(|all| !all.is_empty())
     };
-    if let Some(why) = said(|look, ripe| matches!(look, CheckResult::Bad(_)) && ripe) {
+
+    if let Some(why) = reasons(|result, ripe| matches!(result, CheckResult::Bad(_)) && ripe) {
         return match fault(observation) {
-            // Its kubelet may only be restarting. Which steps the node needs shows soon.
+            // The kubelet may only be restarting. It will soon be clear what the node needs.
             FailureKind::Kubelet | FailureKind::Machine if !observation.unready => {
                 Diagnosis::Suspect(why)
             }
             fault => Diagnosis::Sick { why, fault },
         };
     }
-    if let Some(why) = said(|look, _| matches!(look, CheckResult::Bad(_))) {
+    if let Some(why) = reasons(|result, _| matches!(result, CheckResult::Bad(_))) {
         return Diagnosis::Suspect(why);
     }
-    match said(|look, _| matches!(look, CheckResult::Broken(_))) {
+    match reasons(|result, _| matches!(result, CheckResult::Broken(_))) {
         Some(why) => Diagnosis::Unknown(why),
         None => Diagnosis::Well,
     }

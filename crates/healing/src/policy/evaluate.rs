@@ -1,4 +1,4 @@
-//! One round over all nodes: what each needs, and which of it may be done now.
+//! Evaluates all nodes in one reconcile pass: which action each needs, and which guards block it.
 
 use super::diagnosis::FailureKind;
 use super::diagnosis::{Diagnosis, diagnose};
@@ -12,46 +12,48 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::etcd::quorum::VoterCount;
 use std::collections::BTreeMap;
 
-/// etcd's members, counted now.
+/// The current number of etcd voters, healthy voters and learners.
 pub type EtcdCount = VoterCount;
 
-/// Everything that isn't about one node.
+/// The cluster-wide inputs of the guards.
 #[derive(Debug, Clone)]
 pub struct ClusterState {
     pub now: Timestamp,
-    /// For how long this daemon surely leads. None: another one does.
+    /// The time for which this daemon is certain to stay the leader, or `None` if it doesn't lead.
     pub leads: Option<SignedDuration>,
-    /// Another operation has the cluster, or somebody else works on the nodes.
+    /// A description of the holder of the cluster lock, or of other maintenance on the nodes.
     pub busy: Option<String>,
-    /// Why nobody knows whether another operation runs.
+    /// The reason why it is unknown whether another operation is running.
     pub unsure: Option<String>,
-    /// The API server is ready, and what it said is fresh.
+    /// `Ok` if the API server is ready and the data from it is fresh.
     pub api: Result<(), String>,
-    /// Prometheus has nothing against it.
+    /// `Ok` if the Prometheus query `gate` allows remediation.
     pub gate: Result<(), String>,
-    /// None: not known, or Kubernetes has its data elsewhere.
+    /// The etcd member counts, or `None` if they are unknown or Kubernetes uses another datastore.
     pub etcd: Option<EtcdCount>,
-    /// There is a fresh backup that was proven.
+    /// `Ok` if there is a recent verified backup.
     pub backup: Result<(), String>,
 }
 
-/// What a round decided about a node.
+/// The decision of one reconcile pass about one node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeDecision {
     pub node: String,
     pub rule: usize,
     pub verdict: Diagnosis,
     pub next_action: NextAction,
-    /// The guards that forbid the act, in their order. Empty: it may be done.
+    /// The guards that block the action, in the order of their IDs. Empty if it is allowed.
     pub blocked: Vec<BlockedByGuard>,
-    /// A person has paused its healing.
+    /// True if an operator has paused healing of this node.
     pub paused: bool,
-    /// The healing of another node of its rule has begun and stands still, so its own turn may never come.
+    /// True if this node has to wait for another node whose healing is stalled, so that its own
+    /// turn may never come.
     pub queue_stalled: bool,
 }
 
 impl NodeDecision {
-    /// Why a sick node is left as it is. One that only waits for another daemon, or in a queue that moves, isn't.
+    /// Returns why an unhealthy node is not being healed. Returns `None` if nothing holds it back,
+    /// or if it only waits for another daemon or in a queue that makes progress.
     pub fn held_back(&self) -> Option<String> {
         let Diagnosis::Sick { fault, .. } = &self.verdict else {
             return None;
@@ -59,7 +61,7 @@ impl NodeDecision {
         if *fault == FailureKind::Network {
             return Some(format!("{fault}; remediation cannot fix a network problem"));
         }
-        let blocked = self.blocked.iter().find(|one| match one.guard {
+        let blocked = self.blocked.iter().find(|blocked| match blocked.guard {
             guards::SafetyGuard::G1 => false,
             guards::SafetyGuard::G7 => self.queue_stalled,
             _ => true,
@@ -70,7 +72,8 @@ impl NodeDecision {
         ))
     }
 
-    /// The act that may be done now, with what has to be written first.
+    /// Returns the action that may run now, and the incident to store before it. Returns `None` if
+    /// no action is needed or a guard blocks it.
     pub fn allowed_action(&self) -> Option<(&NodeIncident, HealingAction)> {
         match &self.next_action {
             NextAction::Do { record, act } if self.blocked.is_empty() => Some((record, *act)),
@@ -82,11 +85,15 @@ impl NodeDecision {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Evaluation {
     pub decisions: Vec<NodeDecision>,
-    /// More is sick than the brake allows: this moment belongs into the ledger.
+    /// True if more nodes are unhealthy than `brake` allows. The caller must record the time in the
+    /// fleet state.
     pub storm: bool,
 }
 
-/// `records`: the incidents, by node. Whoever is worked on in this moment isn't decided about: `at_work`.
+/// Decides the next action for each node, and checks the guards for it.
+///
+/// `records` holds the incidents by node. `at_work` names the nodes on which an action is running;
+/// they get no decision.
 pub fn evaluate(
     settings: &HealSettings,
     around: &ClusterState,
@@ -105,7 +112,8 @@ pub fn evaluate(
         })
         .collect();
     let storm = guards::too_many_unhealthy(settings, &seen, records).is_some();
-    // What has begun comes first.
+
+    // Nodes with an incident come first, so that healing that has begun has priority.
     let mut order: Vec<usize> = (0..seen.len()).collect();
     order.sort_by_key(|index| {
         let (observation, _) = &seen[*index];
@@ -114,6 +122,7 @@ pub fn evaluate(
             observation.node.as_str(),
         )
     });
+
     let mut decisions: Vec<NodeDecision> = Vec::new();
     for index in order {
         let (observation, verdict) = &seen[index];
@@ -123,11 +132,13 @@ pub fn evaluate(
         if observation.elsewhere || at_work.contains(&observation.node) {
             continue;
         }
+
         let record = records.get(&observation.node);
         let asked = fleet_state.requests.get(&observation.node);
-        let asked = asked.filter(|wish| {
-            wish.is_valid(around.now) && (wish.force || *verdict != Diagnosis::Well)
+        let asked = asked.filter(|request| {
+            request.is_valid(around.now) && (request.force || *verdict != Diagnosis::Well)
         });
+
         // A cloud may give the new machine another name.
         let has_successor = |record: &NodeIncident| {
             let mut healthy = seen
@@ -143,6 +154,7 @@ pub fn evaluate(
         } else {
             next_action(rule, record, observation, verdict, asked, around.now)
         };
+
         let blocked = match &next_action {
             NextAction::Do { act, .. } => guards::check_guards(&GuardInput {
                 settings,
@@ -155,11 +167,12 @@ pub fn evaluate(
                 flying: &flying,
                 act: *act,
                 begins: record.is_none_or(|record| !record.phase.in_flight()),
-                // The ledger forgets it when the first act begins.
+                // The request is removed from the fleet state when the first action begins.
                 asked: asked.is_some() || record.is_some_and(|record| record.asked),
             }),
             _ => Vec::new(),
         };
+
         let stands_still = |other: &NodeDecision| {
             let mut in_flight = flying.iter().filter(|s| s.node == other.node);
             // Control-plane nodes wait for each other, whatever their rules.
@@ -178,12 +191,14 @@ pub fn evaluate(
                 .pause_of(&observation.node, &rule.name, around.now)
                 .is_some(),
         };
+
         if decision.allowed_action().is_some() && !flying.iter().any(|s| s.node == observation.node)
         {
             flying.push(observation);
         }
         decisions.push(decision);
     }
+
     decisions.sort_by(|a, b| a.node.cmp(&b.node));
     Evaluation { decisions, storm }
 }

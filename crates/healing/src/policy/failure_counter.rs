@@ -1,16 +1,17 @@
-//! Counts how often and how long a check has been bad. Kept in memory only: losing it delays healing, which is the safe side.
+//! Counts how often and for how long a check has failed. The counts are kept only in memory: losing
+//! them delays healing, which is safe.
 
 use super::observation::{CheckResult, CheckStatus};
 use crate::settings::HealthCheck;
 use jiff::{SignedDuration, Timestamp};
 
-/// The looks of one check at one node.
+/// The latest result and the failure streak of one check on one node.
 #[derive(Debug, Clone)]
 pub struct FailureCounter {
     pub look: CheckResult,
     in_a_row: u32,
     bad_since: Option<Timestamp>,
-    /// What began before that counts from then.
+    /// The time of the last reset. A failure that began earlier counts from this time.
     reset: Timestamp,
 }
 
@@ -26,9 +27,9 @@ impl Default for FailureCounter {
 }
 
 impl FailureCounter {
-    /// One more look. `since`: since when it is so, where the check knows that itself.
+    /// Records a result. `since` is the time at which that state began, if the check knows it.
     ///
-    /// A node that is bad in another way than before is still bad: its time goes on.
+    /// A failure for a different reason continues the streak and keeps its start time.
     pub fn add(&mut self, look: CheckResult, since: Option<Timestamp>, now: Timestamp) {
         match &look {
             CheckResult::Fine => {
@@ -42,20 +43,20 @@ impl FailureCounter {
                 let begun = self.bad_since.unwrap_or(since);
                 self.bad_since = Some(begun.min(since));
             }
-            // Frozen: what isn't known is neither good nor bad.
+            // A broken check is neither a pass nor a failure, so the counts stay unchanged.
             CheckResult::Broken(_) => {}
         }
         self.look = look;
     }
 
-    /// Nothing was to be seen for a while: whatever was counted before begins anew.
+    /// Restarts the count of an ongoing failure at `now`, after a gap in the observations.
     pub fn reset(&mut self, now: Timestamp) {
         self.in_a_row = self.in_a_row.min(1);
         self.bad_since = self.bad_since.map(|_| now);
         self.reset = now;
     }
 
-    /// For how long it has been bad.
+    /// Returns for how long the check has been failing, or zero if it isn't.
     pub fn failing_for(&self, now: Timestamp) -> SignedDuration {
         self.bad_since.map_or(SignedDuration::ZERO, |since| {
             now.duration_since(since).max(SignedDuration::ZERO)
@@ -105,7 +106,8 @@ mod tests {
         assert!(!tally.finding(&check, at(50)).ripe);
     }
 
-    /// Kubernetes moves `lastTransitionTime` when Unknown becomes False: a node that reboots began anew there, for ever.
+    /// Kubernetes updates `lastTransitionTime` when Unknown becomes False. For a node that keeps
+    /// rebooting, that must not restart the timer every time.
     #[test]
     fn lesson_18_another_kind_of_bad_keeps_its_time() {
         let check = check(r#"{"kind": "condition", "for": "10m"}"#);
@@ -119,7 +121,7 @@ mod tests {
         assert!(tally.finding(&check, at(600)).ripe);
     }
 
-    /// A check that hangs or prints to standard error says nothing: the node is neither sick nor well by it.
+    /// A check that hangs or writes to standard error makes a node neither healthy nor unhealthy.
     #[test]
     fn lesson_22_a_broken_check_freezes_what_was_counted() {
         let check = check(r#"{"kind": "tcp", "port": 22, "fail_after": 2}"#);
@@ -141,7 +143,8 @@ mod tests {
         assert!(!tally.finding(&check, at(101)).ripe);
     }
 
-    /// Kubernetes remembers since when a node is bad, also of the time in which its API server was away.
+    /// The time of a node condition may lie within an outage of the API server. The time before the
+    /// reset must not count.
     #[test]
     fn after_a_reset_what_others_remember_begins_anew_too() {
         let check = check(r#"{"kind": "condition", "for": "1m"}"#);

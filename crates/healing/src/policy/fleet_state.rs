@@ -1,4 +1,4 @@
-//! What is remembered of the whole fleet and of each host. One small object in the cluster.
+//! The persistent healing state of all nodes, which is stored as one small object in the cluster.
 
 use super::incident::{IncidentPhase, NodeIncident};
 use jiff::{SignedDuration, Timestamp};
@@ -7,9 +7,9 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Attempts older than this count for nobody.
+/// Healing attempts are forgotten after this time.
 const KEPT: SignedDuration = SignedDuration::from_hours(24 * 7);
-/// Who wants something now doesn't want it days later, when the node may be well.
+/// A `heal now` request expires after this time: days later, the node may be healthy.
 const NOW: SignedDuration = SignedDuration::from_mins(10);
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -17,34 +17,36 @@ const NOW: SignedDuration = SignedDuration::from_mins(10);
 pub struct FleetState {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pauses: Vec<HealingPause>,
-    /// When more was sick than the brake allows, the last time.
+    /// The last time at which more nodes were unhealthy than `brake` allows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storm: Option<Timestamp>,
-    /// Nodes that a person wants to have healed now. (Older versions wrote `asked`, without a time: nobody knows whether it counts.)
+    /// The `heal now` requests, by node. Older versions wrote them as `asked`, without a time.
+    /// Those are ignored, because they may have expired.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(rename = "wishes")]
     pub requests: BTreeMap<String, HealRequest>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub slots: BTreeMap<String, HostHistory>,
-    /// Nodes that are sick and not worked on, with the reason. For people only: nothing is decided by it.
+    /// The reason why an unhealthy node is not being healed, by node. It is only shown to
+    /// operators; no decision depends on it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub held: BTreeMap<String, String>,
 }
 
-/// What a host has behind it, also after its node was replaced.
+/// The healing history of a host, which survives a replacement of its node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HostHistory {
     pub rule: String,
-    /// When incidents began on it.
+    /// The start times of the host's incidents.
     pub begun: Vec<Timestamp>,
-    /// What a cloud calls its work on the machine.
+    /// The cloud's reference to the replacement of the machine that is in progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ticket: Option<Value>,
-    /// The incident of the Node that has this name now. It ends with that object.
+    /// The incident of the Node that currently has this name. It ends when that Node is deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incident: Option<BoundIncident>,
-    /// The incident, while the node's object may vanish with its machine.
+    /// A copy of the incident that outlives the Node, for steps that may delete that object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub record: Option<NodeIncident>,
 }
@@ -57,7 +59,7 @@ pub struct BoundIncident {
 }
 
 impl HostHistory {
-    /// The incident of the Node with this UID, or else the one that has outlived its Node.
+    /// Returns the incident of the Node with this UID, or else the one that outlived its Node.
     pub fn find_incident(&self, uid: Option<&str>) -> Option<&NodeIncident> {
         let bound = self
             .incident
@@ -67,12 +69,12 @@ impl HostHistory {
     }
 }
 
-/// A person wants a node to be healed now.
+/// An operator's request to heal a node now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealRequest {
     pub by: String,
     pub at: Timestamp,
-    /// Also where no check finds anything.
+    /// Heal the node even if no check fails.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
 }
@@ -83,11 +85,11 @@ impl HealRequest {
     }
 }
 
-/// Somebody wants no healing for a while.
+/// An operator's order to suspend healing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealingPause {
     pub of: PauseScope,
-    /// None: until somebody resumes it.
+    /// The end of the pause, or `None` if it lasts until somebody resumes healing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
     pub why: String,
@@ -127,13 +129,13 @@ impl HealingPause {
 }
 
 impl FleetState {
-    /// Nothing more is done there, instead of what was said of it before.
+    /// Adds a pause, which replaces any earlier pause of the same scope.
     pub fn pause(&mut self, pause: &HealingPause) {
         self.resume(Some(&pause.of));
         self.pauses.push(pause.clone());
     }
 
-    /// Healing goes on there; without a scope everywhere.
+    /// Removes the pause of `scope`, or all pauses if `scope` is `None`.
     pub fn resume(&mut self, scope: Option<&PauseScope>) {
         match scope {
             Some(scope) => self.pauses.retain(|pause| pause.of != *scope),
@@ -141,13 +143,13 @@ impl FleetState {
         }
     }
 
-    /// What keeps healing off a node of a rule.
+    /// Returns an active pause that covers the node or its rule, if there is one.
     pub fn pause_of(&self, node: &str, rule: &str, now: Timestamp) -> Option<&HealingPause> {
         let mut pauses = self.pauses.iter();
         pauses.find(|pause| pause.is_valid(now) && pause.covers(node, rule))
     }
 
-    /// An incident begins.
+    /// Records the start of an incident, and removes any `heal now` request for the node.
     pub fn begin(&mut self, node: &str, rule: &str, now: Timestamp) {
         self.requests.remove(node);
         let slot = self.slots.entry(node.to_owned()).or_default();
@@ -155,7 +157,8 @@ impl FleetState {
         slot.begun.push(now);
     }
 
-    /// Changes the incident of a node from `before` to `after`. `uid`: of its Node, if there is one.
+    /// Changes the incident of a node from `before` to `after`. `uid` is the UID of its Node, if
+    /// that exists.
     ///
     /// Returns false, and changes nothing, if another daemon has written something else meanwhile.
     pub fn replace_incident(
@@ -169,14 +172,14 @@ impl FleetState {
             .slots
             .get(node)
             .and_then(|slot| slot.find_incident(uid));
-        // The Node may have gone during the action, and its incident with it.
+        // The Node may have been deleted during the action, which ends its incident too.
         let has_vanished = uid.is_none() && stored.is_none();
         if stored != before && stored != after && !has_vanished {
             return false;
         }
 
         if after.is_none() {
-            // A person has asked for this incident, and not for the next.
+            // A `heal now` request applies only to this incident, not to the next one.
             self.requests.remove(node);
         }
         let slot = self.slots.entry(node.to_owned()).or_default();
@@ -190,14 +193,15 @@ impl FleetState {
         if after.is_none() || uid.is_some() && !is_acting {
             slot.ticket = None;
         }
-        // A cloud that has an order, or has replaced the machine, may delete the old Node at any moment.
+        // During or after a replacement, the cloud may delete the old Node at any time.
         let outlives_node =
             uid.is_none() || slot.ticket.is_some() || after.is_some_and(|record| record.replaced);
         slot.record = if outlives_node { after.cloned() } else { None };
         true
     }
 
-    /// When an incident last began, anywhere. Whoever finds another time than he has judged by has missed something.
+    /// Returns the start time of the latest incident on any node. If it has changed since the
+    /// guards were checked, they missed an incident.
     pub fn last_begun(&self) -> Option<Timestamp> {
         self.slots
             .values()
@@ -206,10 +210,10 @@ impl FleetState {
             .copied()
     }
 
-    /// Forget what no longer counts, so that the object stays small. `open`: the incidents.
+    /// Removes expired entries, so that the object stays small. `open` holds the open incidents.
     pub fn prune(&mut self, open: &BTreeMap<String, NodeIncident>, now: Timestamp) {
         self.pauses.retain(|pause| pause.is_valid(now));
-        self.requests.retain(|_, wish| wish.is_valid(now));
+        self.requests.retain(|_, request| request.is_valid(now));
         for slot in self.slots.values_mut() {
             slot.begun.retain(|at| now.duration_since(*at) < KEPT);
         }

@@ -1,4 +1,5 @@
-//! What has to be true before anything is done to a node. Each guard has an id that people meet in `explain`, events and metrics.
+//! The conditions that must hold before a remediation starts. Each guard has an ID that appears in
+//! `heal explain`, events and metrics.
 
 use super::diagnosis::Diagnosis;
 use super::evaluate::ClusterState;
@@ -13,34 +14,34 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The guards, in the order in which they are asked.
+/// The guards, in the order in which they are checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub enum SafetyGuard {
-    /// This daemon leads.
+    /// This daemon is the leader.
     G1,
-    /// Nobody has paused it, no other operation runs, and the hour is right.
+    /// Healing is not paused, no other operation is running, and the maintenance window is open.
     G2,
-    /// The API server is well, and what it said is fresh.
+    /// The API server is ready, and the data from it is fresh.
     G3,
-    /// We aren't the ones who are cut off.
+    /// At least half of the hosts are reachable, so this daemon is not cut off itself.
     G4,
-    /// The check doesn't fail everywhere at once.
+    /// The check doesn't fail on all nodes of the rule at once.
     G5,
-    /// Not too much is sick.
+    /// No more nodes are unhealthy than `brake` allows.
     G6,
-    /// Few nodes are worked on at once, and one control plane.
+    /// At most `brake.at_once` nodes per rule, and one control-plane node, are healed at a time.
     G7,
-    /// Few nodes an hour.
+    /// Healing starts on at most `brake.per_hour` nodes per rule and hour.
     G8,
-    /// The same host isn't tried again and again.
+    /// The host is within its attempt limit, and the backoff since the last attempt has passed.
     G9,
-    /// etcd and the control plane can bear it.
+    /// etcd and the control plane tolerate the loss of the node.
     G10,
-    /// Prometheus has nothing against it.
+    /// The Prometheus query `gate` returns nothing.
     G11,
-    /// The node is nobody else's business, and old enough.
+    /// No other tool or person has claimed the node, and it is older than `grace`.
     G12,
-    /// It is still sick when it is looked at once more.
+    /// A second check confirms that the node is still unhealthy.
     G13,
 }
 
@@ -50,14 +51,14 @@ impl fmt::Display for SafetyGuard {
     }
 }
 
-/// A guard that forbids an act, and why.
+/// A guard that blocks an action, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct BlockedByGuard {
     pub guard: SafetyGuard,
     pub why: String,
 }
 
-/// An act that somebody wants to do.
+/// A proposed action, and all that the guards need to decide about it.
 pub(super) struct GuardInput<'a> {
     pub settings: &'a HealSettings,
     pub around: &'a ClusterState,
@@ -68,15 +69,16 @@ pub(super) struct GuardInput<'a> {
     pub fleet_state: &'a FleetState,
     pub flying: &'a [&'a NodeObservation],
     pub act: HealingAction,
-    /// It is the first of an incident.
+    /// True if this is the first action of an incident.
     pub begins: bool,
-    /// A person asked for it.
+    /// True if an operator requested the healing with `heal now`.
     pub asked: bool,
 }
 
+/// A function that returns why its guard blocks the action, or `None` if it allows it.
 type GuardCheck = fn(&GuardInput<'_>) -> Option<String>;
 
-/// G13 needs another look, so whoever acts asks it last.
+/// All guards except G13, which needs a second probe. The reconciler checks that one last.
 const ALL: [(SafetyGuard, GuardCheck); 12] = [
     (SafetyGuard::G1, check_leadership),
     (SafetyGuard::G2, free),
@@ -91,7 +93,8 @@ const ALL: [(SafetyGuard, GuardCheck); 12] = [
     (SafetyGuard::G11, gate),
     (SafetyGuard::G12, cordoned_by_others),
 ];
-/// Taking back what we did can't make anything worse, whoever else is sick.
+/// The number of guards, from G1 on, that apply to an undo. Undoing can't make anything worse, no
+/// matter which other nodes are unhealthy.
 const FOR_UNDO: usize = 3;
 
 pub(super) fn check_guards(case: &GuardInput<'_>) -> Vec<BlockedByGuard> {
@@ -124,14 +127,18 @@ fn free(case: &GuardInput<'_>) -> Option<String> {
     if let Some(busy) = &case.around.busy {
         return Some(busy.clone());
     }
-    // To put a node back into service disturbs nobody.
+    // Returning a node to service can't disturb another operation.
     if case.act != HealingAction::Undo && case.around.unsure.is_some() {
         return case.around.unsure.clone();
     }
-    describe_closed_window(case.settings, case.act.kind(case.rule)?, now).filter(|_| !case.asked)
+
+    if case.asked {
+        return None;
+    }
+    describe_closed_window(case.settings, case.act.kind(case.rule)?, now)
 }
 
-/// None: no pause covers the node.
+/// Describes the pause that covers the node. Returns `None` if there is none.
 pub fn describe_pause(
     fleet_state: &FleetState,
     node: &str,
@@ -151,7 +158,7 @@ pub fn describe_pause(
     ))
 }
 
-/// None: a step of this kind may begin now.
+/// Returns why the maintenance window forbids a step of this kind now, or `None` if it may begin.
 pub fn describe_closed_window(
     settings: &HealSettings,
     kind: StepKind,
@@ -175,7 +182,8 @@ fn api(case: &GuardInput<'_>) -> Option<String> {
     case.around.api.clone().err()
 }
 
-/// More than half of the hosts are silent: it is this machine's way to them that is broken.
+/// Blocks if more than half of the hosts are unreachable: then the controller's own network is the
+/// likely cause.
 fn check_connectivity(case: &GuardInput<'_>) -> Option<String> {
     let all = case.seen.iter().map(|(observation, _)| &observation.ssh);
     let asked: Vec<&SshStatus> = all.filter(|ssh| **ssh != SshStatus::Unasked).collect();
@@ -191,21 +199,24 @@ fn check_connectivity(case: &GuardInput<'_>) -> Option<String> {
     })
 }
 
-/// A check that fails on all nodes of its rule says something about the check
+/// Blocks if a check fails on all nodes of its rule, which suggests that the check is at fault
 /// (github.com/kubernetes/node-problem-detector/issues/439).
 fn check_works(case: &GuardInput<'_>) -> Option<String> {
     let rule = |observation: &&NodeObservation| observation.rule == case.observation.rule;
     let observations: Vec<&NodeObservation> =
         case.seen.iter().map(|(s, _)| *s).filter(rule).collect();
-    // A person has looked, or SSH shows a cause that no check made up.
+
+    // An operator has examined the node, or SSH shows a cause that is independent of the checks.
     if case.asked || has_stopped_kubelet(case.observation) {
         return None;
     }
-    // Where it can't be run, it neither fails nor passes.
+
+    // A check counts as failing everywhere if it fails on at least two nodes and passes on none. On
+    // a node where it can't run, it neither fails nor passes.
     let everywhere = |check: &str| {
         let findings = observations
             .iter()
-            .flat_map(|one| &one.findings)
+            .flat_map(|observation| &observation.findings)
             .filter(|f| f.check == check);
         let bad = findings
             .clone()
@@ -213,6 +224,7 @@ fn check_works(case: &GuardInput<'_>) -> Option<String> {
             .count();
         bad > 1 && findings.filter(|f| f.look != CheckResult::Fine).count() >= observations.len()
     };
+
     let ripe: BTreeSet<&str> = case
         .observation
         .findings
@@ -234,7 +246,8 @@ fn has_stopped_kubelet(observation: &NodeObservation) -> bool {
         && matches!(observation.ssh, SshStatus::Open { kubelet: false, .. })
 }
 
-/// Whether more is sick than may be, and where. Sick is also who isn't well again yet.
+/// Describes the limit of `brake` that the unhealthy nodes exceed, or returns `None` if they exceed
+/// none. A node with an incident counts as unhealthy until its checks pass again.
 pub(super) fn too_many_unhealthy(
     settings: &HealSettings,
     seen: &[(&NodeObservation, Diagnosis)],
@@ -245,6 +258,7 @@ pub(super) fn too_many_unhealthy(
     })
 }
 
+/// Like [`too_many_unhealthy`], but `counts` decides which diagnoses count as unhealthy.
 fn too_many(
     settings: &HealSettings,
     seen: &[(&NodeObservation, Diagnosis)],
@@ -264,6 +278,7 @@ fn too_many(
         .filter(is_sick)
         .map(|(observation, _)| *observation)
         .collect();
+
     if sick.len() > settings.brake.sick.count_out_of(seen.len()) {
         return Some(format!(
             "{} of {} nodes are unhealthy (limit: {})",
@@ -272,6 +287,7 @@ fn too_many(
             settings.brake.sick
         ));
     }
+
     let zones: BTreeSet<&str> = sick
         .iter()
         .map(|observation| observation.zone.as_str())
@@ -298,7 +314,8 @@ fn too_many(
 }
 
 fn circuit_breaker(case: &GuardInput<'_>) -> Option<String> {
-    // In a small cluster two stopped kubelets are a storm. A person may have them started, but nothing more.
+    // In a small cluster, two stopped kubelets already exceed the limit. An operator may still have
+    // such a node isolated and its services restarted, but nothing more.
     let is_gentle = matches!(
         case.act.kind(case.rule),
         Some(StepKind::Isolate | StepKind::RestartService)
@@ -306,10 +323,13 @@ fn circuit_breaker(case: &GuardInput<'_>) -> Option<String> {
     if case.asked && is_gentle && has_stopped_kubelet(case.observation) {
         return None;
     }
+
     if let Some(why) = too_many_unhealthy(case.settings, case.seen, case.records) {
         return Some(why);
     }
-    // What makes many nodes sick reaches them one after the other: the first isn't begun while the others are about to follow.
+
+    // A common cause affects nodes one after another. Count suspect nodes too, so that healing of
+    // the first doesn't start while the others are about to fail.
     if case.begins
         && let Some(why) = too_many(case.settings, case.seen, case.records, |verdict| {
             matches!(verdict, Diagnosis::Sick { .. } | Diagnosis::Suspect(_))
@@ -317,7 +337,8 @@ fn circuit_breaker(case: &GuardInput<'_>) -> Option<String> {
     {
         return Some(format!("{why}, counting suspect nodes"));
     }
-    // The moment in which the count falls below the limit again isn't calm yet
+
+    // The cluster is not stable yet when the count has only just dropped below the limit
     // (github.com/medik8s/node-healthcheck-operator/pull/378).
     let calm = add_saturating(case.fleet_state.storm?, case.settings.brake.cooldown);
     (case.around.now < calm).then(|| {
@@ -335,6 +356,7 @@ fn at_once(case: &GuardInput<'_>) -> Option<String> {
             .filter(|s| s.node != case.observation.node)
     };
     let names = |observations: Vec<&str>| observations.join(" and ");
+
     if case.observation.control_plane {
         let control_plane_nodes = others().filter(|observation| observation.control_plane);
         let control_plane_nodes: Vec<&str> = control_plane_nodes
@@ -347,6 +369,7 @@ fn at_once(case: &GuardInput<'_>) -> Option<String> {
             ));
         }
     }
+
     let same = others().filter(|observation| observation.rule == case.observation.rule);
     let same: Vec<&str> = same.map(|observation| observation.node.as_str()).collect();
     (same.len() >= case.settings.brake.at_once.max(1))
@@ -357,6 +380,7 @@ fn per_hour(case: &GuardInput<'_>) -> Option<String> {
     if !case.begins || case.asked {
         return None;
     }
+
     let slots = case.fleet_state.slots.iter();
     let begun = slots.filter(|(node, slot)| {
         let recent =
@@ -377,12 +401,14 @@ fn attempts(case: &GuardInput<'_>) -> Option<String> {
     if !case.begins || case.asked {
         return None;
     }
+
     let now = case.around.now;
     let limits = &case.rule.attempts;
     let slot = case.fleet_state.slots.get(&case.observation.node)?;
     let is_recent = |at: &&Timestamp| now.duration_since(**at) < limits.within;
     let recent: Vec<&Timestamp> = slot.begun.iter().filter(is_recent).collect();
     let last = **recent.iter().max()?;
+
     if recent.len() >= limits.max {
         return Some(format!(
             "the attempt limit is reached: healing was tried {} times within {:#} without lasting success",
@@ -390,6 +416,7 @@ fn attempts(case: &GuardInput<'_>) -> Option<String> {
             limits.within
         ));
     }
+
     let doublings = u32::try_from(recent.len() - 1).unwrap_or(u32::MAX).min(16);
     let pause = limits.backoff.saturating_mul(1 << doublings);
     let next = add_saturating(last, pause.min(limits.backoff_max));
@@ -406,12 +433,14 @@ fn add_saturating(time: Timestamp, pause: SignedDuration) -> Timestamp {
     time.saturating_add(pause).unwrap_or(Timestamp::MAX)
 }
 
-/// A moment and not how long ago it was: that would be another text in every round, and each new one is reported.
+/// Formats an absolute time. A relative time would change the text in every reconcile pass, and
+/// each new text is reported.
 fn format_moment(time: Timestamp) -> String {
     time.strftime("%F %T UTC").to_string()
 }
 
-/// Losing a control plane must leave a majority of etcd's members, and another control plane.
+/// Blocks an action that would leave etcd without quorum, or the cluster without a healthy
+/// control-plane node. Replacing an etcd member also needs a verified backup.
 fn control_plane(case: &GuardInput<'_>) -> Option<String> {
     let kind = case.act.kind(case.rule)?;
     let harmless = [StepKind::Notify, StepKind::RestartService];
@@ -420,6 +449,7 @@ fn control_plane(case: &GuardInput<'_>) -> Option<String> {
     {
         return None;
     }
+
     let control_plane_nodes = case.seen.iter().filter(|(s, _)| s.control_plane);
     let all = control_plane_nodes.clone().count();
     let well = |s: &NodeObservation, verdict: &Diagnosis| {
@@ -434,8 +464,9 @@ fn control_plane(case: &GuardInput<'_>) -> Option<String> {
     if kind == StepKind::Isolate {
         return None;
     }
+
     let Some(member) = case.observation.member else {
-        // Where nobody knows of etcd, it is mostly on the control planes.
+        // The etcd members are unknown, so assume the usual layout: one per control-plane node.
         let may_be_lost = case.around.etcd.is_none() && others < quorum(all);
         return may_be_lost.then(|| {
             format!(
@@ -444,6 +475,7 @@ fn control_plane(case: &GuardInput<'_>) -> Option<String> {
             )
         });
     };
+
     let Some(etcd) = case.around.etcd else {
         return Some("the health of the etcd members is unknown".to_owned());
     };
@@ -458,6 +490,7 @@ fn control_plane(case: &GuardInput<'_>) -> Option<String> {
             quorum(etcd.total)
         ));
     }
+
     match kind {
         StepKind::Reprovision | StepKind::Replace => case.around.backup.clone().err(),
         _ => None,
@@ -475,6 +508,7 @@ fn cordoned_by_others(case: &GuardInput<'_>) -> Option<String> {
     if let CordonStatus::Others(by) = &case.observation.cordon {
         return Some(format!("the node was cordoned by {by}"));
     }
+
     if !case.begins || case.asked {
         return None;
     }

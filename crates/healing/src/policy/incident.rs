@@ -1,70 +1,71 @@
-//! What is remembered of an incident, so that the next leader can resume it.
+//! The persistent state of an incident, from which the next leader can resume it.
 
 use crate::settings::{RemedyStep, StepKind};
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-/// What keeps a node from being isolated for so long doesn't go away by itself.
+/// If isolating a node still fails after this time, the incident needs manual action.
 const STUBBORN: SignedDuration = SignedDuration::from_mins(30);
 
-/// An incident of one node, written before each act and after it.
+/// An incident of one node. It is stored before and after each action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeIncident {
     pub rule: String,
-    /// What was wrong when it began.
+    /// The failure that started the incident.
     pub why: String,
     pub since: Timestamp,
     pub phase: IncidentPhase,
     #[serde(default, skip_serializing_if = "AppliedChanges::is_nothing")]
     pub ours: AppliedChanges,
-    /// Which boot the machine was in before the reboot was requested: another one shows that it did.
+    /// The boot ID of the machine before the step began. A different ID shows that it rebooted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<String>,
-    /// Since when all checks are fine again.
+    /// The time since which all checks pass again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub well: Option<Timestamp>,
-    /// A person wants the first step, whatever the checks say.
+    /// True if an operator requested healing. The first step then runs even if all checks pass.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub asked: bool,
-    /// A cloud says that it has replaced the machine. That is no proof of a healthy node.
+    /// True if a cloud reports that it replaced the machine. The node may still be unhealthy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
 }
 
-/// How far it came. Isolating, acting and undoing are intents: whoever finds one goes on with it.
+/// The progress of an incident. `Isolating`, `Acting` and `Undoing` record an intent: a daemon that
+/// finds one of them resumes that action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", tag = "is")]
 pub enum IncidentPhase {
     Isolating,
-    /// The next rung of the rule's ladder, from 0, is to be chosen.
+    /// The next step is to be chosen from the rule's steps, starting at index `next`.
     Climbing {
         next: usize,
     },
-    /// On this rung.
+    /// The rule's step with this index is running.
     Acting {
         step: usize,
     },
-    /// It was done; the node has until then to be well.
+    /// The step has finished, and the node has to become healthy before `until`.
     Verifying {
         step: usize,
         until: Timestamp,
     },
     Undoing,
-    /// Nothing is left to try: it stays as it is until it is well, or a person comes.
+    /// Nothing is left to try. The node stays as it is until it recovers or an operator acts.
     NeedsHuman {
         why: String,
     },
-    /// A person has taken it back into service: nothing more is done until it was well once.
+    /// An operator has uncordoned the node. It is left alone until it has been healthy once.
     Vetoed,
 }
 
 impl IncidentPhase {
-    /// Somebody works on the node, or waits for it.
+    /// Returns true if healing is working on the node or waiting for it to recover.
     pub fn in_flight(&self) -> bool {
         !matches!(self, Self::NeedsHuman { .. } | Self::Vetoed)
     }
 
-    /// It is on its way to a step, or in it.
+    /// Returns true if a step is being prepared or is running.
     pub fn has_begun(&self) -> bool {
         matches!(
             self,
@@ -72,7 +73,7 @@ impl IncidentPhase {
         )
     }
 
-    /// What metrics and people call it.
+    /// Returns the name of the phase in metrics and messages.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Isolating => "isolating",
@@ -86,13 +87,13 @@ impl IncidentPhase {
     }
 }
 
-/// What healing did to the node, and so may take back.
+/// The changes that healing made to the node, and therefore may undo.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AppliedChanges {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub cordon: bool,
-    /// `key=value:NoSchedule`
+    /// The taint, in the form `key=value:NoSchedule`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub taint: Option<String>,
 }
@@ -103,24 +104,26 @@ impl AppliedChanges {
     }
 }
 
-/// How an act ended.
+/// The result of a healing action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ActionResult {
     Done,
-    /// It didn't work; the next step follows.
+    /// The action failed for this reason, so the next step follows.
     Failed(String),
-    /// Pods can't leave, and the node went back into service.
+    /// The pods can't be evicted, so the node was returned to service.
     GivenUp(String),
-    /// A person took the node back into service in the meantime.
+    /// An operator uncordoned the node during the action.
     Vetoed,
-    /// The cloud has replaced the machine. The node's object may have gone with the old one.
+    /// The cloud has replaced the machine. The Node may have been deleted with the old machine.
     Replaced,
-    /// It has stopped before something that can't be undone, for this reason. It goes on when the guards allow it again.
+    /// The action stopped for this reason before a point of no return. It resumes when the guards
+    /// allow it again.
     Deferred(String),
 }
 
 impl NodeIncident {
-    /// What is remembered after the act that the phase names has ended. None: the incident is over.
+    /// Returns the incident as it is after the action of the current phase has ended, or `None` if
+    /// the incident is over.
     #[must_use]
     pub fn after_action(
         mut self,
@@ -128,11 +131,16 @@ impl NodeIncident {
         steps: &[RemedyStep],
         now: Timestamp,
     ) -> Option<Self> {
-        let wait = |step: usize| steps.get(step).map_or(SignedDuration::ZERO, |one| one.wait);
-        let kind = |step: usize| steps.get(step).map(|one| one.remedy.kind());
+        let wait = |step: usize| {
+            steps
+                .get(step)
+                .map_or(SignedDuration::ZERO, |step| step.wait)
+        };
+        let kind = |step: usize| steps.get(step).map(|step| step.remedy.kind());
         if matches!(ended, ActionResult::Deferred(_)) {
             return Some(self);
         }
+
         self.asked &= self.phase == IncidentPhase::Isolating;
         self.replaced |= *ended == ActionResult::Replaced;
         self.phase = match (self.phase, ended) {
@@ -150,7 +158,8 @@ impl NodeIncident {
                 self.ours = AppliedChanges::default();
                 IncidentPhase::NeedsHuman { why: why.clone() }
             }
-            // Half of it may be done, and the cordon not yet: what is missing isn't a person's word.
+            // Stay in this phase and retry. The node may not be cordoned yet, and in a later phase
+            // the missing cordon would look like an operator's veto.
             (IncidentPhase::Isolating, ActionResult::Failed(_))
                 if now.duration_since(self.since) < STUBBORN =>
             {
@@ -160,7 +169,8 @@ impl NodeIncident {
                 IncidentPhase::NeedsHuman { why: why.clone() }
             }
             (IncidentPhase::Isolating, _) => IncidentPhase::Climbing { next: 0 },
-            // systemd goes on trying a service that didn't start, so it has its `wait` before a harsher step follows.
+            // systemd keeps retrying a service that failed to start, so a failed restart gets its
+            // `wait` before a more disruptive step follows. Other failed steps don't.
             (IncidentPhase::Acting { step }, ActionResult::Failed(_))
                 if kind(step) != Some(StepKind::RestartService) =>
             {

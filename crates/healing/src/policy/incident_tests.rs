@@ -1,4 +1,5 @@
-//! What other healers have learned from their bad nights (the numbers are those of our notes on them), as rules that hold here.
+//! Tests of the policy against failures that other healing tools have had. The lesson numbers refer
+//! to our notes on those tools.
 
 mod outcomes;
 
@@ -13,7 +14,7 @@ const SETTINGS: &str = r#"{"mode": "act", "brake": {"sick": "30%", "cooldown": "
   {"name": "planes", "hosts": "planes", "checks": [{"kind": "condition"}], "steps": [{"reboot": {}}]}
 ]}"#;
 
-/// Ten workers and three control planes with etcd, all well.
+/// Ten worker nodes and three control-plane nodes with etcd, all healthy.
 struct TestFleet {
     settings: HealSettings,
     around: ClusterState,
@@ -56,6 +57,7 @@ impl TestFleet {
             elsewhere: false,
             left_to: None,
         };
+
         Self {
             settings: serde_json::from_str(SETTINGS).expect("settings"),
             around: ClusterState {
@@ -88,10 +90,11 @@ impl TestFleet {
             .expect("a node")
     }
 
-    /// Its kubelet is dead.
+    /// Makes the node unhealthy with a stopped kubelet, and returns its observation.
     fn sick(&mut self, node: &str) -> &mut NodeObservation {
         let observation = self.observation(node);
-        (observation.api, observation.unready) = (ApiStatus::Silent, true);
+        observation.api = ApiStatus::Silent;
+        observation.unready = true;
         observation.ssh = SshStatus::Open {
             boot: "1".to_owned(),
             kubelet: false,
@@ -121,13 +124,13 @@ impl TestFleet {
         self.records.insert(node.to_owned(), record);
     }
 
+    /// Adds a forced `heal now` request that was made `minutes` ago.
     fn asked(&mut self, node: &str, minutes: i64) {
-        let (by, at) = ("alice".to_owned(), ago(minutes));
         self.fleet_state.requests.insert(
             node.to_owned(),
             HealRequest {
-                by,
-                at,
+                by: "alice".to_owned(),
+                at: ago(minutes),
                 force: true,
             },
         );
@@ -150,6 +153,7 @@ impl TestFleet {
         self.decide(node).allowed_action().map(|(_, act)| act)
     }
 
+    /// Asserts that `guard` blocks the node, with a reason that contains `words`.
     #[track_caller]
     fn blocked(&self, node: &str, guard: SafetyGuard, words: &str) {
         let decision = self.decide(node);
@@ -203,7 +207,8 @@ fn lessons_3_and_8_the_brake_binds_every_check_and_counts_the_whole_inventory() 
         observation.findings[0].check = "some component".to_owned();
     }
     fleet.blocked("worker1", SafetyGuard::G6, "4 of 13 nodes are unhealthy");
-    // Nodes that have gone from Kubernetes still count as nodes.
+
+    // Nodes that are missing from Kubernetes still count toward the total.
     let mut fleet = TestFleet::new();
     for node in ["worker5", "worker6", "worker7"] {
         fleet.observation(node).api = ApiStatus::Gone;
@@ -214,7 +219,8 @@ fn lessons_3_and_8_the_brake_binds_every_check_and_counts_the_whole_inventory() 
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
 }
 
-/// Our own, from the lab: what makes many nodes sick finds them within seconds of each other, and the first was touched.
+/// Regression from the lab: a common cause hit many nodes within seconds, and healing started on
+/// the first of them.
 #[test]
 fn the_first_of_many_waits_for_the_others() {
     let mut fleet = TestFleet::new();
@@ -223,7 +229,9 @@ fn the_first_of_many_waits_for_the_others() {
         fleet.sick(node).findings[0].ripe = false;
     }
     fleet.blocked("worker1", SafetyGuard::G6, "4 of 13 nodes are unhealthy");
-    // What has begun goes on: a check that fails once somewhere else is no reason to leave a node half-way.
+
+    // Healing that has begun continues: a single failed check on other nodes is no reason to leave
+    // this one half healed.
     fleet.incident("worker1", IncidentPhase::Climbing { next: 0 });
     assert!(fleet.act("worker1").is_some());
 }
@@ -255,7 +263,7 @@ fn lesson_7_who_reaches_nobody_is_cut_off_himself() {
 #[test]
 fn lesson_9_what_counts_is_the_majority_that_would_be_left() {
     let mut fleet = TestFleet::new();
-    // The kubelet of plane1 is dead and its member is well; that of plane2 is sick under a healthy node.
+    // plane1 has a dead kubelet and a healthy etcd member. On plane2 it is the other way round.
     fleet.sick("plane1");
     fleet.observation("plane2").member = Some(false);
     fleet.around.etcd = Some(EtcdCount {
@@ -268,7 +276,8 @@ fn lesson_9_what_counts_is_the_majority_that_would_be_left() {
         SafetyGuard::G10,
         "1 of 3 etcd members would be healthy",
     );
-    // The other way round nothing is lost.
+
+    // Rebooting the node whose member is already unhealthy costs etcd nothing.
     let mut fleet = TestFleet::new();
     fleet.sick("plane2").member = Some(false);
     fleet.around.etcd = Some(EtcdCount {
@@ -299,7 +308,7 @@ fn lesson_13_nothing_is_healed_while_a_member_or_a_node_is_replaced() {
     fleet.blocked("plane1", SafetyGuard::G2, "alice");
 }
 
-/// Our own, from the lab on a busy machine: a node that was well stayed out of service, because etcd was slow.
+/// Regression from the lab under load: a healthy node stayed out of service because etcd was slow.
 #[test]
 fn who_cannot_see_the_lock_begins_nothing_and_still_takes_back() {
     let mut fleet = TestFleet::new();
@@ -332,7 +341,8 @@ fn lesson_17_a_persons_word_counts_more() {
     let mut fleet = TestFleet::new();
     fleet.sick("worker1").cordon = CordonStatus::Others("alice".to_owned());
     fleet.blocked("worker1", SafetyGuard::G12, "cordoned by alice");
-    // Ours, and taken back by somebody: hands off until the node was well once.
+
+    // Somebody removed healing's cordon: leave the node alone until it has been healthy once.
     fleet.sick("worker1").cordon = CordonStatus::None;
     fleet.incident("worker1", IncidentPhase::Climbing { next: 0 });
     if let Some(record) = fleet.records.get_mut("worker1") {
@@ -360,12 +370,13 @@ fn lesson_19_what_does_not_last_is_not_tried_for_ever() {
         fleet.fleet_state.begin("worker1", "workers", ago(minutes));
     }
     fleet.blocked("worker1", SafetyGuard::G9, "healing was tried 3 times");
-    // A person who asks for it has his reasons.
+
+    // An operator's request overrides the attempt limit.
     fleet.asked("worker1", 1);
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
 }
 
-/// A script fails, and its node isn't ready for a moment, because its kubelet restarts: that is no reason to reboot it.
+/// A script fails while the node is briefly NotReady for a kubelet restart. No reboot may follow.
 #[test]
 fn a_moment_without_a_kubelet_says_nothing_of_the_machine() {
     let mut fleet = TestFleet::new();
@@ -380,7 +391,8 @@ fn a_moment_without_a_kubelet_says_nothing_of_the_machine() {
     assert_eq!(fleet.act("worker1"), None);
 }
 
-/// Without an inventory nobody has counted etcd's members: the second of three was rebooted while the first was down.
+/// Regression: without an inventory the etcd members are unknown, and the second of three was
+/// rebooted while the first was down.
 #[test]
 fn control_planes_count_as_members_of_an_etcd_that_nobody_knows() {
     let mut fleet = TestFleet::new();
@@ -398,7 +410,8 @@ fn control_planes_count_as_members_of_an_etcd_that_nobody_knows() {
     );
 }
 
-/// `replace-node` was killed between the new node and its cordon: that isn't a person's word.
+/// `replace-node` was killed after the new node joined and before it was cordoned. The missing
+/// cordon is not an operator's veto.
 #[test]
 fn a_node_that_is_new_was_not_taken_back_by_a_person() {
     let mut fleet = TestFleet::new();
@@ -428,6 +441,7 @@ fn lesson_19_each_step_has_to_show_that_it_helped() {
         },
     );
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));
+
     fleet.incident(
         "worker1",
         IncidentPhase::Verifying {
@@ -494,7 +508,7 @@ fn others_who_act_are_respected() {
     );
 }
 
-/// Who edits heal.yml during an incident must not have to mend it by hand afterwards.
+/// Editing `heal.yml` during an incident must not require a manual repair afterwards.
 #[test]
 fn an_incident_of_a_rule_that_has_gone_is_gone_on_with_by_the_new_one() {
     let mut fleet = TestFleet::new();
@@ -502,6 +516,7 @@ fn an_incident_of_a_rule_that_has_gone_is_gone_on_with_by_the_new_one() {
     fleet.incident("worker1", IncidentPhase::Acting { step: 1 });
     let record = fleet.records.get_mut("worker1").expect("an incident");
     record.rule = "before".to_owned();
+
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(0)));
     let decision = fleet.decide("worker1");
     let (record, _) = decision.allowed_action().expect("an act");
@@ -525,16 +540,14 @@ fn lesson_20_what_is_being_done_is_not_done_again() {
     let mut fleet = TestFleet::new();
     fleet.sick("worker1");
     fleet.incident("worker1", IncidentPhase::Acting { step: 1 });
-    let (settings, around) = (&fleet.settings, &fleet.around);
-    let (observations, records, fleet_state) =
-        (&fleet.observations, &fleet.records, &fleet.fleet_state);
+
     let at_work = ["worker1".to_owned()];
     let round = evaluate(
-        settings,
-        around,
-        observations,
-        records,
-        fleet_state,
+        &fleet.settings,
+        &fleet.around,
+        &fleet.observations,
+        &fleet.records,
+        &fleet.fleet_state,
         &at_work,
     );
     let acts = round
@@ -542,7 +555,8 @@ fn lesson_20_what_is_being_done_is_not_done_again() {
         .iter()
         .filter_map(NodeDecision::allowed_action);
     assert_eq!(acts.count(), 0);
-    // After a crash nobody is at work, and what was intended is gone on with.
+
+    // After a crash no action is running, so the stored intent is resumed.
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));
 }
 
@@ -566,7 +580,7 @@ fn lesson_28_why_nothing_is_done_can_be_asked() {
     fleet.blocked("worker1", SafetyGuard::G12, "ann@ops");
 }
 
-/// Found by night 3614 of the simulation.
+/// Regression that history 3614 of the simulation found.
 #[test]
 fn a_clock_that_was_set_back_keeps_nobody_out_of_service_for_hours() {
     let mut fleet = TestFleet::new();
@@ -619,7 +633,8 @@ fn a_node_behind_a_healing_that_stands_still_is_held_back() {
 
 #[test]
 fn a_kubelet_has_time_to_notice_that_the_network_is_back() {
-    let (mut fleet, mut grace) = (TestFleet::new(), ReconnectGrace::default());
+    let mut fleet = TestFleet::new();
+    let mut grace = ReconnectGrace::default();
     let mut act = |reaches_api, minutes| {
         let observation = fleet.sick("worker0");
         observation.ssh = SshStatus::Open {

@@ -1,5 +1,5 @@
-//! Decides what is done about which node, and what isn't and why. Pure: everything that is known comes in, decisions come out, so
-//! that a simulation can try ten thousand bad days.
+//! Decides which action each node gets, or why it gets none. The code is pure: all inputs are
+//! arguments and decisions are returned, so that a simulation can run thousands of scenarios.
 
 mod diagnosis;
 mod evaluate;

@@ -1,4 +1,4 @@
-//! What a node needs next, if nothing forbids it.
+//! Chooses the next action for a node, before the guards are checked.
 
 use super::diagnosis::{Diagnosis, FailureKind};
 use super::fleet_state::HealRequest;
@@ -7,17 +7,17 @@ use super::observation::{CordonStatus, NodeObservation, SshStatus};
 use crate::settings::{HealingRule, RemedyKind, RemedyStep, StepKind};
 use jiff::{SignedDuration, Timestamp};
 
-/// How long an incident stays open whose node is gone without a successor.
+/// The time for which an incident stays open if its node is gone and has no successor.
 pub const MISSED_FOR: SignedDuration = SignedDuration::from_hours(24);
 
-/// What is done to a node.
+/// An action that healing performs on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HealingAction {
-    /// Keep new pods off, and bring the old ones elsewhere.
+    /// Cordon, taint and drain the node, as far as the rule asks for it.
     Isolate,
-    /// A step of the rule's ladder, from 0.
+    /// Run the rule's step with this index.
     Step(usize),
-    /// Take back what healing did.
+    /// Remove the cordon and the taint that healing applied.
     Undo,
 }
 
@@ -34,18 +34,19 @@ impl HealingAction {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NextAction {
     Rest,
-    /// Nothing is to be done, but this has to be remembered.
+    /// No action is needed, but the changed incident must be stored.
     Keep(NodeIncident),
     /// The incident is over.
     Forget,
-    /// The record is the intent: it is written first.
+    /// An action is needed. `record` is its intent, which must be stored first.
     Do {
         record: NodeIncident,
         act: HealingAction,
     },
 }
 
-/// `asked`: a person wants it healed now, whatever the checks say.
+/// Returns what the node needs next. `asked` is an operator's request to heal it now, regardless of
+/// the checks.
 pub fn next_action(
     rule: &HealingRule,
     record: Option<&NodeIncident>,
@@ -54,9 +55,9 @@ pub fn next_action(
     asked: Option<&HealRequest>,
     now: Timestamp,
 ) -> NextAction {
-    // Who asks for a node that was given up, or taken back by a person, wants all steps anew.
+    // A request for a node that was given up or vetoed starts a new incident, with all steps.
     let goes_on = |record: &&NodeIncident| {
-        record.phase.in_flight() || asked.is_none_or(|wish| wish.at <= record.since)
+        record.phase.in_flight() || asked.is_none_or(|request| request.at <= record.since)
     };
     let Some(before) = record.filter(goes_on) else {
         let (why, fault) = match (verdict, asked) {
@@ -69,7 +70,7 @@ pub fn next_action(
                 _,
             ) => return NextAction::Rest,
             (Diagnosis::Sick { why, fault }, _) => (why.clone(), *fault),
-            (_, Some(wish)) => (format!("requested by {}", wish.by), FailureKind::Kubelet),
+            (_, Some(request)) => (format!("requested by {}", request.by), FailureKind::Kubelet),
             (_, None) => return NextAction::Rest,
         };
         let new = NodeIncident {
@@ -85,17 +86,19 @@ pub fn next_action(
         };
         return begin(rule, new, observation, fault);
     };
+
     let mut record = before.clone();
     if record.rule != rule.name {
         adopt(rule, &mut record);
     }
-    // Ours, and gone without us: a person wants the node back.
+
+    // If somebody else removed healing's cordon, an operator wants the node back in service.
     let is_new_node = observation
         .created
         .is_some_and(|created| created > record.since);
     let settled = match record.phase {
         IncidentPhase::Isolating | IncidentPhase::Undoing | IncidentPhase::Vetoed => false,
-        // Whoever replaced the node was killed before the new one was cordoned.
+        // A new node lacks the cordon if the replacing process was killed before setting it.
         IncidentPhase::Acting { .. } => !is_new_node,
         _ => !(record.replaced && is_new_node),
     };
@@ -108,13 +111,15 @@ pub fn next_action(
         record.phase = IncidentPhase::Vetoed;
         return NextAction::Keep(record);
     }
-    // Who takes a node back gets all of it back.
+
+    // After a veto, undo healing's remaining changes too.
     if record.phase == IncidentPhase::Vetoed
         && !record.ours.is_nothing()
         && *verdict != Diagnosis::Gone
     {
         return do_action(record, HealingAction::Undo);
     }
+
     match verdict {
         Diagnosis::Gone => after_node_is_gone(rule, record, now),
         Diagnosis::Well | Diagnosis::Suspect(_) | Diagnosis::Unknown(_)
@@ -133,7 +138,8 @@ pub fn next_action(
     }
 }
 
-/// The settings have changed, or the node's labels: the rule that it has now begins with its first step.
+/// Moves the incident to the rule that matches the node after its labels or the settings changed.
+/// That rule starts at its first step.
 fn adopt(rule: &HealingRule, record: &mut NodeIncident) {
     record.rule.clone_from(&rule.name);
     if !matches!(record.phase, IncidentPhase::Undoing | IncidentPhase::Vetoed) {
@@ -145,7 +151,8 @@ fn do_action(record: NodeIncident, act: HealingAction) -> NextAction {
     NextAction::Do { record, act }
 }
 
-/// Our own step has removed the node. Until a healthy one takes its place, capacity is missing, and only a notification can follow.
+/// Decides about an incident whose Node a step has removed. Until a healthy node replaces it,
+/// capacity is missing, and only a notification can follow.
 fn after_node_is_gone(rule: &HealingRule, mut record: NodeIncident, now: Timestamp) -> NextAction {
     let from = match record.phase {
         IncidentPhase::Acting { step } => return do_action(record, HealingAction::Step(step)),
@@ -157,11 +164,13 @@ fn after_node_is_gone(rule: &HealingRule, mut record: NodeIncident, now: Timesta
         }
         _ => return NextAction::Forget,
     };
+
     let mut steps = rule.steps.iter().enumerate().skip(from);
     if let Some((step, _)) = steps.find(|(_, step)| step.remedy.kind() == StepKind::Notify) {
         record.phase = IncidentPhase::Acting { step };
         return do_action(record, HealingAction::Step(step));
     }
+
     let why = "the node is gone, and no healthy node has taken its place".to_owned();
     record.phase = IncidentPhase::NeedsHuman { why };
     NextAction::Keep(record)
@@ -177,13 +186,14 @@ fn decide_for_unknown(mut record: NodeIncident) -> NextAction {
 fn decide_for_healthy(rule: &HealingRule, mut record: NodeIncident, now: Timestamp) -> NextAction {
     let since = match (record.well, &record.phase) {
         (_, IncidentPhase::Undoing) => return do_action(record, HealingAction::Undo),
-        // The second: a clock was set back in the meantime.
+        // `since > now` means that a clock was set back.
         (since, _) if since.is_none_or(|since| since > now) => {
             record.well = Some(now);
             return NextAction::Keep(record);
         }
         (since, _) => since.unwrap_or(now),
     };
+
     if now.duration_since(since) < rule.healthy_for {
         return NextAction::Rest;
     }
@@ -206,7 +216,8 @@ fn begin(
     }
 }
 
-/// What is about to be ours is written down first: who finds the record takes back what is there of it.
+/// Starts isolating the node. The cordon and the taint are recorded before they are applied, so
+/// that any daemon can undo a partial isolation.
 fn isolate(rule: &HealingRule, mut record: NodeIncident) -> NextAction {
     let Some(isolate) = &rule.isolate else {
         return NextAction::Rest;
@@ -234,6 +245,7 @@ fn decide_for_unhealthy(
             NextAction::Rest
         }
     };
+
     if fault == FailureKind::Network {
         return rest(record);
     }
@@ -252,7 +264,8 @@ fn decide_for_unhealthy(
     }
 }
 
-/// The next step that can help this node.
+/// Chooses the first step from index `from` on that can help the node. If there is none, the
+/// incident needs manual action.
 fn escalate_remediation(
     rule: &HealingRule,
     mut record: NodeIncident,
@@ -268,6 +281,7 @@ fn escalate_remediation(
         }
         return do_action(record, HealingAction::Step(step));
     }
+
     let why = if rule.steps.is_empty() {
         "the rule has no remediation steps"
     } else {
@@ -279,7 +293,7 @@ fn escalate_remediation(
     NextAction::Keep(record)
 }
 
-/// Whether the step can help this node.
+/// Returns true if the step can run on this node and suits its kind of failure.
 pub fn can_help(step: &RemedyStep, observation: &NodeObservation, fault: FailureKind) -> bool {
     let open = matches!(observation.ssh, SshStatus::Open { .. });
     let needed = fault != FailureKind::Service || step.ready_too;

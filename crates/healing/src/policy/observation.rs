@@ -1,55 +1,58 @@
-//! What was seen of a node in one round.
+//! The state of a node as observed in one reconcile pass.
 
 use jiff::Timestamp;
 
-/// A node as everything that looks at it sees it.
+/// The combined results of all probes of a node.
 #[derive(Debug, Clone, PartialEq)]
 pub struct NodeObservation {
-    /// The node's name, and the inventory's where it has one: what its attempts are counted by, also after it was replaced.
+    /// The name of the Node, or of its host while there is no Node. Attempts are counted by this
+    /// name, also after a replacement.
     pub node: String,
-    /// Index of its rule.
+    /// The index of the node's rule in the settings.
     pub rule: usize,
     pub zone: String,
     pub control_plane: bool,
-    /// Its machine runs a voting member of etcd, and whether that answers.
+    /// The health of the etcd voter on the node's machine, or `None` if it has no voter.
     pub member: Option<bool>,
     pub created: Option<Timestamp>,
     pub api: ApiStatus,
-    /// It hasn't been ready for longer than a kubelet takes to restart.
+    /// True if the node has not been Ready for longer than a kubelet takes to restart.
     pub unready: bool,
     pub ssh: SshStatus,
     pub findings: Vec<CheckStatus>,
     pub cordon: CordonStatus,
-    /// Another daemon decides about it: it only counts.
+    /// True if another daemon decides about this node. Here it only counts for the guards.
     pub elsewhere: bool,
-    /// Somebody else's business: an autoscaler removes it, its cloud has stopped it, a label keeps us off.
+    /// The reason to leave the node alone: an autoscaler is removing it, its cloud has stopped it,
+    /// or it is marked to be ignored.
     pub left_to: Option<String>,
 }
 
-/// How Kubernetes sees the node.
+/// The state of the node according to its Ready condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ApiStatus {
     Ready,
-    /// Its kubelet says that it isn't.
+    /// The kubelet reports that the node is not Ready.
     NotReady,
-    /// Its kubelet says nothing.
+    /// The kubelet has stopped reporting, so the condition is Unknown.
     Silent,
     /// There is no such node.
     Gone,
 }
 
-/// How the machine looks from here, without Kubernetes.
+/// The state of the machine according to a probe over SSH, independent of Kubernetes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SshStatus {
-    /// There is no way in: a cloud's own machines.
+    /// The machine was not probed, for example because a cloud manages it without SSH access.
     Unasked,
     Closed(String),
     Open {
-        /// The kernel's id of this boot.
+        /// The kernel's boot ID.
         boot: String,
-        /// The kubelet's service is active. Where it can't reach the API server, its container runtime has to be too.
+        /// True if the kubelet service is active. If the API server is unreachable, the container
+        /// runtime must be running too.
         kubelet: bool,
-        /// The machine reaches the API server at the address that its kubelet uses.
+        /// True if the machine reaches the API server at the address that its kubelet uses.
         reaches_api: bool,
     },
 }
@@ -57,26 +60,26 @@ pub enum SshStatus {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CordonStatus {
     None,
-    /// Healing did it.
+    /// Healing cordoned the node.
     Ours,
-    /// By whom.
+    /// The named person or tool cordoned the node.
     Others(String),
 }
 
-/// What one look of a check gave.
+/// The result of one run of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CheckResult {
     Fine,
     Bad(String),
-    /// The check itself doesn't work: that says nothing about the node.
+    /// The check itself doesn't work, which says nothing about the node.
     Broken(String),
 }
 
-/// Where a check of a node stands, after all its looks.
+/// The state of a check on a node, taking all its runs into account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckStatus {
     pub check: String,
     pub look: CheckResult,
-    /// It has been so often and for long enough.
+    /// True if the check has failed often enough (`fail_after`) and for long enough (`for`).
     pub ripe: bool,
 }

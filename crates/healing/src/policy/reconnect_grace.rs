@@ -1,12 +1,13 @@
-//! A kubelet needs a while to notice that its way to the API server is open again. Until then its node only looks broken.
+//! A grace period after a network failure. A kubelet needs some time to notice that the API server
+//! is reachable again, and until then its node only seems to be broken.
 
 use super::observation::{ApiStatus, NodeObservation, SshStatus};
 use jiff::{SignedDuration, Timestamp};
 
-/// Kubernetes' clients give up a dead HTTP/2 connection after 45 s.
+/// Longer than the 45 s after which Kubernetes clients give up a dead HTTP/2 connection.
 const GRACE: SignedDuration = SignedDuration::from_secs(60);
 
-/// When a node's running kubelet was last seen without a way to the API server.
+/// The last time at which the node's kubelet was running but could not reach the API server.
 #[derive(Debug, Default)]
 pub struct ReconnectGrace(Option<Timestamp>);
 

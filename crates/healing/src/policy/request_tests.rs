@@ -1,19 +1,20 @@
-//! Healing that a person has asked for: `kopsrun heal now`.
+//! Tests of healing that an operator requests with `kopsrun heal now`.
 
 use super::*;
 
-/// What a person has asked for is over when no step follows: the node is given back like any other.
+/// A requested healing is over when no step follows. Its incident then ends like any other.
 #[test]
 fn a_healing_that_was_asked_for_comes_to_an_end() {
     let mut fleet = TestFleet::new();
     let why = "pods can't leave".to_owned();
     fleet.incident("worker1", IncidentPhase::NeedsHuman { why });
     let record = fleet.records.get_mut("worker1").expect("a record");
-    (record.asked, record.well) = (true, Some(ago(20)));
+    record.asked = true;
+    record.well = Some(ago(20));
     assert_eq!(fleet.decide("worker1").next_action, NextAction::Forget);
 }
 
-/// `heal now` isn't kept for a day on which the node is well.
+/// A `heal now` request expires, so that it can't hit a healthy node on a later day.
 #[test]
 fn what_a_person_asks_for_is_meant_for_now() {
     let mut fleet = TestFleet::new();
@@ -21,7 +22,8 @@ fn what_a_person_asks_for_is_meant_for_now() {
     assert_eq!(fleet.decide("worker1").next_action, NextAction::Rest);
     fleet.asked("worker1", 9);
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Isolate));
-    // What older versions wrote has no time.
+
+    // Requests from older versions have no time, so they are ignored.
     let old = serde_json::from_str::<FleetState>(r#"{"asked": {"worker1": "alice"}}"#);
     assert_eq!(old.expect("a ledger"), FleetState::default());
 }
@@ -40,10 +42,12 @@ fn who_asks_for_a_node_that_was_given_up_has_all_steps_tried_anew() {
         let (record, act) = decision.allowed_action().expect("an act");
         assert_eq!((act, record.asked), (HealingAction::Isolate, true));
     }
-    // What is under way goes on.
+
+    // A request doesn't restart healing that is in progress.
     fleet.incident("worker1", IncidentPhase::Acting { step: 1 });
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));
-    // Where no step can help, one answer is enough.
+
+    // If no step can help, the request is handled once and then has no further effect.
     fleet.sick("plane1").ssh = SshStatus::Closed("no route".to_owned());
     fleet.asked("plane1", 1);
     let NextAction::Keep(record) = fleet.decide("plane1").next_action else {
@@ -53,7 +57,8 @@ fn who_asks_for_a_node_that_was_given_up_has_all_steps_tried_anew() {
     assert_eq!(fleet.decide("plane1").next_action, NextAction::Rest);
 }
 
-/// It was out of service until the window opened: the ledger had forgotten the wish with the first act.
+/// Regression: the node stayed out of service until the window opened, because the request was
+/// removed from the fleet state with the first action.
 #[test]
 fn the_window_holds_up_nothing_that_a_person_has_asked_for() {
     let mut fleet = TestFleet::new();

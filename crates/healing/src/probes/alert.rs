@@ -1,4 +1,4 @@
-//! Alerts of Alertmanager's as a check.
+//! The check `alert`, which fails while Alertmanager reports an alert for the node.
 
 use super::{WatchedNode, names};
 use crate::notify::FiringAlerts;

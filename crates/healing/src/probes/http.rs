@@ -1,4 +1,4 @@
-//! Checks that go over the network from here: requests, ports, and queries to Prometheus.
+//! Checks that the controller runs over the network: HTTP, TCP and Prometheus queries.
 
 use super::{WatchedNode, names};
 use crate::policy::CheckResult;
@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
-/// One client for each authority that certificates are checked by.
+/// Runs HTTP and TCP checks. It caches one HTTP client for each value of the setting `ca`.
 #[derive(Default)]
 pub(super) struct HttpProber(Mutex<BTreeMap<String, Client>>);
 
@@ -35,10 +35,12 @@ impl HttpProber {
             .iter()
             .flat_map(|one| node::addresses(one).take_for_own_node());
         let mut addresses = addresses.filter(|address| address.parse::<IpAddr>().is_ok());
-        // A node writes its addresses itself, and would send the check and its token anywhere.
+        // Prefer the inventory's address. A node reports its own addresses, so it could direct the
+        // check and its token anywhere.
         let ip = known_address
             .or_else(|| addresses.next())
             .unwrap_or(&watched.name);
+
         match &check.probe {
             ProbeKind::Tcp { port } => {
                 match timeout(limit, TcpStream::connect((ip, *port))).await {
@@ -60,6 +62,7 @@ impl HttpProber {
                     Ok(client) => client,
                     Err(why) => return CheckResult::Broken(why),
                 };
+
                 let mut request = client.get(&url).timeout(limit);
                 if let Some(file) = token_file {
                     match tokio::fs::read_to_string(file).await {
@@ -69,6 +72,7 @@ impl HttpProber {
                         }
                     }
                 }
+
                 match request.send().await {
                     Ok(answer) if ok.contains(&answer.status().as_u16()) => CheckResult::Fine,
                     Ok(answer) => CheckResult::Bad(format!("HTTP status {}", answer.status())),
@@ -87,6 +91,7 @@ impl HttpProber {
         if let Some(client) = clients.get(ca) {
             return Ok(client.clone());
         }
+
         let trusted = match ca {
             "system" => Ok(TrustedCas::SystemAnd(None)),
             "cluster" => {
@@ -101,6 +106,7 @@ impl HttpProber {
                 Certificate::from_pem_bundle(&pem).map(TrustedCas::Only)
             }
         };
+
         let client = trusted
             .and_then(client_builder)
             .and_then(ClientBuilder::build)
@@ -109,7 +115,7 @@ impl HttpProber {
         Ok(client)
     }
 
-    /// The answers to all queries of the settings, each asked once for all nodes.
+    /// Runs each distinct Prometheus query of the settings once, for all nodes together.
     pub(super) async fn queries(&self, settings: &HealSettings) -> PrometheusResults {
         let checks = settings.rules.iter().flat_map(|rule| &rule.checks);
         let wanted: BTreeSet<(&str, &str)> = checks
@@ -126,7 +132,7 @@ impl HttpProber {
     }
 }
 
-/// What Prometheus answered: the labels of each series.
+/// The labels of each series that Prometheus returned, or the error, by URL and query.
 pub(super) struct PrometheusResults(BTreeMap<(String, String), Result<Vec<SeriesLabels>, String>>);
 
 impl PrometheusResults {
@@ -142,20 +148,22 @@ impl PrometheusResults {
             Some(Err(why)) => return CheckResult::Broken(why.clone()),
             None => return CheckResult::Broken("Prometheus was not queried".to_owned()),
         };
+
         let names = names(watched);
-        let named = |text: &String| {
+        let is_node_name = |text: &String| {
             let host = text
                 .rsplit_once(':')
                 .map_or(text.as_str(), |(host, _)| host);
             names.contains(&text.as_str()) || names.contains(&host)
         };
-        let labels = |labels: &SeriesLabels| {
-            let labels = ["node", "instance"]
+        let is_about_node = |labels: &SeriesLabels| {
+            ["node", "instance"]
                 .iter()
-                .filter_map(|key| labels.get(*key));
-            labels.into_iter().any(named)
+                .filter_map(|key| labels.get(*key))
+                .any(is_node_name)
         };
-        if series.iter().any(labels) {
+
+        if series.iter().any(is_about_node) {
             CheckResult::Bad(format!("the Prometheus query matches this node: {query}"))
         } else {
             CheckResult::Fine

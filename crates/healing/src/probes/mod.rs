@@ -1,4 +1,4 @@
-//! Looks at the nodes in two ways that don't depend on each other: through Kubernetes, and over SSH.
+//! Probes the nodes in two independent ways: through the Kubernetes API and over SSH.
 
 mod alert;
 mod http;
@@ -33,42 +33,44 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// How long a host may take to let us in and answer.
+/// Time limit for connecting to a host over SSH and getting an answer.
 const HOST: Duration = Duration::from_secs(12);
-/// Nodes that somebody else is about to take away.
+/// Taints that show that an autoscaler or a cloud is removing or shutting down the node.
 const LEAVING: [&str; 2] = [
     "ToBeDeletedByClusterAutoscaler",
     "node.cloudprovider.kubernetes.io/shutdown",
 ];
-/// People keep healing off a node with it.
+/// The label or annotation with which operators exclude a node from healing.
 pub const IGNORE: &str = "heal.kopsrun.io/ignore";
 
-/// A node that a rule is about.
+/// A node that matches a rule.
 #[derive(Debug, Clone)]
 pub struct WatchedNode {
-    /// As Kubernetes calls it; as the inventory does while Kubernetes doesn't know it.
+    /// The name of the Node, or the inventory's host name while there is no Node.
     pub name: String,
-    /// As the inventory calls it. None: there is no way in over SSH.
+    /// The name of the host in the inventory, or `None` if there is no SSH access.
     pub host: Option<String>,
     pub rule: usize,
     pub node: Option<Node>,
-    /// It and another node claim the address of one host. Nothing is done to it, and an incident that it has stays.
+    /// True if this node and another one claim the address of the same host. The node then gets no
+    /// remediation, and an incident that it has stays open.
     pub is_contested: bool,
 }
 
-/// A host of the inventory, a node of Kubernetes, or both.
+/// An inventory host, a Node, or both.
 type HostAndNode<'a> = (Option<String>, Option<&'a Node>);
 
 pub struct NodeProber {
     site: ClusterSite,
     settings: Arc<HealSettings>,
-    /// Only this node is looked at; others count as they are written down. For a daemon on each node.
+    /// The node of this agent, which is the only one that it probes. Other nodes count with their
+    /// stored state. `None` for a daemon that probes all nodes.
     own: Option<String>,
     pub alerts: FiringAlerts,
     web: http::HttpProber,
     pods: stuck_pods::PodStartProber,
     silent: silent_hosts::SilentHosts,
-    /// When a check of a node had its last turn.
+    /// The time of each check's last run, by node and check index.
     turns: Mutex<BTreeMap<(String, usize), Instant>>,
 }
 
@@ -98,12 +100,12 @@ impl NodeProber {
         &self.site
     }
 
-    /// This daemon decides about the node: each has its own, or one has all.
+    /// Returns true if this daemon decides about the node. An agent decides only about its own.
     pub fn is_responsible_for(&self, node: &str) -> bool {
         self.own.as_ref().is_none_or(|own| own == node)
     }
 
-    /// Which nodes are watched, each by the first rule that is about it.
+    /// Returns the nodes that match a rule, each with the first rule that it matches.
     pub async fn select_watched_nodes(
         &self,
         kube: &KubeClient,
@@ -117,6 +119,7 @@ impl NodeProber {
                 (None, Some(labels)) => self.by_labels(kube, labels, all).await?,
                 (None, None) => Vec::new(),
             };
+
             for (host, node) in found {
                 let name = node
                     .map(node::name)
@@ -147,6 +150,7 @@ impl NodeProber {
             .inventory
             .select(pattern, None, UnknownNamePolicy::Fault);
         let selection = selection.map_err(|fault| StepFailure::new(fault.message))?;
+
         let mut found = Vec::new();
         let mut contested = Vec::new();
         for host in selection.hosts.iter().map(ToString::to_string) {
@@ -156,7 +160,7 @@ impl NodeProber {
                 ref several => contested.extend(several.iter().map(|&node| (None, Some(node)))),
             }
         }
-        // Last, so that a node which also has a host of its own is watched with that.
+        // Append these last, so that a node that also has a host of its own is watched with it.
         found.extend(contested);
         Ok(found)
     }
@@ -178,7 +182,7 @@ impl NodeProber {
             .collect())
     }
 
-    /// All of them at once. `rested`: only checks whose turn it is.
+    /// Probes all nodes concurrently. If `rested` is true, runs only the checks that are due.
     pub async fn probe_all(
         &self,
         kube: &KubeClient,
@@ -187,10 +191,10 @@ impl NodeProber {
         rested: bool,
     ) -> Vec<NodeReading> {
         let queries = self.web.queries(&self.settings).await;
-        let looks = watched
+        let probes = watched
             .iter()
-            .map(|one| self.probe_node(kube, one, etcd, &queries, rested));
-        join_all(looks).await
+            .map(|node| self.probe_node(kube, node, etcd, &queries, rested));
+        join_all(probes).await
     }
 
     async fn probe_node(
@@ -210,16 +214,17 @@ impl NodeProber {
                 looks: vec![None; rule.checks.len()],
             };
         }
+
         let due = rule.checks.iter().enumerate();
         let due = due.map(|(index, check)| !rested || self.is_due(&watched.name, index, check));
         let due: Vec<bool> = due.collect();
+
         let begin = tokio::time::Instant::now();
-        // The last look before an act asks the host itself.
-        let silent = watched
-            .host
-            .as_deref()
-            .filter(|_| rested)
-            .and_then(|host| self.silent.reason(host));
+        // The second check before an action contacts even a host that is known to hang.
+        let silent = match &watched.host {
+            Some(host) if rested => self.silent.reason(host),
+            _ => None,
+        };
         let remote = match &watched.host {
             None => None,
             Some(_) if silent.is_some() => silent.map(Err),
@@ -229,13 +234,15 @@ impl NodeProber {
                 Err(_) => Err(format!("no answer within {} s", HOST.as_secs())),
             }),
         };
+
         let node_is_ready = watched
             .node
             .as_ref()
             .is_some_and(|node| ready(node) == "True");
         let known_member = self.member(watched, etcd);
         let member = known_member.as_ref().ok().copied().flatten();
-        let glance = async {
+
+        let host_probe = async {
             match &remote {
                 None => (SshStatus::Unasked, ssh::HostReadings::default()),
                 Some(Err(why)) => (SshStatus::Closed(why.clone()), ssh::HostReadings::default()),
@@ -253,12 +260,14 @@ impl NodeProber {
                 _ => None,
             }
         }));
-        let ((ssh, facts), programs) = join(glance, programs).await;
+        let ((ssh, facts), programs) = join(host_probe, programs).await;
+
         if let (Some(host), SshStatus::Closed(why)) = (&watched.host, &ssh)
             && silent_hosts::was_slow(begin)
         {
             self.silent.add(&self.site, host, why);
         }
+
         let mut looks = Vec::new();
         for ((check, due), ran) in rule.checks.iter().zip(&due).zip(programs) {
             looks.push(match (due, ran) {
@@ -288,9 +297,10 @@ impl NodeProber {
                 }),
             });
         }
+
         let mut observation = self.observation(watched, ssh, member);
         if known_member.is_err() {
-            // Nobody knows, so it counts as one that is needed.
+            // Membership is unknown, so assume a healthy voter, which quorum may depend on.
             observation.member = Some(true);
         }
         NodeReading {
@@ -300,6 +310,7 @@ impl NodeProber {
         }
     }
 
+    /// Returns true if the check's interval has passed, and then records that it runs now.
     fn is_due(&self, node: &str, index: usize, check: &HealthCheck) -> bool {
         let every = Duration::try_from(check.every).unwrap_or_default();
         let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
@@ -311,23 +322,24 @@ impl NodeProber {
         due
     }
 
-    /// The inventory has a member of etcd on the node's machine.
+    /// Returns true if the inventory lists the node's host as an etcd host.
     fn has_member(&self, watched: &WatchedNode) -> bool {
         let host = watched.host.as_ref();
         host.is_some_and(|host| etcd_hosts(&self.site).contains(host))
     }
 
-    /// The member on the node's machine, as the others see it.
+    /// Returns the etcd member on the node's machine, or `None` if it has none.
     ///
     /// # Errors
-    /// It is unknown whether the machine has one, and which.
+    /// etcd is unreachable, or the member can't be identified.
     fn member<'a>(
         &self,
         watched: &WatchedNode,
         etcd: Option<&'a ClusterView>,
     ) -> Result<Option<&'a Member>, StepFailure> {
-        let Some(host) = watched.host.as_deref().filter(|_| self.has_member(watched)) else {
-            return Ok(None);
+        let host = match watched.host.as_deref() {
+            Some(host) if self.has_member(watched) => host,
+            _ => return Ok(None),
         };
         if let Some(node) = &watched.node {
             addresses::note_node(&self.site, host, node);
@@ -348,6 +360,7 @@ impl NodeProber {
             .host
             .as_ref()
             .is_some_and(|host| control_plane_hosts.contains(host));
+
         NodeObservation {
             node: watched.name.clone(),
             rule: watched.rule,
@@ -381,6 +394,7 @@ impl NodeProber {
     }
 }
 
+/// Returns why healing must leave the node alone, if a label, annotation or taint says so.
 fn left_to(node: &Node) -> Option<String> {
     let ignored = annotations(node)
         .take_for_own_node()
@@ -399,6 +413,8 @@ fn left_to(node: &Node) -> Option<String> {
     ))
 }
 
+/// Evaluates the node condition `kind`. It fails if its status is in `is`, or is missing from a
+/// non-empty `not`. A failure comes with the time of the last transition.
 fn of_condition(
     node: Option<&Node>,
     kind: &str,
@@ -408,7 +424,8 @@ fn of_condition(
     let conditions = node.map(|node| conditions(node).take_for_own_node());
     let condition = conditions.and_then(|all| all.iter().find(|c| c.type_ == kind));
     let Some(condition) = condition else {
-        // A node problem detector that isn't installed says nothing. The kubelet's own conditions come with the node.
+        // A condition may be missing because no node problem detector is installed. Only Ready has
+        // to exist, because the kubelet reports it.
         return match node {
             Some(_) if kind == "Ready" => (
                 CheckResult::Bad("the node has no Ready condition yet".to_owned()),
@@ -417,6 +434,7 @@ fn of_condition(
             _ => (CheckResult::Fine, None),
         };
     };
+
     let status = &condition.status;
     let bad = is.contains(status) || !not.is_empty() && !not.contains(status);
     let since = condition.last_transition_time.as_ref().map(|time| time.0);
@@ -456,6 +474,7 @@ async fn certificate(
     let Some(end) = IssuedCertificate::der(&shown).map(|issued| issued.not_after) else {
         return CheckResult::Broken(format!("port {port} serves an invalid certificate"));
     };
+
     match ExpiryLimits::warn_within(within).state(end.duration_since(Timestamp::now())) {
         CertificateState::Fine => CheckResult::Fine,
         _ => CheckResult::Bad(format!(
@@ -465,7 +484,7 @@ async fn certificate(
     }
 }
 
-/// All that the node is called by: labels of alerts and of series have one of these.
+/// Returns all names and addresses of the node, by which alerts and series may refer to it.
 fn names(watched: &WatchedNode) -> Vec<&str> {
     let addresses = watched
         .node

@@ -1,4 +1,5 @@
-//! A host that hangs is waited for once. From then on it is tried beside the rounds, so that it doesn't slow the checks of all others.
+//! Tracks hosts that hang. A reconcile pass waits for such a host only once. After that it is
+//! retried in the background, so that it doesn't delay the checks of all other hosts.
 
 use super::HOST;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
@@ -6,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::time::{Instant, timeout};
 
-/// With the reason, by host.
+/// The hosts that hang, each with its error message.
 #[derive(Default)]
 pub(super) struct SilentHosts(Arc<Mutex<BTreeMap<String, String>>>);
 
@@ -19,7 +20,7 @@ impl SilentHosts {
             .cloned()
     }
 
-    /// It stays here until it answers, or fails at once.
+    /// Adds a host and retries it in the background, until it answers or fails quickly.
     pub(super) fn add(&self, site: &ClusterSite, host: &str, why: &str) {
         if self
             .0
@@ -30,17 +31,21 @@ impl SilentHosts {
         {
             return;
         }
-        let (all, site, host) = (Arc::downgrade(&self.0), site.clone(), host.to_owned());
+
+        let hosts = Arc::downgrade(&self.0);
+        let site = site.clone();
+        let host = host.to_owned();
         tokio::spawn(async move {
             loop {
                 let begin = Instant::now();
-                let said = timeout(HOST, async {
+                let answer = timeout(HOST, async {
                     site.host(&host).await.ok()?.script("true").await.ok()
                 })
                 .await;
-                let Some(all) = all.upgrade() else { return };
-                if matches!(said, Ok(Some(_))) || !was_slow(begin) {
-                    all.lock()
+                let Some(hosts) = hosts.upgrade() else { return };
+                if matches!(answer, Ok(Some(_))) || !was_slow(begin) {
+                    hosts
+                        .lock()
                         .unwrap_or_else(PoisonError::into_inner)
                         .remove(&host);
                     return;
@@ -50,6 +55,7 @@ impl SilentHosts {
     }
 }
 
+/// Returns true if an attempt that started at `begin` took long enough to count as hanging.
 pub(super) fn was_slow(begin: Instant) -> bool {
     begin.elapsed() > HOST / 6
 }

@@ -1,4 +1,5 @@
-//! What the host itself says, as root over SSH: its model, one script for the quick checks, one more for each program of the user's.
+//! Probes a host as root over SSH. It reads the machine model, runs one script for all quick
+//! checks, and runs each of the user's scripts separately.
 
 use crate::policy::{CheckResult, SshStatus};
 use crate::settings::{HealingRule, HealthCheck, ProbeKind, StderrMeaning};
@@ -16,22 +17,24 @@ use std::fmt::Write;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// For the quick script.
+/// Time limit for the script of the quick checks, and for each other read from the host.
 const GLANCE: Duration = Duration::from_secs(10);
 const API: Duration = Duration::from_secs(4);
-/// What a program may print to standard error before it is cut off.
+/// The number of bytes that are kept of a script's standard error.
 const WORDS: usize = 400;
 
-/// What the script printed.
+/// The measurements of the quick checks on one host.
 #[derive(Debug, Default)]
 pub(super) struct HostReadings {
     values: BTreeMap<String, String>,
-    /// The host's clock minus ours.
+    /// The host's clock minus the controller's.
     off_by: SignedDuration,
     disks: BTreeMap<String, disk::DiskUse>,
     memory: Option<memory::MemoryUse>,
 }
 
+/// Reads the state of the host and the measurements for the rule's quick checks. Tests whether the
+/// host reaches the API server only if `suspicious` is true.
 pub(super) async fn probe_host(
     remote: &RemoteHost,
     rule: &HealingRule,
@@ -54,19 +57,23 @@ pub(super) async fn probe_host(
             _ => Ok(()),
         };
     }
+
     let run_checks = async {
         if script.is_empty() {
             return Ok(HostReadings::default());
         }
         let asked = Timestamp::now();
-        let said = remote.script(&script).await?;
-        Ok(HostReadings::read(&said, [asked, Timestamp::now()]))
+        let output = remote.script(&script).await?;
+        Ok(HostReadings::read(&output, [asked, Timestamp::now()]))
     };
     let read_model = async {
         match MachineModel::read(remote).await {
             Ok(machine) => Ok((machine.kernel().clone(), machine)),
             // A host whose systemd is broken is still reachable.
-            Err(_) => (remote.read_kernel().await).map(|kernel| (kernel, MachineModel::default())),
+            Err(_) => remote
+                .read_kernel()
+                .await
+                .map(|kernel| (kernel, MachineModel::default())),
         }
     };
     let (mut facts, (kernel, machine)) =
@@ -78,6 +85,7 @@ pub(super) async fn probe_host(
                 return (SshStatus::Closed(why), HostReadings::default());
             }
         };
+
     facts.memory = kernel.memory.map(memory::MemoryUse::from_kib);
     let reaches_api = !suspicious || reaches_api(remote, &machine).await;
     let ssh = SshStatus::Open {
@@ -88,7 +96,8 @@ pub(super) async fn probe_host(
     (ssh, facts)
 }
 
-/// A kubelet's way to the API server may be a pod. Without a container runtime that is gone, and the network is not to blame.
+/// Returns true if the container runtime is down. A kubelet may reach the API server through a
+/// local pod. Without a runtime that pod is gone, and the network is not the cause.
 async fn lacks_runtime(remote: &RemoteHost) -> bool {
     let Ok(Ok(machine)) = timeout(GLANCE, MachineModel::read_with_runtime(remote)).await else {
         return false;
@@ -98,11 +107,12 @@ async fn lacks_runtime(remote: &RemoteHost) -> bool {
             .into_iter()
             .filter_map(|kind| machine.component(kind))
     };
-    runtimes().any(|one| one.process.is_none() && one.is_enabled)
-        || runtimes().next().is_some() && runtimes().all(|one| one.process.is_none())
+    runtimes().any(|runtime| runtime.process.is_none() && runtime.is_enabled)
+        || runtimes().next().is_some() && runtimes().all(|runtime| runtime.process.is_none())
 }
 
-/// Through TLS: a local balancer takes every connection, whatever is behind it.
+/// Returns true if the host reaches the API server at its kubelet's address. The test uses TLS,
+/// because a local load balancer accepts every TCP connection, even without a working backend.
 async fn reaches_api(remote: &RemoteHost, machine: &MachineModel) -> bool {
     let server = timeout(GLANCE, read_kubeconfig_value(remote, machine, "server")).await;
     let Some((host, port)) = server.ok().and_then(|server| host_and_port(&server.ok()?)) else {
@@ -114,24 +124,26 @@ async fn reaches_api(remote: &RemoteHost, machine: &MachineModel) -> bool {
 }
 
 impl HostReadings {
-    fn read(said: &str, asked: [Timestamp; 2]) -> Self {
-        let lines = said.lines().filter_map(|line| line.rsplit_once('='));
+    /// Parses the script's output. `asked` holds the controller's time before and after the script.
+    fn read(output: &str, asked: [Timestamp; 2]) -> Self {
+        let lines = output.lines().filter_map(|line| line.rsplit_once('='));
         let values: BTreeMap<String, String> = lines
             .map(|(key, value)| (key.to_owned(), value.trim().to_owned()))
             .collect();
         Self {
             values,
-            off_by: clock::offset(said, asked),
-            disks: disk::read(said),
+            off_by: clock::offset(output, asked),
+            disks: disk::read(output),
             memory: None,
         }
     }
 
-    /// What a check finds in them.
+    /// Evaluates a `unit`, `disk`, `memory` or `clock` check against these measurements.
     pub(super) fn evaluate_check(&self, ssh: &SshStatus, check: &HealthCheck) -> CheckResult {
         if !matches!(ssh, SshStatus::Open { .. }) {
             return CheckResult::Broken("the host is unreachable".to_owned());
         }
+
         let low = |share: Option<f64>, what: &str, limit: u8| match share
             .map(|share| (share * 100.0).floor())
         {
@@ -141,6 +153,7 @@ impl HostReadings {
             Some(_) => CheckResult::Fine,
             None => CheckResult::Broken(format!("cannot read how much of {what} is free")),
         };
+
         match &check.probe {
             ProbeKind::Unit { unit } => match self.values.get(&format!("unit:{unit}")) {
                 Some(state) if state == "active" => CheckResult::Fine,
@@ -168,7 +181,8 @@ impl HostReadings {
     }
 }
 
-/// A program of the user's. What hangs is ended there, and what it prints is bounded: a check must not harm the node.
+/// Runs a `script` check on the host. A script that hangs is killed there, and its output is
+/// limited, because a check must not harm the node.
 pub(super) async fn script(remote: Option<&RemoteHost>, check: &HealthCheck) -> CheckResult {
     let ProbeKind::Script {
         run,
@@ -181,6 +195,7 @@ pub(super) async fn script(remote: Option<&RemoteHost>, check: &HealthCheck) -> 
     let Some(remote) = remote else {
         return CheckResult::Broken("the host is unreachable".to_owned());
     };
+
     let seconds = check.timeout.as_secs_f64().max(0.1);
     let script = format!(
         "exec 3>&1; e=$({{ timeout -k 1 {seconds} sh -c {} >/dev/null 3>&- </dev/null; echo $? >&3; }} 2>&1 | head -c {WORDS}); printf %s \"$e\"",
@@ -193,18 +208,19 @@ pub(super) async fn script(remote: Option<&RemoteHost>, check: &HealthCheck) -> 
         Ok(Err(error)) => return CheckResult::Broken(error.to_string()),
         Err(_) => return CheckResult::Broken(format!("the script timed out after {seconds} s")),
     };
-    let said = outcome.data.get("stdout").and_then(Value::as_str);
-    read_check_output(said.unwrap_or_default(), ok_codes, *stderr, seconds)
+
+    let output = outcome.data.get("stdout").and_then(Value::as_str);
+    read_check_output(output.unwrap_or_default(), ok_codes, *stderr, seconds)
 }
 
-/// The first line is the exit code; the rest is what came on standard error.
+/// Parses the output of a `script` check: the exit code in the first line, then standard error.
 fn read_check_output(
-    said: &str,
+    output: &str,
     ok_codes: &[i64],
     stderr: StderrMeaning,
     seconds: f64,
 ) -> CheckResult {
-    let (code, words) = said.split_once('\n').unwrap_or((said, ""));
+    let (code, words) = output.split_once('\n').unwrap_or((output, ""));
     let words = words.trim();
     match code.trim().parse::<i64>() {
         Err(_) => CheckResult::Broken("the script could not be run".to_owned()),
@@ -224,7 +240,7 @@ fn read_check_output(
 mod tests {
     use super::*;
 
-    /// The node service checker takes words on standard error for a broken checker, whatever the exit code.
+    /// For the node service checker, output on standard error always means a broken check.
     #[test]
     fn what_a_program_says_is_judged_as_the_node_service_checker_does() {
         let look = |said: &str| read_check_output(said, &[0, 3], StderrMeaning::Broken, 4.0);
@@ -255,6 +271,7 @@ mod tests {
             facts.evaluate_check(&open, &check)
         };
         let bad = |text: &str| matches!(look(text), CheckResult::Bad(_));
+
         assert!(bad(r#"{"kind": "unit", "unit": "a=b.service"}"#));
         assert!(bad(r#"{"kind": "disk", "free_below": 5}"#));
         assert!(bad(r#"{"kind": "disk", "path": "/srv", "free_below": 5}"#));

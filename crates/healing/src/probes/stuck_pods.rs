@@ -1,4 +1,4 @@
-//! A node that is Ready, and on which no pod starts.
+//! The check `pods`, which detects a node that is Ready but starts no pods.
 
 use crate::policy::CheckResult;
 use jiff::{SignedDuration, Timestamp};
@@ -9,18 +9,20 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long the test pod may take. The round of all nodes waits for it.
+/// Time limit for the test pod to get a sandbox. The whole reconcile pass waits for it.
 const START_LIMIT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long the result of a test pod counts.
+/// The time for which the result of a test pod is reused.
 const RESULT_AGE: Duration = Duration::from_mins(1);
 const LABEL: &str = "heal.kopsrun.io/test";
 
-/// A tenant can make his own pods wait, so they only raise a doubt. A pod of ours decides.
+/// Runs the check `pods`. A tenant can make their own pods wait, so waiting pods only raise a
+/// suspicion. A test pod then decides.
 pub(super) struct PodStartProber {
-    /// For the test pods. None: this daemon changes nothing, so it reports the doubt.
+    /// The namespace for test pods. `None` if this daemon changes nothing; the suspicion alone then
+    /// fails the check.
     namespace: Option<String>,
-    /// By node: when its last test pod ended, and whether that got a sandbox.
+    /// The time at which the last test pod ended and whether it got a sandbox, by node.
     results: Mutex<BTreeMap<String, (Instant, bool)>>,
 }
 
@@ -49,6 +51,8 @@ impl PodStartProber {
         }
     }
 
+    /// Returns true if a test pod gets a sandbox on the node, and false if it doesn't or if this
+    /// daemon may not create one.
     async fn starts_pods(&self, kube: &KubeClient, node: &str) -> Result<bool, KubeError> {
         let Some(namespace) = &self.namespace else {
             return Ok(false);
@@ -60,7 +64,7 @@ impl PodStartProber {
         }
 
         let pod = make_test_pod(namespace, node);
-        // A daemon that was killed may have left one.
+        // A daemon that was killed may have left its test pod behind.
         kube.forget(&pod).await?;
         kube.create_pod(&pod).await?;
         let has_started = wait_for_sandbox(kube, node, namespace).await;
@@ -72,7 +76,7 @@ impl PodStartProber {
     }
 }
 
-/// Only its sandbox counts, so it has no image and runs nothing.
+/// Builds the test pod. Only its sandbox matters, so its image doesn't exist and it runs nothing.
 fn make_test_pod(namespace: &str, node: &str) -> Pod {
     let pod = json!({
         "metadata": { "name": format!("kopsrun-heal-test-{node}"), "namespace": namespace, "labels": { LABEL: "" } },
@@ -93,7 +97,8 @@ fn make_test_pod(namespace: &str, node: &str) -> Pod {
     serde_json::from_value(pod).unwrap_or_default()
 }
 
-/// False: the kubelet says at the limit that the pod has no sandbox. A pod that a full node turns away shows no fault.
+/// Waits for the test pod's sandbox. Returns false only if the kubelet still reports at the time
+/// limit that there is none. A full node that rejects the pod does not count as faulty.
 async fn wait_for_sandbox(
     kube: &KubeClient,
     node: &str,
@@ -106,9 +111,9 @@ async fn wait_for_sandbox(
             .pods_on(node, LABEL)
             .await?
             .keep_namespaces(&[namespace]);
-        let own = pods.first();
-        let is_waiting = own.is_some_and(lacks_sandbox);
-        let is_seen_by_kubelet = own
+        let test_pod = pods.first();
+        let is_waiting = test_pod.is_some_and(lacks_sandbox);
+        let is_seen_by_kubelet = test_pod
             .and_then(|pod| pod.status.as_ref()?.start_time.as_ref())
             .is_some();
         if is_seen_by_kubelet && !is_waiting || Instant::now() >= deadline {
@@ -117,12 +122,14 @@ async fn wait_for_sandbox(
     }
 }
 
-/// The pods of one owner may all wait for the same missing Secret, so it takes two owners, and no pod that got further since.
+/// Returns true if pods of at least two owners have had no sandbox for longer than `limit`, and no
+/// pod has started since. One owner is not enough: its pods may all wait for one missing Secret.
 fn are_pods_stuck(pods: &[Pod], limit: SignedDuration) -> bool {
-    let taken = |pod: &Pod| Some(pod.status.as_ref()?.start_time.as_ref()?.0);
+    let start_time = |pod: &Pod| Some(pod.status.as_ref()?.start_time.as_ref()?.0);
     let (waiting, started): (Vec<&Pod>, Vec<&Pod>) =
         pods.iter().partition(|pod| lacks_sandbox(pod));
-    // The pod of a broken network plugin itself starts: it needs none.
+
+    // Ignore pods on the host network: they start even if the network plugin is broken.
     let has_network = |pod: &&Pod| {
         pod.spec
             .as_ref()
@@ -131,11 +138,12 @@ fn are_pods_stuck(pods: &[Pod], limit: SignedDuration) -> bool {
     let last_start = started
         .into_iter()
         .filter(has_network)
-        .filter_map(taken)
+        .filter_map(start_time)
         .max();
+
     let stuck = waiting.into_iter().filter(|pod| {
-        taken(pod) > last_start
-            && taken(pod).is_some_and(|at| Timestamp::now().duration_since(at) > limit)
+        start_time(pod) > last_start
+            && start_time(pod).is_some_and(|at| Timestamp::now().duration_since(at) > limit)
     });
     let owners: BTreeSet<_> = stuck
         .map(|pod| {
@@ -150,7 +158,7 @@ fn are_pods_stuck(pods: &[Pod], limit: SignedDuration) -> bool {
     owners.len() > 1
 }
 
-/// Kubernetes 1.29 and newer say so.
+/// Returns true if a pending pod has no sandbox yet. Kubernetes reports that since 1.29.
 fn lacks_sandbox(pod: &Pod) -> bool {
     let pending = pod
         .status
@@ -158,5 +166,7 @@ fn lacks_sandbox(pod: &Pod) -> bool {
         .filter(|status| status.phase.as_deref() == Some("Pending"));
     pending
         .flat_map(|status| status.conditions.iter().flatten())
-        .any(|one| one.type_ == "PodReadyToStartContainers" && one.status == "False")
+        .any(|condition| {
+            condition.type_ == "PodReadyToStartContainers" && condition.status == "False"
+        })
 }

@@ -1,4 +1,4 @@
-//! The daemon's loop: look, decide, write down what is intended, do it, write down what came of it.
+//! The reconcile loop: observe, decide, store the intent, act, and store the result.
 
 use super::environment::{ClusterReading, Environment, HealingEvent, NodeReading};
 use super::policy::{
@@ -17,30 +17,32 @@ use tokio::task::{self, JoinError, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
-/// Who saw nothing for longer than this begins to count anew.
+/// A gap in the observations or a clock change of more than this resets the failure counters.
 const BLIND: Duration = Duration::from_secs(30);
 
-/// Who saw nothing for so long needs new ways: hosts and certificates of the control plane may all be others by now.
+/// The loop ends after this time without access to the cluster, so that the caller can reconnect.
+/// The hosts and certificates of the control plane may all have changed by then.
 const LOST: Duration = Duration::from_mins(5);
 
-/// A kubelet that restarts isn't ready for less than this.
+/// A node whose kubelet only restarts is not Ready for less than this time.
 const MOMENT: SignedDuration = SignedDuration::from_mins(2);
 
-/// For a single round: how often it looks again at what isn't decided, and how long it waits in between at least.
+/// Maximum number of passes in [`Reconciler::reconcile_until_decided`].
 const MOST_LOOKS: usize = 10;
+/// Minimum pause between those passes.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// What is counted of a node.
+/// The failure counters of one node.
 #[derive(Default)]
 struct FailureCounters {
-    /// Looks at which it wasn't ready.
+    /// The counter for the Ready condition, which is kept regardless of the rule's checks.
     unready: FailureCounter,
-    /// One for each check of its rule.
+    /// One counter for each check of the node's rule.
     checks: Vec<FailureCounter>,
     reconnect: ReconnectGrace,
 }
 
-/// An act that is under way, or has ended and isn't written down yet.
+/// An action that is running, or has ended and whose result isn't stored yet.
 struct RunningAction {
     task: task::Id,
     record: NodeIncident,
@@ -54,12 +56,13 @@ pub type EvaluationSender = watch::Sender<Option<(Timestamp, Evaluation)>>;
 pub struct Reconciler<W> {
     settings: Arc<HealSettings>,
     world: Arc<W>,
-    /// By node.
+    /// The failure counters, by node.
     counts: BTreeMap<String, FailureCounters>,
     running_actions: BTreeMap<String, RunningAction>,
-    /// None: this daemon was deposed before the act had ended, and another goes on with it.
+    /// The tasks of the running actions. Each returns the node and the result, which is `None` if
+    /// this daemon lost leadership first. The next leader then resumes the action.
     acts: JoinSet<(String, Option<ActionResult>)>,
-    /// Both clocks at the last round that saw something.
+    /// The wall clock and the monotonic clock at the last pass that could read the cluster.
     seen: Option<(Timestamp, Duration)>,
     pub evaluations: Option<EvaluationSender>,
 }
@@ -77,38 +80,41 @@ impl<W: Environment> Reconciler<W> {
         }
     }
 
-    /// Heals until it is stopped, or has seen nothing for so long that its ways into the cluster may be old. What is under way
-    /// then is dropped: its intent is written, and the next daemon goes on with it.
+    /// Runs the reconcile loop until `stop` is cancelled, or the cluster has been unreachable for
+    /// so long that the connection settings may be stale. Running actions are then aborted: their
+    /// intent is stored, so the next daemon resumes them.
     pub async fn run(&mut self, stop: &CancellationToken) {
         let begin = self.world.monotonic_now();
         let every = Duration::try_from(self.settings.every).unwrap_or(BLIND);
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => break,
                 Some(done) = self.acts.join_next() => self.finish_action(done).await,
                 _ = ticks.tick() => {
-                    let sees = self.reconcile().await.is_some();
+                    let has_read_cluster = self.reconcile().await.is_some();
                     let last = self.seen.map_or(begin, |(_, steady)| steady);
-                    if !sees && self.running_actions.is_empty() && self.world.monotonic_now().saturating_sub(last) > LOST {
+                    if !has_read_cluster && self.running_actions.is_empty() && self.world.monotonic_now().saturating_sub(last) > LOST {
                         break;
                     }
                 }
             }
         }
+
         self.acts.shutdown().await;
     }
 
-    /// One round, and the end of everything that it began.
+    /// Runs [`Self::reconcile_until_decided`], and waits for all actions that it started.
     pub async fn reconcile_once(&mut self) -> Option<Evaluation> {
         let round = self.reconcile_until_decided().await;
         self.finish().await;
         round
     }
 
-    /// One round, with everything that it began, and no look more than it has.
+    /// Runs exactly one reconcile pass, and waits for all actions that it started.
     pub async fn round_and_acts(&mut self) {
         self.reconcile().await;
         self.finish().await;
@@ -120,7 +126,8 @@ impl<W: Environment> Reconciler<W> {
         }
     }
 
-    /// One round after which every check has had its say: what looks bad is looked at as often as its rule asks for.
+    /// Repeats the reconcile pass while a node is suspect, so that its checks can fail as often as
+    /// `fail_after` requires. Returns the last evaluation, or `None` if the cluster can't be read.
     pub async fn reconcile_until_decided(&mut self) -> Option<Evaluation> {
         let mut round = self.reconcile().await;
         for _ in 1..MOST_LOOKS {
@@ -129,7 +136,7 @@ impl<W: Environment> Reconciler<W> {
             let checks = open
                 .next()
                 .map(|decision| &self.settings.rules[decision.rule].checks);
-            // Only looks can be made up for; time can't.
+            // More passes help to reach `fail_after`, but they can't shorten the time in `for`.
             let counted = checks
                 .iter()
                 .copied()
@@ -138,15 +145,17 @@ impl<W: Environment> Reconciler<W> {
             let Some(pause) = counted.map(|check| check.every).max() else {
                 break;
             };
+
             sleep(Duration::try_from(pause).unwrap_or_default().max(LOOK)).await;
             round = self.reconcile().await;
         }
         round
     }
 
-    /// None: nothing could be seen.
+    /// Runs one reconcile pass. Returns `None` if the cluster can't be read.
     pub async fn reconcile(&mut self) -> Option<Evaluation> {
         self.save().await;
+
         let view = match self.world.read_cluster().await {
             Ok(view) => view,
             Err(why) => {
@@ -154,6 +163,7 @@ impl<W: Environment> Reconciler<W> {
                 return None;
             }
         };
+
         let now = self.world.now();
         self.reset_after_blackout(now);
         let observations = self.observe_nodes(&view, now);
@@ -176,6 +186,7 @@ impl<W: Environment> Reconciler<W> {
             &view.fleet_state,
             &at_work,
         );
+
         self.world.report(HealingEvent::Round {
             round: &round,
             records: &view.records,
@@ -185,13 +196,15 @@ impl<W: Environment> Reconciler<W> {
         if let Some(evaluations) = &self.evaluations {
             evaluations.send_replace(Some((now, round.clone())));
         }
+
         if self.settings.mode == HealMode::Act && around.leads.is_some() {
             self.follow(&round, &view, now).await;
         }
         Some(round)
     }
 
-    /// After a time without sight, or when somebody has set the clock, nobody knows how long anything has lasted.
+    /// Resets the failure counters after a gap in the observations or a change of the wall clock,
+    /// because the duration of each failure is unknown then.
     fn reset_after_blackout(&mut self, now: Timestamp) {
         let steady = self.world.monotonic_now();
         if let Some((then, steady_then)) = self.seen {
@@ -217,12 +230,13 @@ impl<W: Environment> Reconciler<W> {
         nodes.map(|seen| self.observe_node(seen, now)).collect()
     }
 
-    /// What this look says together with those before it.
+    /// Adds a reading to the node's counters, and returns the observation that results from them.
     fn observe_node(&mut self, seen: &NodeReading, now: Timestamp) -> NodeObservation {
         let mut observation = seen.observation.clone();
         let Some(rule) = self.settings.rules.get(observation.rule) else {
             return observation;
         };
+
         let counts = self.counts.entry(observation.node.clone()).or_default();
         counts
             .checks
@@ -235,10 +249,12 @@ impl<W: Environment> Reconciler<W> {
         counts.reconnect.apply(&mut observation, now);
         let (ready, since) = &seen.ready;
         counts.unready.add(ready.clone(), *since, now);
+
         let all = counts.checks.iter().zip(&rule.checks);
         let all = all.map(|(tally, check)| tally.finding(check, now));
         observation.findings = all.collect();
-        // The rule may say that less is long enough.
+
+        // A rule's own check of the Ready condition may set a shorter time than `MOMENT`.
         let says_so = |(check, finding): (&HealthCheck, &CheckStatus)| {
             let is_ready = matches!(&check.probe, ProbeKind::Condition { condition, .. } if condition == "Ready");
             is_ready && finding.ripe
@@ -248,14 +264,16 @@ impl<W: Environment> Reconciler<W> {
         observation
     }
 
+    /// Carries out the decisions of an evaluation.
     async fn follow(&mut self, round: &Evaluation, view: &ClusterReading, now: Timestamp) {
         if round.storm {
-            // When it can't be written, the storm itself still holds everything back.
-            let _told_next_round = self
+            // If this write fails, the unhealthy nodes themselves still block all remediation.
+            let _again_next_round = self
                 .world
                 .update_fleet_state(|fleet_state| fleet_state.storm = Some(now))
                 .await;
         }
+
         for decision in &round.decisions {
             let before = view.records.get(&decision.node);
             match &decision.next_action {
@@ -270,11 +288,13 @@ impl<W: Environment> Reconciler<W> {
                 NextAction::Do { .. } => self.begin(decision, view, now).await,
             }
         }
+
         self.release(view, now).await;
         self.note_held_back(round, view).await;
     }
 
-    /// For `heal status`. A request for a node that has recovered ends here too.
+    /// Stores why nodes are held back, for `heal status`. Also removes the unforced `heal now`
+    /// requests of nodes that have recovered.
     async fn note_held_back(&self, round: &Evaluation, view: &ClusterReading) {
         let amend = |state: &mut FleetState| {
             state
@@ -282,14 +302,15 @@ impl<W: Environment> Reconciler<W> {
                 .retain(|node, _| view.nodes.iter().any(|seen| seen.observation.node == *node));
             for decision in &round.decisions {
                 state.held.remove(&decision.node);
-                state
-                    .held
-                    .extend(decision.held_back().map(|why| (decision.node.clone(), why)));
-                state.requests.retain(|node, wish| {
-                    *node != decision.node || wish.force || decision.verdict != Diagnosis::Well
+                if let Some(why) = decision.held_back() {
+                    state.held.insert(decision.node.clone(), why);
+                }
+                state.requests.retain(|node, request| {
+                    *node != decision.node || request.force || decision.verdict != Diagnosis::Well
                 });
             }
         };
+
         let mut amended = view.fleet_state.clone();
         amend(&mut amended);
         if amended != view.fleet_state {
@@ -297,7 +318,7 @@ impl<W: Environment> Reconciler<W> {
         }
     }
 
-    /// The settings have changed, or labels, and no rule is about these nodes any more: what was done to them is taken back.
+    /// Undoes healing on nodes that match no rule any more, after settings or labels changed.
     async fn release(&mut self, view: &ClusterReading, now: Timestamp) {
         for (node, before) in &view.records {
             let is_watched = view.nodes.iter().any(|seen| seen.observation.node == *node);
@@ -315,20 +336,23 @@ impl<W: Environment> Reconciler<W> {
         }
     }
 
+    /// Starts the decided action, if the guards allow it and a second check confirms the failure.
     async fn begin(&mut self, decision: &NodeDecision, view: &ClusterReading, now: Timestamp) {
         let Some((record, act)) = decision.allowed_action() else {
             return;
         };
         let node = &decision.node;
         let before = view.records.get(node);
+
         if act != HealingAction::Undo
             && let Err(blocked) = self.confirm_failure(decision, before).await
         {
             let blocked = &blocked;
             return self.world.report(HealingEvent::Stopped { node, blocked });
         }
+
         if act != HealingAction::Undo && before.is_none_or(|before| !before.phase.in_flight()) {
-            // Who has begun something else in the meantime has changed what the guards have judged by.
+            // If another incident has begun since this pass read the state, the guards missed it.
             let seen = view.fleet_state.last_begun();
             let begun = AtomicBool::new(false);
             let amended = self.world.update_fleet_state(|fleet_state| {
@@ -343,10 +367,11 @@ impl<W: Environment> Reconciler<W> {
                 return;
             }
         }
+
         self.start(node, before, record, act).await;
     }
 
-    /// The intent first. Whatever keeps it from being written keeps the act from being done.
+    /// Stores the intent and then spawns the action. Does nothing if the intent can't be stored.
     async fn start(
         &mut self,
         node: &str,
@@ -360,9 +385,12 @@ impl<W: Environment> Reconciler<W> {
         if self.world.leadership_left().is_none() {
             return;
         }
+
         self.world
             .report(HealingEvent::Begins { node, record, act });
-        let (world, name, intent) = (Arc::clone(&self.world), node.to_owned(), record.clone());
+        let world = Arc::clone(&self.world);
+        let name = node.to_owned();
+        let intent = record.clone();
         let task = self.acts.spawn(async move {
             let ended = tokio::select! {
                 biased;
@@ -380,7 +408,8 @@ impl<W: Environment> Reconciler<W> {
         self.running_actions.insert(node.to_owned(), running_action);
     }
 
-    /// Much may have happened since the round began. An incident that a person asked for, or that goes on, needs no new reason.
+    /// Checks guard G13: probes the node again, because its state may have changed since the pass
+    /// began. Skipped if the action is due to a request or an ongoing incident, not to a diagnosis.
     async fn confirm_failure(
         &mut self,
         decision: &NodeDecision,
@@ -393,6 +422,7 @@ impl<W: Environment> Reconciler<W> {
         let Diagnosis::Sick { .. } = decision.verdict else {
             return Ok(());
         };
+
         match self.world.reread_node(&decision.node).await {
             Err(_) => Err(blocked("the second check of the node could not be run")),
             Ok(None) => Err(blocked("the node no longer exists")),
@@ -418,7 +448,8 @@ impl<W: Environment> Reconciler<W> {
         }
     }
 
-    /// The step that this round has chosen. One that had begun before is brought to its end, whatever is seen meanwhile.
+    /// Returns the step that this pass has newly chosen. Returns `None` for other actions, and for
+    /// a step that had begun before, which is finished even if the kind of failure changes.
     fn chosen_step(
         &self,
         decision: &NodeDecision,
@@ -429,31 +460,34 @@ impl<W: Environment> Reconciler<W> {
             return None;
         };
         let has_begun = before.is_some_and(|before| before.phase == record.phase);
-        let steps = &self.settings.rules.get(decision.rule)?.steps;
-        steps.get(step).filter(|_| !has_begun)
+        if has_begun {
+            return None;
+        }
+        self.settings.rules.get(decision.rule)?.steps.get(step)
     }
 
     async fn finish_action(&mut self, done: Result<(String, Option<ActionResult>), JoinError>) {
         let (node, ended) = match done {
             Ok(done) => done,
             Err(defect) => {
-                // The intent is written: the next round goes on with it.
+                // The intent is stored, so the next pass resumes the action.
                 self.running_actions
                     .retain(|_, running_action| running_action.task != defect.id());
                 return;
             }
         };
+
         match ended {
             None => {
                 self.running_actions.remove(&node);
             }
             Some(ended) => {
                 if let Some(running_action) = self.running_actions.get_mut(&node) {
-                    let (record, act) = (&running_action.record, running_action.act);
+                    let record = &running_action.record;
                     self.world.report(HealingEvent::Ended {
                         node: &node,
                         record,
-                        act,
+                        act: running_action.act,
                         ended: &ended,
                     });
                     running_action.ended = Some(ended);
@@ -463,7 +497,7 @@ impl<W: Environment> Reconciler<W> {
         }
     }
 
-    /// Write down what came of the acts that have ended. What can't be written now is tried again in the next round.
+    /// Stores the results of finished actions. A failed write is retried in the next pass.
     async fn save(&mut self) {
         let now = self.world.now();
         let mut saved = Vec::new();
@@ -476,7 +510,7 @@ impl<W: Environment> Reconciler<W> {
                 .map(|rule| rule.steps.as_slice());
             let record = running_action.record.clone();
             let record = record.after_action(ended, steps.unwrap_or_default(), now);
-            // False: somebody else has written there, and knows better.
+            // `Ok(false)` counts as saved: another daemon has written a newer state, which wins.
             let written = self
                 .world
                 .write(node, Some(&running_action.record), record.as_ref())
@@ -485,6 +519,7 @@ impl<W: Environment> Reconciler<W> {
                 saved.push(node.clone());
             }
         }
+
         for node in saved {
             self.running_actions.remove(&node);
         }

@@ -1,5 +1,6 @@
-//! Bad days with virtual time: random faults, people who cordon and uncordon, two daemons that die, freeze and are cut off at any
-//! moment. Whatever happens, the rules of `must_hold` hold, and in the end everything is taken back.
+//! A simulation in virtual time, with random faults, operators who cordon and uncordon, and two
+//! daemons that die, freeze or are cut off at any moment. The invariants in `must_hold` must always
+//! hold, and in the end all changes of healing must be undone.
 
 use super::*;
 use crate::leader_election::{LeaderStatus, LeaseStore, PendingElection};
@@ -40,7 +41,7 @@ struct SimulatedNode {
     check_bad: bool,
     check_broken: bool,
     boot: u32,
-    /// Boots until then.
+    /// The time at which a reboot ends.
     down_until: Option<Instant>,
     cordon: Option<&'static str>,
     taint: bool,
@@ -52,20 +53,20 @@ struct SimulatedCluster {
     nodes: BTreeMap<String, SimulatedNode>,
     fleet_state: FleetState,
     api_down: bool,
-    /// The kubelets can't reach the API server; everybody else can.
+    /// True if the kubelets can't reach the API server, while all other clients can.
     balancer_down: bool,
-    /// The daemons' machines can't reach the hosts.
+    /// True if the daemons can't reach the hosts.
     cut_off: bool,
-    /// Daemons whose line to the API server is dead, while that to the hosts and the cloud isn't.
+    /// The daemons that can't reach the API server, but still reach the hosts and the cloud.
     without_api: BTreeSet<usize>,
     lease: Option<Lease>,
     version: u64,
-    /// Who works on which node now.
+    /// The daemon that is running an action, by node.
     acting: BTreeMap<String, usize>,
-    /// The wall clock was set by so many seconds.
+    /// The offset of the wall clock, in seconds.
     clock: i64,
     acts: usize,
-    /// When something happened last: who acts in the same moment can't know of it.
+    /// The time of the last random event. A daemon that acts at that instant can't know of it.
     changed: Option<Instant>,
     broken: Vec<String>,
 }
@@ -83,8 +84,10 @@ impl SimulatedNode {
     }
 
     fn mend(&mut self) {
-        (self.machine_dead, self.kubelet_dead) = (false, false);
-        (self.check_bad, self.check_broken) = (false, false);
+        self.machine_dead = false;
+        self.kubelet_dead = false;
+        self.check_bad = false;
+        self.check_broken = false;
     }
 }
 
@@ -97,7 +100,7 @@ struct SimulatedEnvironment {
     leader_status: LeaderStatus,
 }
 
-/// A daemon's line to the lease.
+/// The connection of one daemon, given by its index, to the Lease.
 struct SimulatedLeaseLink(Arc<Mutex<SimulatedCluster>>, usize);
 
 impl SimulatedLeaseLink {
@@ -150,7 +153,7 @@ impl SimulatedEnvironment {
         self.cluster.lock().expect("no panic")
     }
 
-    /// The API server as this daemon reaches it.
+    /// Locks the cluster. Fails if this daemon can't reach the API server.
     fn api(&self) -> Result<MutexGuard<'_, SimulatedCluster>, String> {
         let cluster = self.cluster();
         if cluster.api_down || cluster.without_api.contains(&self.daemon) {
@@ -180,6 +183,7 @@ impl SimulatedEnvironment {
                 reaches_api: !cluster.balancer_down,
             }
         };
+
         let condition = if ready {
             CheckResult::Fine
         } else {
@@ -196,6 +200,7 @@ impl SimulatedEnvironment {
         if !is_plane(name) {
             looks.push(Some((script, None)));
         }
+
         Some(NodeReading {
             ready: (condition, None),
             observation: NodeObservation {
@@ -225,17 +230,18 @@ impl SimulatedEnvironment {
         })
     }
 
-    /// What must be true whenever something is done to a node.
+    /// Checks the invariants at the start of an action, and records violations and the action.
     fn must_hold(&self, name: &str, record: &NodeIncident, act: HealingAction) {
         let mut cluster = self.cluster();
         let rule = &self.settings.rules[usize::from(is_plane(name))];
         let mut broken = Vec::new();
         let known = cluster.changed != Some(Instant::now());
-        let mut must = |true_one: bool, rule: &str| {
-            if known && !true_one {
+        let mut must = |holds: bool, rule: &str| {
+            if known && !holds {
                 broken.push(format!("{rule}: {act:?} on {name}, {record:?}"));
             }
         };
+
         let node = &cluster.nodes[name];
         must(
             node.record.as_ref() == Some(record),
@@ -252,6 +258,7 @@ impl SimulatedEnvironment {
             !cluster.acting.contains_key(name),
             "a node is worked on once",
         );
+
         if act != HealingAction::Undo {
             must(
                 node.cordon != Some(PERSON),
@@ -270,6 +277,7 @@ impl SimulatedEnvironment {
                 "one node of a rule at a time",
             );
         }
+
         let disruptive = act
             .kind(rule)
             .is_some_and(|kind| [StepKind::Reboot, StepKind::Replace].contains(&kind));
@@ -278,13 +286,14 @@ impl SimulatedEnvironment {
             let up = control_plane_nodes.filter(|(node, state)| *node != name && state.is_up());
             must(up.count() * 2 > PLANES, "etcd keeps its majority");
         }
+
         cluster.broken.extend(broken);
         cluster.acts += 1;
         cluster.acting.insert(name.to_owned(), self.daemon);
     }
 }
 
-/// Takes the node off the list also when the daemon dies in the middle of it.
+/// A guard that removes the node from `acting` on drop, also if the daemon dies during the action.
 struct ActionInProgress<'a>(&'a SimulatedEnvironment, &'a str);
 
 impl Drop for ActionInProgress<'_> {
@@ -378,6 +387,7 @@ impl Environment for SimulatedEnvironment {
         let with = |change: &mut dyn FnMut(&mut SimulatedNode)| {
             change(self.cluster().nodes.get_mut(name).expect("a node"));
         };
+
         match act {
             HealingAction::Undo => {
                 with(&mut |node| {
@@ -434,14 +444,15 @@ impl Environment for SimulatedEnvironment {
     fn report(&self, _news: HealingEvent<'_>) {}
 }
 
-/// One thing that goes wrong, or right again, or that a person does.
+/// Applies one random event: a fault, a recovery, or an operator's cordon or uncordon.
 fn happen(cluster: &mut SimulatedCluster, rng: &mut StdRng) {
     cluster.changed = Some(Instant::now());
     let names: Vec<String> = cluster.nodes.keys().cloned().collect();
     let name = &names[rng.random_range(0..names.len())];
-    let all = rng.random_range(0..44);
+    let event = rng.random_range(0..44);
     let node = cluster.nodes.get_mut(name).expect("a node");
-    match all {
+
+    match event {
         0..8 => node.kubelet_dead = true,
         8..13 => node.machine_dead = true,
         13..18 => node.check_bad = true,
@@ -476,9 +487,11 @@ fn happen(cluster: &mut SimulatedCluster, rng: &mut StdRng) {
     }
 }
 
-/// One life of a daemon. At its end it is dropped wherever it is, as by kill -9.
+/// Runs one daemon for the time `long`, and then drops it at any point, like `kill -9`.
 async fn life(
-    (settings, cluster, begin): (&Arc<HealSettings>, &Arc<Mutex<SimulatedCluster>>, Instant),
+    settings: &Arc<HealSettings>,
+    cluster: &Arc<Mutex<SimulatedCluster>>,
+    begin: Instant,
     daemon: usize,
     rng: &mut StdRng,
     long: Duration,
@@ -494,6 +507,7 @@ async fn life(
         daemon,
         leader_status: election.leader_status(),
     };
+
     let mut healer = Reconciler::new(Arc::clone(settings), Arc::new(world));
     let stop = CancellationToken::new();
     tokio::select! {
@@ -503,6 +517,7 @@ async fn life(
     }
 }
 
+/// Runs one random history. Returns the number of actions and the violated invariants.
 async fn history(seed: u64) -> (usize, Vec<String>) {
     let settings: Arc<HealSettings> = Arc::new(serde_json::from_str(SETTINGS).expect("settings"));
     let workers = (1..=WORKERS).map(|n| format!("worker{n}"));
@@ -511,12 +526,13 @@ async fn history(seed: u64) -> (usize, Vec<String>) {
         nodes: names.map(|name| (name, SimulatedNode::default())).collect(),
         ..SimulatedCluster::default()
     }));
-    let setup = (&settings, &cluster, Instant::now());
+
+    let begin = Instant::now();
     let lives = async |daemon: usize| {
         let mut rng = StdRng::seed_from_u64(seed * 10 + daemon as u64);
         loop {
             let long = Duration::from_secs(rng.random_range(60..3600));
-            life(setup, daemon, &mut rng, long).await;
+            life(&settings, &cluster, begin, daemon, &mut rng, long).await;
             sleep(Duration::from_secs(rng.random_range(0..60))).await;
         }
     };
@@ -532,15 +548,27 @@ async fn history(seed: u64) -> (usize, Vec<String>) {
         () = lives(1) => {}
         () = days => {}
     }
-    // Everything is mended, and nothing happens for two hours.
+
+    // Repair all faults, and let one daemon run undisturbed for two hours.
     {
         let mut cluster = cluster.lock().expect("no panic");
-        (cluster.api_down, cluster.balancer_down, cluster.cut_off) = (false, false, false);
+        cluster.api_down = false;
+        cluster.balancer_down = false;
+        cluster.cut_off = false;
         cluster.without_api.clear();
         cluster.nodes.values_mut().for_each(SimulatedNode::mend);
     }
     let mut rng = StdRng::seed_from_u64(seed);
-    life(setup, 0, &mut rng, Duration::from_secs(7200)).await;
+    life(
+        &settings,
+        &cluster,
+        begin,
+        0,
+        &mut rng,
+        Duration::from_secs(7200),
+    )
+    .await;
+
     let cluster = cluster.lock().expect("no panic");
     let mut broken = cluster.broken.clone();
     for (name, node) in &cluster.nodes {

@@ -1,4 +1,5 @@
-//! What is done to a node. Everything here may have been begun by another daemon and left at any point, so it looks first.
+//! Performs remediation on a node. Another daemon may have begun any action and stopped at any
+//! point, so each action checks the current state first.
 
 mod replace_machine;
 
@@ -33,18 +34,20 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
-/// Runs a verb of kopsrun's own as a process of its own, with the connection settings of this one. An error: why it failed.
+/// A function that runs a kopsrun subcommand in a child process, with the connection settings of
+/// this process. Its error is the reason for the failure.
 pub type SpawnCommand = dyn Fn(Vec<String>) -> BoxFuture<'static, Result<(), String>> + Send + Sync;
 
 const PAUSE: Duration = Duration::from_secs(2);
-/// Between two questions to a cloud, at most.
+/// The longest pause between two requests to a cloud.
 const CLOUD: Duration = Duration::from_secs(15);
-/// How long a machine may take to go down after the restart was requested.
+/// Time limit for a machine to go down after the reboot command.
 const DOWN: Duration = Duration::from_secs(90);
-/// For what should be quick, and for playbooks and operations of kopsrun.
+/// The base time limit of every action.
 const SHORT: Duration = Duration::from_mins(6);
+/// The additional time for playbooks, kopsrun operations and replacements.
 const PROCESS: SignedDuration = SignedDuration::from_hours(3);
-/// What the node service checker notes on a node that it has drained.
+/// The annotation that the node service checker sets on a node that it has drained.
 pub(crate) const COMPAT: &str = "node-svc-checker-drain-state";
 
 pub struct Remediator {
@@ -57,11 +60,11 @@ pub struct Remediator {
     pub reported: Arc<Mutex<Option<BTreeMap<String, String>>>>,
 }
 
-/// A node that is worked on.
+/// The node on which an action is performed.
 pub struct RemediationTarget<'a> {
-    /// As Kubernetes calls it.
+    /// The name of the Node.
     pub name: &'a str,
-    /// As the inventory does.
+    /// The name of the host in the inventory, or `None` if the node has no host there.
     pub host: Option<&'a str>,
     pub rule: &'a HealingRule,
     pub record: &'a NodeIncident,
@@ -86,6 +89,7 @@ impl Remediator {
                 },
             }
         };
+
         let limit = limit(sick_node.rule, act);
         match timeout(limit, done).await {
             Ok(done) => done.unwrap_or_else(|why| ActionResult::Failed(why.to_line())),
@@ -93,7 +97,7 @@ impl Remediator {
         }
     }
 
-    /// The same as undoing, for a node that no rule is about.
+    /// Undoes healing's changes on a node that matches no rule any more.
     pub async fn return_to_service(&self, name: &str, ours: &AppliedChanges) -> ActionResult {
         match self.undo(name, ours).await {
             Ok(()) => ActionResult::Done,
@@ -101,7 +105,8 @@ impl Remediator {
         }
     }
 
-    /// Right before what can't be undone: what a person may have said since the guards were asked. None: go on.
+    /// Checks for a pause, a closed maintenance window or an uncordon that came after the guards.
+    /// Call it right before a point of no return. Returns `None` if the action may continue.
     async fn find_objection(
         &self,
         sick_node: &RemediationTarget<'_>,
@@ -110,11 +115,15 @@ impl Remediator {
         if let Some(paused) = self.find_pause(sick_node).await {
             return Some(paused);
         }
+
         let record = sick_node.record;
         let closed = describe_closed_window(&self.settings, kind, Timestamp::now());
-        if let Some(why) = closed.filter(|_| !record.asked) {
+        if !record.asked
+            && let Some(why) = closed
+        {
             return Some(ActionResult::Deferred(why));
         }
+
         let node = match self.healing_store.kube.node(sick_node.name).await {
             Ok(node) => node?,
             Err(error) => return Some(ActionResult::Deferred(error.to_string())),
@@ -128,7 +137,8 @@ impl Remediator {
             .then_some(ActionResult::Vetoed)
     }
 
-    /// Who can't read the pauses doesn't know that there is none.
+    /// Returns `Deferred` if healing of the node is paused, and also if the pauses can't be read,
+    /// because there may be one.
     async fn find_pause(&self, sick_node: &RemediationTarget<'_>) -> Option<ActionResult> {
         let why = match self.healing_store.fleet_state().await {
             Ok(fleet_state) => describe_pause(
@@ -155,16 +165,18 @@ impl Remediator {
             return Ok(ActionResult::Done);
         };
         let node = self.keep_off(sick_node).await?;
-        // The pods of a dead node end with its object: waiting for them would take for ever.
+        // Don't drain a node that is not Ready: its pods end only when the Node is deleted, so the
+        // drain would never finish.
         match &isolate.drain {
             Some(settings) if is_ready(&node) => self.drain(sick_node, settings).await,
             _ => Ok(ActionResult::Done),
         }
     }
 
-    /// New pods stay off the node, in the way that is written down.
+    /// Applies the cordon and taint that the incident records. Returns the Node as it was before.
     async fn keep_off(&self, sick_node: &RemediationTarget<'_>) -> Result<Node, StepFailure> {
-        let (kube, node) = (&self.healing_store.kube, self.node(sick_node.name).await?);
+        let kube = &self.healing_store.kube;
+        let node = self.node(sick_node.name).await?;
         let ours = &sick_node.record.ours;
         if ours.cordon && cordoned_by(&node).is_none() {
             let note = format!(
@@ -196,6 +208,7 @@ impl Remediator {
             sink: &NullSink,
             stop: None,
         };
+
         let evict = async {
             controllers::require_leaders(kube, controllers::TAKEOVER, wait).await?;
             drain::drain(kube, sick_node.name, &settings, wait).await
@@ -204,6 +217,7 @@ impl Remediator {
             drained = evict => drained,
             objection = self.wait_for_objection(sick_node) => return Ok(objection),
         };
+
         let Err(why) = drained else {
             if self.settings.compat {
                 self.note_drained(sick_node.name, true).await?;
@@ -219,7 +233,8 @@ impl Remediator {
         }
     }
 
-    /// Returns when a person has taken the node back into service or paused its healing, or the window closes.
+    /// Waits until an operator uncordons the node or pauses its healing, or the maintenance window
+    /// closes.
     async fn wait_for_objection(&self, sick_node: &RemediationTarget<'_>) -> ActionResult {
         loop {
             sleep(PAUSE).await;
@@ -236,7 +251,8 @@ impl Remediator {
             "drainNotActive"
         };
         let node = self.node(name).await?;
-        // Other programs only read it: one that was written in between is written again with the next change.
+        // A write conflict is ignored. Other programs only read the annotation, and the next change
+        // writes it again.
         self.healing_store
             .kube
             .annotate(&node, COMPAT, Some(state))
@@ -244,7 +260,7 @@ impl Remediator {
         Ok(())
     }
 
-    /// Only what is ours: a person may have cordoned the node in the meantime.
+    /// Removes only healing's own taint and cordon: an operator may have cordoned the node since.
     async fn undo(&self, name: &str, ours: &AppliedChanges) -> Result<(), StepFailure> {
         let Some(node) = self.healing_store.kube.node(name).await? else {
             return Ok(());
@@ -253,7 +269,8 @@ impl Remediator {
         let is_ours = |cordon: &NodeCordon| cordon.ours && cordon.by.starts_with(MARK);
         if cordoned_by(&node).as_ref().is_some_and(is_ours) {
             self.healing_store.kube.uncordon(name).await?;
-            // Kubernetes' controller writes all taints after that, as it remembers them.
+            // After an uncordon, the node controller rewrites all taints from its cache, which can
+            // restore healing's taint.
             for _ in 0..2 {
                 sleep(PAUSE).await;
                 self.untaint(name, ours).await?;
@@ -270,7 +287,7 @@ impl Remediator {
             return Ok(());
         };
         let others = |now: &[NodeTaint]| {
-            let others = now.iter().filter(|one| one.to_string() != *taint);
+            let others = now.iter().filter(|other| other.to_string() != *taint);
             Ok(others.cloned().collect())
         };
         let left = retaint(&self.healing_store.kube, name, others).await;
@@ -304,8 +321,11 @@ impl Remediator {
         }
     }
 
-    /// `replace-node` deletes the node's object, to which the incident is bound, and puts the taints of the old one on the new one.
-    /// So the incident is stored to outlive it, and our taint goes before.
+    /// Runs `replace-node` on the existing machine.
+    ///
+    /// That command deletes the Node, to which the incident is bound, and copies its taints to the
+    /// new Node. So this function first stores a copy of the incident that outlives the Node, and
+    /// removes healing's taint.
     async fn reprovision(
         &self,
         sick_node: &RemediationTarget<'_>,
@@ -319,6 +339,7 @@ impl Remediator {
         let hours = sick_node.rule.backup_age.as_hours().max(1);
         let age = format!("--backup-age={hours}h");
         let words = words.into_iter().map(str::to_owned).chain([age]).collect();
+
         let copy = |fleet_state: &mut FleetState| {
             let slot = fleet_state
                 .slots
@@ -327,6 +348,7 @@ impl Remediator {
             slot.record = Some(sick_node.record.clone());
         };
         retry_until_stored(|| self.healing_store.update(copy)).await;
+
         if let Some(objection) = self.find_objection(sick_node, StepKind::Reprovision).await {
             return Ok(objection);
         }
@@ -339,8 +361,9 @@ impl Remediator {
         {
             self.untaint(sick_node.name, &sick_node.record.ours).await?;
         }
+
         let ended = self.launch(words).await;
-        // The node, be it new or not, stays out of service until it is well.
+        // The node, whether new or not, stays out of service until it is healthy.
         let kept_off = self.keep_off(sick_node).await;
         let ended = ended?;
         kept_off.map(|_| ended)
@@ -371,7 +394,8 @@ impl Remediator {
         Ok(self.site.host(host(sick_node)?).await?)
     }
 
-    /// `systemctl kill` leaves a unit dead that restarts only after failures
+    /// Restarts a systemd unit. It avoids `systemctl kill`, after which a unit that restarts only
+    /// on failure stays stopped
     /// (github.com/kubernetes/node-problem-detector/issues/861).
     async fn restart(
         &self,
@@ -389,11 +413,12 @@ impl Remediator {
                 "{before}\nsystemctl reset-failed {unit} 2>/dev/null; systemctl restart {unit}"
             ))
             .await?;
-        // Whether that helped, the checks say within the step's `wait`.
+        // The checks show within the step's `wait` whether the restart helped.
         Ok(ActionResult::Done)
     }
 
-    /// Another boot id shows that it restarted, whoever asked for it.
+    /// Reboots the machine over SSH, or through its cloud if it is unreachable. Does nothing if the
+    /// boot ID shows that it has already rebooted, no matter who caused that.
     async fn reboot(
         &self,
         sick_node: &RemediationTarget<'_>,
@@ -404,6 +429,7 @@ impl Remediator {
         if let Some(objection) = self.find_objection(sick_node, StepKind::Reboot).await {
             return Ok(objection);
         }
+
         let Ok(remote) = entered else {
             let Some(cloud) = cloud else {
                 return Ok(ActionResult::Failed("the host is unreachable".to_owned()));
@@ -416,6 +442,7 @@ impl Remediator {
                 .map_err(|e| StepFailure::new(e.to_string()))?;
             return Ok(ActionResult::Done);
         };
+
         let boot = remote.read_kernel().await?.boot_id;
         if sick_node
             .record
@@ -425,10 +452,12 @@ impl Remediator {
         {
             return Ok(ActionResult::Done);
         }
-        // The answer is quicker than the restart that way.
+
+        // Reboot in the background after a delay, so that the command returns first.
         remote
             .script("nohup sh -c 'sleep 1; systemctl reboot' >/dev/null 2>&1 &")
             .await?;
+
         let begin = Instant::now();
         while begin.elapsed() < DOWN {
             sleep(PAUSE).await;
@@ -443,7 +472,8 @@ impl Remediator {
         )))
     }
 
-    /// A leader of etcd that goes away costs an election; one that hands over costs nothing
+    /// Moves etcd leadership away from the node, if possible. Losing the leader causes an election,
+    /// which a transfer avoids
     /// (github.com/kubernetes-sigs/cluster-api/issues/12711).
     async fn move_etcd_leader(&self, sick_node: &RemediationTarget<'_>) {
         let Some(host) = sick_node.host else { return };
@@ -453,7 +483,7 @@ impl Remediator {
         let Ok(view) = etcd.cluster_view().await else {
             return;
         };
-        // Members are often called otherwise than their hosts.
+        // The name of an etcd member often differs from that of its host.
         if let Some(own) = host_members::find_member(&self.site, &view, host)
             && let Err(error) = members::move_leader_away(&etcd, &view, own.member.id).await
         {
@@ -461,7 +491,8 @@ impl Remediator {
         }
     }
 
-    /// Tell the clouds which nodes are unhealthy and why, beside the rounds. What can't be reported now is reported after the next one.
+    /// Reports the unhealthy nodes and their reasons to the clouds, in the background. A report
+    /// that can't be sent now is sent after the next reconcile pass.
     pub fn report(&self, unhealthy: BTreeMap<String, String>) {
         let Ok(mut reported) = Arc::clone(&self.reported).try_lock_owned() else {
             return;
@@ -487,7 +518,8 @@ impl Remediator {
     }
 }
 
-/// A kubelet can't run without its runtime, and either of them is lost at the next boot if it is disabled.
+/// Returns the script to run before a kubelet restart. It starts the container runtime, which the
+/// kubelet needs, and enables both, because a disabled unit would be missing after the next boot.
 fn before_kubelet(node: Option<&Node>) -> String {
     let info = node.and_then(|node| system_info(node).take_for_own_node());
     let runtime = info.and_then(|info| info.container_runtime_version.split(':').next());
@@ -503,9 +535,10 @@ for u in containerd crio {units}; do ! systemctl is-enabled -q $u 2>/dev/null ||
     )
 }
 
-/// How long an act may take: a host that lets us in and then hangs would hold everything up.
+/// Returns the time limit of an action. Without one, a host that accepts the connection and then
+/// hangs would block all healing.
 fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
-    let own = match act {
+    let extra = match act {
         HealingAction::Isolate => {
             let isolate = rule.isolate.as_ref();
             let drain = isolate.and_then(|isolate| isolate.drain.as_ref());
@@ -513,7 +546,7 @@ fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
         }
         HealingAction::Step(step) => match rule.steps.get(step) {
             Some(step) => match step.remedy {
-                // Its end may have to wait for the API server.
+                // The end of a replacement may have to wait for the API server.
                 RemedyKind::Replace(_) => step.wait.saturating_add(PROCESS),
                 RemedyKind::Playbook(_) | RemedyKind::Fence { .. } | RemedyKind::Reprovision => {
                     PROCESS
@@ -524,7 +557,7 @@ fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
         },
         HealingAction::Undo => SignedDuration::ZERO,
     };
-    SHORT.saturating_add(own.try_into().unwrap_or_default())
+    SHORT.saturating_add(extra.try_into().unwrap_or_default())
 }
 
 fn host<'a>(sick_node: &RemediationTarget<'a>) -> Result<&'a str, StepFailure> {

@@ -1,5 +1,5 @@
-//! A cloud puts another machine in the place of a node's. It takes minutes, and the cloud, the API server and this daemon may each be
-//! away for a while meanwhile.
+//! Has a cloud replace the machine of a node. That takes minutes, during which the cloud, the API
+//! server and this daemon may each be unavailable for a while.
 
 use super::{CLOUD, RemediationTarget, Remediator, describe_machine};
 use crate::clouds::{CloudMachine, CloudProvider, PowerState, ReplacementStage};
@@ -15,26 +15,27 @@ use tokio::time::sleep;
 
 const SOON: Duration = Duration::from_secs(1);
 
-/// What the cloud was asked for.
+/// The state of a replacement that is ordered from a cloud.
 struct ReplacementRequest {
     machine: CloudMachine,
-    /// What it wants to be reminded of.
+    /// The cloud's reference to this replacement, which is passed back with each request.
     ticket: Option<Value>,
-    /// The ticket is written down. Until then the cloud does nothing more: another daemon would order a second time.
+    /// True if the latest ticket is stored. Until then the cloud gets no further request, because
+    /// another daemon would order a second replacement.
     is_kept: bool,
-    /// The cloud has acted on a ticket, so the order can't be called back.
+    /// True if the cloud has acted on a ticket, so that the order can't be cancelled.
     is_sent: bool,
-    /// The cloud was closed or away, so what the guards have seen is old.
+    /// True if the cloud was blocked or unreachable before the order, so the guards' data is stale.
     has_waited: bool,
-    /// The last that was heard of it.
+    /// The cloud's last status or error, as a suffix for the timeout message.
     waits_for: String,
 }
 
-/// The cloud is ready after a wait, and nothing was ordered yet.
+/// The cloud is available again after a wait and has no order yet, so the guards must run again.
 struct GuardsAreOld;
 
 impl ReplacementRequest {
-    /// How far the cloud is; none: it can't be asked now.
+    /// Advances the replacement and returns its stage, or `None` if the cloud can't be asked now.
     async fn poll_replacement(
         &mut self,
         cloud: &dyn CloudProvider,
@@ -48,11 +49,13 @@ impl ReplacementRequest {
             Ok(None) if self.is_kept => cloud.replace(&self.machine, self.ticket.as_ref()).await,
             Ok(None) => return None,
             Ok(Some(why)) => {
-                (self.waits_for, self.has_waited) = (format!(": {why}"), true);
+                self.waits_for = format!(": {why}");
+                self.has_waited = true;
                 return None;
             }
             Err(error) => Err(error),
         };
+
         match asked {
             Ok(progress) => {
                 self.is_sent |= self.ticket.replace(progress.ticket).is_some();
@@ -62,7 +65,7 @@ impl ReplacementRequest {
                 }
                 Some(Ok(progress.state))
             }
-            // The cloud may be away for a while; the ticket holds.
+            // The cloud may be unreachable for a while. The ticket stays valid.
             Err(error) => {
                 self.waits_for = format!(": {error}");
                 self.has_waited = self.ticket.is_none();
@@ -79,12 +82,14 @@ impl Remediator {
         cloud: &str,
         limit: SignedDuration,
     ) -> Result<ActionResult, StepFailure> {
-        let (cloud, kube) = (self.cloud(cloud)?, &self.healing_store.kube);
+        let cloud = self.cloud(cloud)?;
+        let kube = &self.healing_store.kube;
         let fleet_state = retry_until_stored(|| self.healing_store.fleet_state()).await;
         let slot = fleet_state.slots.get(sick_node.name);
         let node = retry_until_stored(|| kube.node(sick_node.name)).await;
         let was_ready = node.as_ref().is_some_and(is_ready);
         let uid = node.as_ref().and_then(|node| node.metadata.uid.clone());
+
         let without_node = || CloudMachine {
             node: sick_node.name.to_owned(),
             ..CloudMachine::default()
@@ -97,16 +102,18 @@ impl Remediator {
             has_waited: false,
             waits_for: String::new(),
         };
+
         let begin = Timestamp::now();
         loop {
-            // The cloud may have been away for long: a node that came back keeps its machine.
+            // A node that has recovered during a long wait for the cloud keeps its machine.
             if !was_ready
                 && let Ok(Some(now)) = kube.node(sick_node.name).await
                 && is_ready(&now)
             {
                 return Ok(ActionResult::Done);
             }
-            // Once the order is sent, only a pause holds up the cloud's further calls.
+
+            // After the order is sent, only a pause stops further requests to the cloud.
             let objection = match (order.is_kept, order.is_sent) {
                 (false, _) => None,
                 (true, true) => self.find_pause(sick_node).await,
@@ -115,6 +122,7 @@ impl Remediator {
             if let Some(objection) = objection {
                 return Ok(objection);
             }
+
             match order.poll_replacement(cloud.as_ref()).await {
                 Some(Err(GuardsAreOld)) => {
                     return Ok(ActionResult::Deferred(format!(
@@ -128,17 +136,21 @@ impl Remediator {
                     self.store_ticket(sick_node, &mut order).await;
                 }
             }
+
             if Timestamp::now().duration_since(begin) > limit {
-                let (name, waits_for) = (cloud.name(), &order.waits_for);
+                let name = cloud.name();
+                let waits_for = &order.waits_for;
                 let why = format!("{name} did not replace the machine within {limit:#}{waits_for}");
                 return Ok(ActionResult::Failed(why));
             }
-            // Often at first: some clouds are quick, and programs that stand for one are quicker.
+            // Poll often at first: some clouds are fast, and `exec` programs are even faster.
             let waited = Timestamp::now().duration_since(begin);
             let pause = Duration::try_from(waited / 4).unwrap_or_default();
             sleep(pause.clamp(SOON, CLOUD)).await;
         }
-        // Only now: before, nobody could have said that the machine is off. A new machine may have taken the old name, and its object.
+
+        // Delete the old Node only now, when the cloud can confirm that its machine is powered off.
+        // A new machine may already have taken over the name and the Node, which must then stay.
         let now = retry_until_stored(|| kube.node(sick_node.name)).await;
         let is_old = now.is_some_and(|now| {
             now.metadata.uid == uid
@@ -151,7 +163,8 @@ impl Remediator {
         Ok(ActionResult::Replaced)
     }
 
-    /// The next try is another order: with the old ticket the cloud would say that all is done.
+    /// Removes the stored ticket, so that the next attempt is a new order. With the old ticket, the
+    /// cloud would report that the replacement is done.
     pub(super) async fn forget(&self, sick_node: &RemediationTarget<'_>) {
         let change = |fleet_state: &mut FleetState| {
             if let Some(slot) = fleet_state.slots.get_mut(sick_node.name) {
@@ -161,15 +174,19 @@ impl Remediator {
         retry_until_stored(|| self.healing_store.update(change)).await;
     }
 
-    /// Writes the ticket down. The API server may be away: then later.
+    /// Stores a new ticket in the fleet state. If that fails, the next call tries again.
     async fn store_ticket(
         &self,
         sick_node: &RemediationTarget<'_>,
         order: &mut ReplacementRequest,
     ) {
-        let (false, Some(ticket)) = (order.is_kept, &order.ticket) else {
+        if order.is_kept {
+            return;
+        }
+        let Some(ticket) = &order.ticket else {
             return;
         };
+
         let change = |fleet_state: &mut FleetState| {
             let slot = fleet_state
                 .slots
@@ -187,7 +204,8 @@ impl Remediator {
     }
 }
 
-/// The API server may be away while a machine is replaced. The time that the act has ends this.
+/// Retries a request until it succeeds, because the API server may be down while a machine is
+/// replaced. Only the time limit of the action ends the retries.
 pub(super) async fn retry_until_stored<T, E: Display, F: Future<Output = Result<T, E>>>(
     ask: impl Fn() -> F,
 ) -> T {

@@ -1,4 +1,4 @@
-//! What tells whether a node is well.
+//! The health checks of a healing rule.
 
 use jiff::SignedDuration;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
@@ -7,20 +7,20 @@ use serde_json::{Map, Value};
 use std::borrow::Cow;
 use std::path::PathBuf;
 
-/// One check of a rule, with how long it has to be bad before it counts.
+/// One check of a rule, with the thresholds at which its failure counts.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct HealthCheck {
-    /// What `explain`, events and metrics call it.
+    /// The name shown by `explain`, in events and in metrics.
     pub name: String,
     #[serde(flatten)]
     pub probe: ProbeKind,
-    /// At most this often; every round otherwise.
+    /// The minimum interval between probes. With zero, the probe runs in every reconcile loop.
     pub every: SignedDuration,
-    /// How long one look may take. One that takes longer says nothing about the node.
+    /// The time limit of one probe. A probe that times out says nothing about the node's health.
     pub timeout: SignedDuration,
-    /// So many bad looks in a row.
+    /// The number of consecutive failed probes that is required before the failure counts.
     pub fail_after: u32,
-    /// And bad for so long.
+    /// The time for which the check must also have been failing before the failure counts.
     #[serde(rename = "for")]
     pub lasting: SignedDuration,
 }
@@ -171,6 +171,7 @@ impl<'de> Deserialize<'de> for HealthCheck {
             .filter_map(|key| Some(((*key).to_owned(), map.shift_remove(*key)?)));
         let common: CommonCheckFields =
             serde_json::from_value(Value::Object(common.collect())).map_err(de::Error::custom)?;
+
         let mut probe: ProbeKind =
             serde_json::from_value(Value::Object(map)).map_err(de::Error::custom)?;
         if let ProbeKind::Condition { is, not, .. } = &mut probe
@@ -179,6 +180,7 @@ impl<'de> Deserialize<'de> for HealthCheck {
         {
             not.push("True".to_owned());
         }
+
         Ok(Self {
             name: common.name.unwrap_or_else(|| probe.name()),
             probe,
@@ -191,7 +193,7 @@ impl<'de> Deserialize<'de> for HealthCheck {
 }
 
 impl ProbeKind {
-    /// What the check is called unless somebody names it.
+    /// Returns the default name of a check of this kind.
     fn name(&self) -> String {
         match self {
             Self::Condition { condition, .. } => condition.clone(),
@@ -228,10 +230,12 @@ mod tests {
         let check = check.expect("a check");
         assert_eq!(check.name, "Ready");
         assert_eq!(check.lasting, SignedDuration::from_mins(10));
+
         let script =
             r#"{"kind": "script", "run": "/opt/nsc/check.sh -v", "every": "5s", "fail_after": 4}"#;
         let script = read(script).expect("a check");
         assert_eq!((script.name.as_str(), script.fail_after), ("check.sh", 4));
+
         let wrong = read(r#"{"kind": "tcp", "port": 22, "path": "/"}"#).expect_err("a typo");
         assert!(wrong.to_string().contains("path"), "{wrong}");
         assert!(read(r#"{"kind": "smell"}"#).is_err());

@@ -1,11 +1,11 @@
-//! A part of many: `30%`, or a number of nodes.
+//! A limit that is written as a percentage (`30%`) or as a number of nodes.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::borrow::Cow;
 use std::fmt;
 
-/// How many of a group may be concerned at once.
+/// A limit on the number of nodes in a group that may be affected at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CountOrPercent {
     Percent(u8),
@@ -13,8 +13,8 @@ pub enum CountOrPercent {
 }
 
 impl CountOrPercent {
-    /// How many of `all` that is. Never none: a fifth of three nodes would forbid every repair for ever
-    /// (github.com/kubernetes-sigs/karpenter/issues/2134).
+    /// Returns the limit for a group of `all` nodes. It is at least 1: otherwise 20% of three nodes
+    /// would forbid every repair (github.com/kubernetes-sigs/karpenter/issues/2134).
     pub fn count_out_of(self, all: usize) -> usize {
         match self {
             Self::Percent(percent) => (all * usize::from(percent) / 100).max(1),
@@ -56,6 +56,7 @@ impl<'de> Deserialize<'de> for CountOrPercent {
             Nodes(usize),
             Text(String),
         }
+
         let wrong = || de::Error::custom("expected a percentage like `30%` or a number of nodes");
         match CountOrPercentText::deserialize(deserializer).map_err(|_| wrong())? {
             CountOrPercentText::Nodes(nodes) => Ok(Self::Nodes(nodes)),
@@ -74,7 +75,7 @@ impl<'de> Deserialize<'de> for CountOrPercent {
 mod tests {
     use super::*;
 
-    /// Karpenter's fifth of a pool of three was none, so nothing was ever repaired there.
+    /// Karpenter rounded 20% of a pool of three nodes down to zero, so it never repaired that pool.
     #[test]
     fn lesson_4_a_share_of_a_small_pool_is_never_nothing() {
         let share: CountOrPercent = serde_json::from_str("\"20%\"").expect("a share");

@@ -1,4 +1,4 @@
-//! When disruptive steps may begin.
+//! The maintenance window: the hours in which disruptive remediations may start.
 
 use super::step::StepKind;
 use jiff::Timestamp;
@@ -24,7 +24,8 @@ pub struct MaintenanceWindow {
     pub only: Vec<StepKind>,
 }
 
-/// YAML 1.1 takes `22:00` for a number of base 60, which is the minute of the day.
+/// Deserializes a time of day. YAML 1.1 reads `22:00` as a base-60 number, so a number is taken as
+/// the minute of the day.
 fn clock<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     #[derive(Deserialize)]
     #[serde(untagged)]
@@ -32,6 +33,7 @@ fn clock<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error>
         Minute(u16),
         Text(String),
     }
+
     Ok(match WindowText::deserialize(deserializer)? {
         WindowText::Minute(minute) => format!("{:02}:{:02}", minute / 60, minute % 60),
         WindowText::Text(text) => text,
@@ -52,7 +54,7 @@ fn disruptive() -> Vec<StepKind> {
 }
 
 impl MaintenanceWindow {
-    /// Whether it is open then. An error says which part of the settings can't be read.
+    /// Returns whether the window is open at `now`. The error names the setting that is invalid.
     pub fn is_open(&self, now: Timestamp) -> Result<bool, String> {
         let Self {
             days, from, to, tz, ..

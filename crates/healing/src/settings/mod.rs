@@ -1,4 +1,4 @@
-//! What people write in `heal.yml`: which nodes are watched, what says that one is sick, and what is done then.
+//! The settings in `heal.yml`: the nodes to watch, their health checks and their remediations.
 
 mod check;
 mod count_or_percent;
@@ -324,12 +324,14 @@ impl Default for HealSettings {
 }
 
 impl HealSettings {
-    /// What can't be meant, although each value can be read: where it is written, and a sentence.
+    /// Returns the settings that parse but are invalid or inconsistent, each as its key path and a
+    /// message.
     pub fn contradictions(&self) -> ContradictionCheck {
         let mut found = Vec::new();
         let mut wrong = |at: &[&str], what: String| {
             found.push((at.iter().map(ToString::to_string).collect(), what));
         };
+
         if self.rules.is_empty() {
             wrong(&["rules"], "at least one rule is required".to_owned());
         }
@@ -341,6 +343,7 @@ impl HealSettings {
         {
             wrong(&["window"], why);
         }
+
         let mut names = BTreeSet::new();
         for (index, rule) in self.rules.iter().enumerate() {
             let index = index.to_string();
@@ -356,6 +359,7 @@ impl HealSettings {
                 let what = "a rule needs at least one check".to_owned();
                 wrong(&["rules", &index, "checks"], what);
             }
+
             if let Some(taint) = rule.isolate.as_ref().and_then(|i| i.taint.as_ref())
                 && taint.split_once(':').is_none_or(|(key, effect)| {
                     key.is_empty()
@@ -367,15 +371,17 @@ impl HealSettings {
                 );
                 wrong(&["rules", &index, "isolate", "taint"], what);
             }
-            for (step, one) in rule.steps.iter().enumerate() {
-                if let RemedyKind::Replace(cloud) | RemedyKind::Reboot(Some(cloud)) = &one.remedy
+
+            for (position, step) in rule.steps.iter().enumerate() {
+                if let RemedyKind::Replace(cloud) | RemedyKind::Reboot(Some(cloud)) = &step.remedy
                     && !self.clouds.contains_key(cloud)
                 {
                     let what = format!("cloud {cloud} is not defined in `clouds`");
-                    wrong(&["rules", &index, "steps", &step.to_string()], what);
+                    wrong(&["rules", &index, "steps", &position.to_string()], what);
                 }
             }
         }
+
         found
     }
 }

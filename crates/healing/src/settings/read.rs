@@ -1,11 +1,12 @@
-//! `heal.yml`.
+//! Parsing of `heal.yml`.
 
 use super::HealSettings;
 use kopsrun_language::settings;
 use kopsrun_language::source_location::Diagnostic;
 use std::path::Path;
 
-/// The settings in a text: all of it, or what is below `heal:` in it. Every contradiction is reported.
+/// Parses the settings from the whole of `text`, or from its `heal:` key if it has one. All
+/// contradictions are reported, not only the first.
 pub fn read(text: &str, file: &Path) -> Result<HealSettings, Vec<Diagnostic>> {
     settings::read(text, file, "heal", HealSettings::contradictions)
 }
@@ -27,11 +28,13 @@ mod tests {
     fn mistakes_are_shown_where_they_stand() {
         let typo = faults("heal:\n  brake:\n    sikc: 30%\n");
         assert!(typo[0].starts_with("3:5 unknown field `sikc`"), "{typo:?}");
+
         let kind = faults("rules:\n- name: a\n  hosts: all\n  checks:\n  - {kind: smell}\n");
         assert!(
             kind[0].starts_with("5:5 unknown variant `smell`"),
             "{kind:?}"
         );
+
         let all = faults(
             "rules:\n- name: a\n  checks: [{kind: condition}]\n- name: a\n  hosts: b\n  checks: []\n",
         );
@@ -42,7 +45,7 @@ mod tests {
         );
     }
 
-    /// YAML 1.1 reads 22:00 as a number of base 60.
+    /// YAML 1.1 reads 22:00 as a base-60 number.
     #[test]
     fn the_evening_is_a_time() {
         let text = "window: {from: 22:00, to: 05:00}\nrules:\n- {name: a, hosts: all, checks: [{kind: condition}]}\n";

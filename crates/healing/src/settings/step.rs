@@ -1,4 +1,4 @@
-//! The ladder of a rule: what is tried, one after the other, until the node is well.
+//! The remediations of a rule. They are tried in order until the node is healthy.
 
 use jiff::SignedDuration;
 use schemars::JsonSchema;
@@ -50,19 +50,19 @@ pub struct RemedyStep {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RemedyKind {
-    /// `systemctl restart` of this unit, over SSH.
+    /// Runs `systemctl restart` for this unit, over SSH.
     RestartService(String),
-    /// A file of tasks or a playbook, run with `--limit` on the node's host.
+    /// Runs a task file or a playbook, with `--limit` set to the node's host.
     Playbook(PathBuf),
-    /// Over SSH, or by the cloud of this name where the host can't be reached.
+    /// Reboots over SSH, or through the named cloud if the host is unreachable.
     Reboot(Option<String>),
-    /// `kopsrun node fence`; with `power_on`, `node unfence` after it.
+    /// Runs `kopsrun node fence`, followed by `node unfence` if `power_on` is set.
     Fence { power_on: bool },
-    /// `kopsrun replace-node`, on the same machine or the one that takes its place in the inventory.
+    /// Runs `kopsrun replace-node` on the same machine, or on its replacement in the inventory.
     Reprovision,
-    /// By the cloud of this name.
+    /// Replaces the machine through the named cloud.
     Replace(String),
-    /// Tell people.
+    /// Notifies the operators.
     Notify,
 }
 
@@ -136,7 +136,8 @@ struct RemedyStepText {
     ready_too: bool,
 }
 
-/// Long enough for a kubelet; for a machine to boot; for a new machine.
+/// Returns the default time to wait for recovery: long enough for a kubelet to restart, for a
+/// machine to boot, or for a new machine to be set up.
 fn usual_wait(kind: StepKind) -> SignedDuration {
     SignedDuration::from_mins(match kind {
         StepKind::Reboot => 6,
@@ -163,6 +164,7 @@ impl TryFrom<RemedyStepText> for RemedyStep {
             written.replace.map(RemedyKind::Replace),
             written.notify.map(|_| RemedyKind::Notify),
         ];
+
         let mut remedies = remedies.into_iter().flatten();
         match (remedies.next(), remedies.next()) {
             (Some(remedy), None) => Ok(Self {
@@ -211,10 +213,12 @@ mod tests {
             RemedyKind::RestartService("kubelet".to_owned())
         );
         assert_eq!(step.wait, SignedDuration::from_mins(3));
+
         let reboot = read(r#"{"reboot": {}}"#).expect("a step");
         assert_eq!(reboot.wait, SignedDuration::from_mins(6));
         let again = serde_json::to_string(&reboot).expect("writes");
         assert_eq!(again, r#"{"reboot":{}}"#);
+
         for wrong in [
             r#"{"reboot": {}, "notify": {}}"#,
             r#"{"wait": "3m"}"#,

@@ -1,4 +1,5 @@
-//! What an operation works with: the inventory, the ways to its hosts, where records and backups lie, and the person.
+//! The environment of an operation: the inventory, the connections to its hosts, the directories of
+//! run records and backups, and the prompt for the operator.
 
 use crate::engine::host_attempts::{DownHosts, PendingHosts};
 use crate::engine::host_variables::{HostVariables, RenderVariable};
@@ -21,16 +22,18 @@ use tokio::sync::OnceCell;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-/// A host that takes longer to connect is named.
+/// The time after which a host that is still connecting is named in a progress line.
 const SLOW: std::time::Duration = std::time::Duration::from_millis(1500);
 
-/// From a host's name to the way to it.
+/// Returns the connection settings of a host, given its name.
 pub type HostRoute = dyn Fn(&str) -> Result<ConnectionTarget, StepFailure> + Send + Sync;
-/// From a host's name to the way to root there; none where the login user is root.
+
+/// Returns the privilege escalation settings of a host, given its name, or `None` if the login user
+/// is root.
 pub type BecomeOptions =
     dyn Fn(&str) -> Result<Option<host::BecomeUser>, StepFailure> + Send + Sync;
 
-/// From an inventory to the ways to read it.
+/// Builds the [`InventoryLookups`] of an inventory.
 pub type MakeLookups = dyn Fn(&Arc<Inventory>) -> InventoryLookups + Send + Sync;
 
 /// The parts of a [`ClusterSite`] that depend on its inventory.
@@ -40,56 +43,61 @@ pub struct InventoryLookups {
     pub escalate: Arc<BecomeOptions>,
 }
 
-/// Filled by the caller; operations read neither the environment nor the terminal.
+/// The environment of an operation. The caller fills it in, because operations read neither
+/// environment variables nor the terminal.
 #[derive(Clone)]
 pub struct ClusterSite {
     pub inventory: Arc<Inventory>,
     pub pool: ConnectionPool,
-    /// How a host of the inventory is reached.
+    /// The lookup of a host's connection settings.
     pub target: Arc<HostRoute>,
-    /// Read through [`Self::variable`] and [`Self::addresses`].
+    /// The variables of the hosts. Read them through [`Self::variable`] and [`Self::addresses`].
     pub variables: HostVariables,
-    /// How root is reached where the login user isn't root.
+    /// The lookup of a host's privilege escalation settings.
     pub escalate: Arc<BecomeOptions>,
     pub make_lookups: Arc<MakeLookups>,
-    /// The transport for plays, and a request with what the user asked for (forks, become…).
+    /// The transport for plays.
     pub connect: Arc<dyn kopsrun_runner::HostTransport>,
+    /// The base request for plays, with the operator's options (forks, become…).
     pub request: kopsrun_runner::PlaybookRequest,
     pub steps: StepFiles,
     pub runs: PathBuf,
     pub locks: PathBuf,
     pub backups: SetDirectory,
     pub schedules: crate::engine::cluster_site::JobDirectory,
-    /// Where copies of backup sets lie.
+    /// The stores that keep copies of backup sets.
     pub stores: Vec<Arc<dyn BackupStore>>,
-    /// A kubeconfig of this machine, instead of the way through the control plane's hosts.
+    /// A kubeconfig on the controller. If set, the API server is reached with it, and not through
+    /// the control-plane hosts.
     pub kubeconfig: Option<PathBuf>,
-    /// What opens encrypted sets.
+    /// The keys that decrypt backup sets.
     pub backup_keys: DecryptionKeys,
-    /// The inventory's paths. They name the cluster on this controller where its hosts can't (`engine::run_identity`).
+    /// The paths of the inventory. They identify the cluster on this controller if its hosts cannot
+    /// (see `engine::run_identity`).
     pub cluster: String,
     pub consent: Arc<dyn ConfirmPlan>,
-    /// The run whose plan the person has agreed to. No other steps are run.
+    /// The id of the run whose plan the operator has approved. If set, no other steps may run.
     pub shown_plan: Option<String>,
     pub pending: PendingHosts,
     pub down: DownHosts,
-    /// Set by [`Self::for_report`].
+    /// True if this site was made by [`Self::for_report`].
     pub is_for_report: bool,
-    /// The etcd that is read and changed through its hosts.
+    /// The etcd cluster that is read and changed through the hosts.
     pub etcd_cluster: EtcdClusterKind,
-    /// By host. Empty except in [`Self::for_report`].
+    /// The cached machine model of each host. Empty except in [`Self::for_report`].
     pub model_caches: Arc<BTreeMap<String, Arc<OnceCell<MachineModel>>>>,
-    /// Set by [`RunContext::new`](crate::engine::RunContext::new), so that the journal has the changes that no step file makes.
+    /// The callback that journals the changes that are not made by a step file. Set by
+    /// [`RunContext::new`](crate::engine::RunContext::new).
     pub on_change: Option<Arc<ChangeObserver>>,
 }
 
-/// The person who decides. Called on a blocking thread.
+/// Asks the operator for confirmation. Called on a blocking thread.
 pub trait ConfirmPlan: Send + Sync {
-    /// True: go on. `details` are shown before the question.
+    /// Shows `details`, then asks `question`. Returns true if the operator agrees.
     fn confirm(&self, question: &str, details: &[String]) -> bool;
 }
 
-/// Nobody is there to ask.
+/// Declines every question, for runs without an operator to ask.
 pub struct NoConfirmation;
 
 impl ConfirmPlan for NoConfirmation {
@@ -117,17 +125,18 @@ impl From<LinkError> for StepFailure {
 }
 
 impl ClusterSite {
-    /// A path of the controller that a variable of `host` names. A relative one begins at the inventory's directory, `~` at the home.
+    /// Resolves a path on the controller that a variable of `host` names. A relative path starts at
+    /// the inventory's directory, and `~` at the home directory.
     pub fn resolve_path(&self, host: &str, path: &str) -> PathBuf {
         let base = self.inventory_dir(host);
         // Our own path, or the operator's.
         PathBuf::from(base).join(expand_home(path, &self.request.environment))
     }
 
-    /// The same cluster, with its inventory read again or with more hosts.
+    /// Returns the same site with another inventory: one that was read again or has more hosts.
     ///
     /// # Errors
-    /// As [`Self::check_addresses`].
+    /// Fails if [`Self::check_addresses`] does.
     pub fn with_inventory(&self, inventory: Arc<Inventory>) -> Result<Self, StepFailure> {
         let lookups = (self.make_lookups)(&inventory);
         let mut site = Self {
@@ -144,21 +153,27 @@ impl ClusterSite {
         Ok(site)
     }
 
-    /// The same site, where each host is tried and its model is read only once, and a silent host is not waited for.
-    /// Nothing that changes a host or waits for one may use it.
+    /// Returns a site for read-only reports. It tries each host and reads its model only once, and
+    /// does not wait for a host that does not answer.
+    ///
+    /// Code that changes a host or waits for one must not use it.
     #[must_use]
     pub fn for_report(&self) -> Self {
         let hosts = self.inventory.hosts();
         let caches = hosts.iter().map(|host| (host.to_string(), Arc::default()));
         let down = DownHosts::default();
         down.remember();
-        // Each check asks for each host, and to render its variables again would hold up the checks that wait for an answer.
-        let (resolve, targets) = (Arc::clone(&self.target), Mutex::new(BTreeMap::new()));
+
+        // Every check looks up every host. Rendering the variables each time would delay the checks
+        // that are waiting for an answer.
+        let resolve = Arc::clone(&self.target);
+        let targets = Mutex::new(BTreeMap::new());
         let target = move |host: &str| {
             let mut targets = targets.lock().unwrap_or_else(PoisonError::into_inner);
             let target = targets.entry(host.to_owned());
             target.or_insert_with(|| resolve(host)).clone()
         };
+
         Self {
             target: Arc::new(target),
             model_caches: Arc::new(caches.collect()),
@@ -168,13 +183,16 @@ impl ClusterSite {
         }
     }
 
-    /// A host of the inventory, connected.
+    /// Connects to a host of the inventory.
     pub async fn host(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
-        // Boxed, because it is at the bottom of nearly every future: rustc limits how deep they may be nested.
+        // Boxed, because nearly every future contains this one, and rustc limits how deeply futures
+        // may be nested.
         Box::pin(self.connect_host(name, self.is_for_report)).await
     }
 
-    /// For work that another host can do as well, or that is only shown: a host that is silent ([`HostLink::wait_for_silence`]) is not waited for.
+    /// Like [`Self::host`], but does not wait for a host that does not answer (see
+    /// [`HostLink::wait_for_silence`]). Use it if another host can do the work, or if the result is
+    /// only displayed.
     pub(crate) async fn host_unless_silent(&self, name: &str) -> Result<RemoteHost, LinkFailure> {
         Box::pin(self.connect_host(name, true)).await
     }
@@ -183,22 +201,27 @@ impl ClusterSite {
         if let Some(error) = self.down.find(link.name()) {
             return Err(error);
         }
+
         let _pending = self.pending.add(link.name());
-        let (own, down) = (link.clone(), self.down.clone());
+        let owned_link = link.clone();
+        let down = self.down.clone();
         let attempt = async move {
-            let result = own.connect().await;
-            result.inspect_err(|error| down.note(own.name(), error))
+            let result = owned_link.connect().await;
+            result.inspect_err(|error| down.note(owned_link.name(), error))
         };
         let attempt = attempt.instrument(tracing::debug_span!("connect", host = link.name()));
         if !skips_silent {
             return attempt.await;
         }
-        // The attempt goes on, or others who wait for the same host would begin it again.
+
+        // Spawned, so that the attempt continues. Otherwise other callers that wait for the same
+        // host would start it again.
         let error = tokio::select! {
             biased;
             Ok(result) = tokio::spawn(attempt) => return result,
             error = link.wait_for_silence() => error,
         };
+
         // A report gives one reason for each host. An operation that needs the host still waits for it.
         if self.is_for_report {
             self.down.note(link.name(), &error);
@@ -228,19 +251,24 @@ impl ClusterSite {
         })
     }
 
-    /// None: it takes longer. The attempt goes on, or others who wait for the same host would begin it again.
+    /// Like [`Self::host`], but returns `None` if connecting takes longer than `limit`. The attempt
+    /// then continues, so that other callers that wait for the same host need not start it again.
     pub async fn host_within(
         &self,
         name: &str,
         limit: std::time::Duration,
     ) -> Option<Result<RemoteHost, LinkFailure>> {
-        let (site, name) = (self.clone(), name.to_owned());
+        let site = self.clone();
+        let name = name.to_owned();
         let attempt = tokio::spawn(async move { site.host(&name).await });
         self.pool.limit_time(limit, attempt).await?.ok()
     }
 
-    /// Awaits `work`, which changes no host, as [`until_stopped`] does. Meanwhile a host that is down is tried only once, and a line
-    /// names the hosts that are slow to connect.
+    /// Awaits `work`, which must not change any host. Returns `None` if it is stopped, as
+    /// [`until_stopped`] does.
+    ///
+    /// Meanwhile a host that is down is tried only once, and a progress line names the hosts that
+    /// are slow to connect.
     pub async fn read_until_stopped<T>(
         &self,
         sink: &dyn EventSink,
@@ -249,7 +277,7 @@ impl ClusterSite {
     ) -> Option<T> {
         let name_slow_hosts = async {
             let text = loop {
-                // The limit doesn't end while a person checks host keys.
+                // Unlike a plain sleep, this does not end while the operator checks host keys.
                 let never = std::future::pending::<()>();
                 self.pool.limit_time(SLOW / 6, never).await;
                 if let Some(text) = self.pending.describe(SLOW) {
@@ -259,6 +287,7 @@ impl ClusterSite {
             sink.inform(None, text);
             std::future::pending().await
         };
+
         self.down.remember();
         let ended = tokio::select! {
             ended = until_stopped(stop, work) => ended,
@@ -268,12 +297,16 @@ impl ClusterSite {
         ended
     }
 
-    /// From a host's name to its roles. The inventory alone decides them.
+    /// Returns a function from a host's name to its roles. Only the inventory decides them.
     pub fn roles(&self) -> impl Fn(&str) -> HostRoles + Sync + use<> {
-        let control_plane_hosts =
-            BTreeSet::from_iter(crate::engine::groups::control_plane_hosts(self));
-        let members =
-            BTreeSet::from_iter(crate::engine::groups::list_group(self).unwrap_or_default());
+        let control_plane_hosts: BTreeSet<_> = crate::engine::groups::control_plane_hosts(self)
+            .into_iter()
+            .collect();
+        let members: BTreeSet<_> = crate::engine::groups::list_group(self)
+            .unwrap_or_default()
+            .into_iter()
+            .collect();
+
         move |host| HostRoles {
             control_plane: control_plane_hosts.contains(host),
             etcd: members.contains(host),
@@ -287,7 +320,7 @@ impl ClusterSite {
         }
     }
 
-    /// Ask the person without blocking the runtime.
+    /// Asks the operator for confirmation, without blocking the runtime.
     pub async fn confirm(&self, question: String, details: Vec<String>) -> bool {
         let consent = Arc::clone(&self.consent);
         tokio::task::spawn_blocking(move || consent.confirm(&question, &details))
@@ -296,7 +329,7 @@ impl ClusterSite {
     }
 }
 
-/// Why a host couldn't be reached.
+/// The reason why a host could not be reached.
 #[derive(Debug, Clone)]
 pub enum LinkFailure {
     Config(StepFailure),
@@ -312,14 +345,14 @@ impl From<LinkFailure> for StepFailure {
     }
 }
 
-/// Where sets lie.
+/// The locations of backup sets.
 #[derive(Clone)]
 pub struct BackupLocations {
-    /// The directory of backups: sets are made here, and restored from here.
+    /// The backup directory on the controller. Sets are created in it and restored from it.
     pub here: SetDirectory,
     pub stores: Vec<Arc<dyn BackupStore>>,
 }
 
-/// Jobs below one directory.
+/// The directory that holds the scheduled jobs.
 #[derive(Debug, Clone)]
 pub struct JobDirectory(pub PathBuf);

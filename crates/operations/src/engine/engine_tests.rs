@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-/// The world that steps change: which of them are true.
+/// The state that the fake steps change: the goals that are reached, and a log of the calls.
 #[derive(Default)]
 struct TestWorld {
     facts: BTreeSet<&'static str>,
@@ -19,9 +19,9 @@ enum InjectedFault {
     Before,
     /// Fails although it had its effect.
     After,
-    /// Says that it worked, and didn't.
+    /// Reports success, but has no effect.
     Lies,
-    /// Looks and finds that it must not run.
+    /// Its check reports that it must not run.
     Blocked,
     /// Works, and can't be undone.
     Undo,
@@ -99,7 +99,7 @@ impl OperationStep for FakeStep {
 
 const IDS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// Four steps; c is the point of no return.
+/// Returns four steps, of which `c` is the point of no return.
 fn steps(world: &Arc<Mutex<TestWorld>>, fault: impl Fn(&str) -> InjectedFault) -> Vec<SharedStep> {
     IDS.iter()
         .map(|id| {
@@ -160,6 +160,7 @@ async fn a_failure_before_the_point_of_no_return_unwinds() {
             }),
         )
         .await;
+
         assert_eq!(ended.end, RunEnd::Unwound);
         assert!(world.lock().expect("not poisoned").facts.is_empty());
         let undone: Vec<String> = ran(&world)
@@ -192,6 +193,7 @@ async fn a_failure_counts_although_the_check_passes_afterwards() {
             }),
         )
         .await;
+
         assert_eq!(ended.end, end, "{id}");
         let (step, failure) = ended.failure.expect("a failure");
         assert_eq!((step.as_str(), failure.message.as_str()), (id, "it broke"));
@@ -206,6 +208,7 @@ async fn a_step_that_tolerates_a_lost_answer_believes_its_check() {
     async fn run(step: &SharedStep) -> Result<(), StepFailure> {
         step.run().await
     }
+
     for (fault, end) in [
         (InjectedFault::After, RunEnd::Done),
         (InjectedFault::Before, RunEnd::Unwound),
@@ -230,6 +233,7 @@ async fn after_the_point_of_no_return_it_is_stuck_and_keeps_what_is_before() {
             InjectedFault::None
         }
     });
+
     let ended = play(root.path(), &broken).await;
     assert_eq!(ended.end, RunEnd::Stuck);
     let (step, failure) = ended.failure.expect("a failure");
@@ -238,7 +242,8 @@ async fn after_the_point_of_no_return_it_is_stuck_and_keeps_what_is_before() {
         ("d", vec!["mend it".to_owned()])
     );
     assert_eq!(ran(&world), ["a", "b", "c", "d", "undo d"]);
-    // Mended, the same command goes on from there.
+
+    // After the cause is fixed, the same command continues from the failed step.
     let ended = play(root.path(), &steps(&world, |_| InjectedFault::None)).await;
     assert_eq!(ended.end, RunEnd::Done);
 }
@@ -254,6 +259,7 @@ async fn a_point_of_no_return_without_effect_was_not_passed() {
             InjectedFault::None
         }
     });
+
     let ended = play(root.path(), &broken).await;
     assert_eq!(ended.end, RunEnd::Unwound);
     assert!(world.lock().expect("not poisoned").facts.is_empty());
@@ -268,6 +274,7 @@ async fn what_cannot_be_undone_is_named_after_what_failed() {
         "b" => InjectedFault::Before,
         _ => InjectedFault::None,
     });
+
     let ended = play(root.path(), &broken).await;
     assert_eq!(ended.end, RunEnd::Stuck);
     let (step, failure) = ended.failure.expect("a failure");
@@ -286,6 +293,7 @@ async fn a_stop_between_steps_takes_the_same_path() {
         .expect("a run");
     let stop = CancellationToken::new();
     stop.cancel();
+
     let ended = super::run(&steps(&world, |_| InjectedFault::None), &run, &stop)
         .await
         .expect("recorded");
@@ -293,12 +301,13 @@ async fn a_stop_between_steps_takes_the_same_path() {
     assert!(ran(&world).is_empty());
 }
 
-/// k0sctl: a member that doesn't leave is a warning, and its node is wiped. kubeadm reset does the same.
+/// In k0sctl, a member that fails to leave causes only a warning, and its node is wiped anyway.
+/// `kubeadm reset` does the same.
 #[tokio::test(start_paused = true)]
 async fn k0sctl_and_kubeadm_wipe_the_node_of_a_member_that_did_not_leave() {
     let root = tempfile::tempdir().expect("a directory");
     let world = Arc::default();
-    // a leaves the cluster, b and what follows clear its disk.
+    // Step `a` stands for leaving the cluster; `b` and the later steps for wiping the disk.
     let broken = steps(&world, |id| {
         if id == "a" {
             InjectedFault::Before
@@ -306,13 +315,14 @@ async fn k0sctl_and_kubeadm_wipe_the_node_of_a_member_that_did_not_leave() {
             InjectedFault::None
         }
     });
+
     let ended = play(root.path(), &broken).await;
     assert_eq!(ended.failure.expect("a failure").0, "a");
     let cleared = ran(&world).into_iter().any(|step| !step.ends_with('a'));
     assert!(!cleared, "nothing is cleared after it");
 }
 
-/// RKE: after a removal that failed, a cluster that answers is taken for success.
+/// RKE reports a failed removal as a success if the cluster still answers.
 #[tokio::test(start_paused = true)]
 async fn rke_reports_a_failed_removal_as_done() {
     for fault in [InjectedFault::Before, InjectedFault::Lies] {
@@ -329,6 +339,7 @@ async fn rke_reports_a_failed_removal_as_done() {
             }),
         )
         .await;
+
         assert_ne!(ended.end, RunEnd::Done);
         assert_eq!(ended.failure.expect("a failure").0, "c");
     }

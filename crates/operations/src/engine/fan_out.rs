@@ -1,18 +1,19 @@
-//! The same work on many hosts.
+//! Runs the same work on many hosts, with limited concurrency.
 
 use futures::{Stream, StreamExt, TryStreamExt, stream};
 use std::collections::BTreeMap;
 
-/// Hosts share a bastion, a package mirror or a hypervisor. Thousands at once would all miss their time limits.
+/// The limit of concurrency. Hosts share a bastion, a package mirror or a hypervisor, so thousands
+/// at once would all miss their time limits.
 const HOSTS_AT_ONCE: usize = 64;
 
-/// A slow host holds up no other.
+/// Yields each result with its index as soon as it is ready, so a slow host delays no other.
 fn run_numbered<F: Future>(work: Vec<F>) -> impl Stream<Item = (usize, F::Output)> {
-    let number = |(index, one): (usize, F)| async move { (index, one.await) };
+    let number = |(index, future): (usize, F)| async move { (index, future.await) };
     stream::iter(work.into_iter().enumerate().map(number)).buffer_unordered(HOSTS_AT_ONCE)
 }
 
-/// Like `join_all`, for work that grows with the cluster.
+/// Like `join_all`, but with limited concurrency, for work that grows with the cluster.
 pub(crate) async fn join_hosts<F: Future>(work: Vec<F>) -> Vec<F::Output> {
     let results: BTreeMap<_, _> = run_numbered(work).collect().await;
     results.into_values().collect()
@@ -34,7 +35,9 @@ mod tests {
 
     #[tokio::test]
     async fn work_is_limited_and_passes_a_slow_host() {
-        let (running, most, ended) = (Cell::new(0), Cell::new(0), Cell::new(0));
+        let running = Cell::new(0);
+        let most = Cell::new(0);
+        let ended = Cell::new(0);
         let work = async |index: usize| {
             running.set(running.get() + 1);
             most.set(most.get().max(running.get()));
@@ -46,8 +49,10 @@ mod tests {
             ended.set(ended.get() + 1);
             index
         };
-        let results = join_hosts(Vec::from_iter((0..500).map(&work))).await;
-        assert_eq!(results, Vec::from_iter(0..500));
+
+        let futures: Vec<_> = (0..500).map(&work).collect();
+        let results = join_hosts(futures).await;
+        assert_eq!(results, (0..500).collect::<Vec<_>>());
         assert!(most.get() <= HOSTS_AT_ONCE);
     }
 }

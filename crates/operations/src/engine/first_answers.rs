@@ -1,19 +1,23 @@
-//! Asks many hosts where some are enough, so that one that is off or frozen keeps nobody waiting.
+//! Queries many hosts when some answers are enough, so that a host that is powered off or frozen
+//! causes no long wait.
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Once one answer is there, each further one is waited for at most `patience`.
+/// Runs all `questions` and returns their answers. After the first answer, it waits at most
+/// `patience` for each further one.
 ///
-/// Late questions go on in the background: dropped, they would break off a connection that others wait for.
+/// Late questions continue in the background: dropping them would abort a connection that other
+/// callers are waiting for.
 pub async fn collect_answers<T: Send + 'static>(
     questions: impl IntoIterator<Item = impl Future<Output = Option<T>> + Send + 'static>,
     patience: Duration,
 ) -> Vec<T> {
     let mut open: FuturesUnordered<_> = questions.into_iter().map(tokio::spawn).collect();
-    let (mut answers, mut limit) = (Vec::new(), Duration::MAX);
+    let mut answers = Vec::new();
+    let mut limit = Duration::MAX;
     while let Ok(Some(ended)) = timeout(limit, open.next()).await {
         if let Ok(Some(answer)) = ended {
             answers.push(answer);

@@ -1,4 +1,4 @@
-//! Which hosts the inventory gives which role.
+//! The roles of hosts, as the groups of the inventory define them.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 /// The groups whose hosts run the control plane: kubespray's, and its older names.
 pub const PLANES: [&str; 3] = ["kube_control_plane", "kube_master", "kube-master"];
 
-/// The same for nodes that take pods.
+/// The groups whose hosts are worker nodes: kubespray's, and its older name.
 pub(crate) const WORKERS: [&str; 2] = ["kube_node", "kube-node"];
 
-/// The groups that kubespray's playbooks make while they run (its role `dynamic_groups`), each with the groups whose hosts it gets. Its
-/// sample inventory has nearly all settings in `group_vars/k8s_cluster`, and no such group.
+/// The groups that kubespray creates at run time (in its role `dynamic_groups`), each with the
+/// groups whose hosts it gets. Its sample inventory keeps nearly all settings in
+/// `group_vars/k8s_cluster`, but does not define that group.
 pub const DERIVED: &[(&str, &[&str])] = &[
     ("kube_control_plane", &["kube_master", "kube-master"]),
     ("kube_node", &["kube-node"]),
@@ -23,27 +24,29 @@ pub const DERIVED: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Hosts of the control plane, as the inventory has them.
+/// Returns the control-plane hosts of the inventory.
 pub fn control_plane_hosts(site: &ClusterSite) -> Vec<String> {
     hosts_of(site, &PLANES)
 }
 
-/// Hosts that take pods, as the inventory has them: some may be of the control plane too.
+/// Returns the worker hosts of the inventory. Some of them may also be control-plane hosts.
 pub fn workers(site: &ClusterSite) -> Vec<String> {
     hosts_of(site, &WORKERS)
 }
 
-/// With more workers than these, an overview or a plan doesn't ask each of them for what it only shows.
+/// With more workers than this, an overview or a plan does not query each of them for data that it
+/// only displays.
 pub(crate) const FEW_WORKERS: usize = 20;
 
-/// Workers that run neither the control plane nor etcd.
+/// Returns the workers that run neither the control plane nor etcd.
 pub fn plain_workers(site: &ClusterSite) -> Vec<String> {
-    let (mut hosts, servers) = (workers(site), servers(site));
+    let mut hosts = workers(site);
+    let servers = servers(site);
     hosts.retain(|host| !servers.contains(host));
     hosts
 }
 
-/// Hosts that are meant to be nodes of either kind, each once.
+/// Returns the hosts that are meant to be control-plane nodes or worker nodes.
 pub(crate) fn planes_and_workers(site: &ClusterSite) -> BTreeSet<String> {
     control_plane_hosts(site)
         .into_iter()
@@ -63,13 +66,13 @@ fn hosts_of(site: &ClusterSite, groups: &[&str]) -> Vec<String> {
 /// The group of the inventory whose hosts run etcd.
 pub const GROUP: &str = "etcd";
 
-/// By the inventory.
+/// Returns true if `host` is in the etcd group of the inventory.
 pub(crate) fn is_member(site: &ClusterSite, host: &str) -> bool {
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     group.iter().any(|member| member.as_ref() == host)
 }
 
-/// The hosts of the group: at least one.
+/// Returns the hosts of the etcd group. Fails if there are none.
 pub(crate) fn list_group(site: &ClusterSite) -> Result<Vec<String>, StepFailure> {
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     if group.is_empty() {
@@ -80,7 +83,8 @@ pub(crate) fn list_group(site: &ClusterSite) -> Result<Vec<String>, StepFailure>
     Ok(group.iter().map(ToString::to_string).collect())
 }
 
-/// Hosts whose certificates nobody renews by himself: those of the control plane and of etcd.
+/// Returns the control-plane hosts and the etcd hosts, each once. These are the hosts whose
+/// certificates are not renewed automatically.
 pub fn servers(site: &ClusterSite) -> Vec<String> {
     let mut hosts = control_plane_hosts(site);
     for host in etcd_hosts(site) {
@@ -91,19 +95,22 @@ pub fn servers(site: &ClusterSite) -> Vec<String> {
     hosts
 }
 
-/// Hosts through which etcd is reached.
+/// Returns the hosts of the etcd group, through which etcd is reached.
 pub fn etcd_hosts(site: &ClusterSite) -> Vec<String> {
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     group.iter().map(ToString::to_string).collect()
 }
 
-/// The end of a hint that leaves hosts out. `selected`: those of the operator's own `--limit`, which the hint must not widen.
+/// Returns the end of a hint that shows how to exclude the hosts `left_out` with `--limit`.
+/// `selected` are the hosts of the operator's own `--limit`, which the hint must not widen.
 pub(crate) fn advise_limit(site: &ClusterSite, selected: &[String], left_out: &[&str]) -> String {
     const MOST_NAMES: usize = 8;
+
     let without = left_out.join(":!");
     let mut all = planes_and_workers(site).into_iter().chain(etcd_hosts(site));
-    let mut rest = Vec::from_iter(selected.iter().map(String::as_str));
+    let mut rest: Vec<_> = selected.iter().map(String::as_str).collect();
     rest.retain(|host| !left_out.contains(host));
+
     match rest.len() {
         _ if all.all(|host| selected.contains(&host)) => format!("--limit 'all:!{without}'"),
         0 => "choose other hosts for --limit".to_owned(),
@@ -120,7 +127,8 @@ mod tests {
     #[test]
     fn a_hint_never_widens_the_limit() {
         let site = &TestCluster::new().cx.site;
-        let all = Vec::from_iter(site.inventory.hosts().iter().map(ToString::to_string));
+        let hosts = site.inventory.hosts();
+        let all: Vec<_> = hosts.iter().map(ToString::to_string).collect();
         assert_eq!(advise_limit(site, &all, &["node2"]), "--limit 'all:!node2'");
         assert_eq!(advise_limit(site, &all[..2], &["node2"]), "--limit node1");
     }

@@ -1,5 +1,5 @@
-//! Task files of the operator that run on each node before and after it is worked on: to tell a load balancer, to look at an
-//! application, to install what the system has new.
+//! Hooks: the operator's task files that run on each node before and after it is changed. They can
+//! notify a load balancer, check an application or install system updates.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, RunContext, StepFailure, tagged_playbook};
@@ -12,13 +12,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The files; absolute, because a run may be resumed elsewhere.
+/// The task files of `--before-node` and `--after-node`. The paths are absolute, because a run may
+/// be resumed from another directory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HookFiles {
     pub before: Option<PathBuf>,
     pub after: Option<PathBuf>,
-    /// Only the tasks that are delegated to other hosts can run.
+    /// True if the machine is powered off, so only tasks that are delegated to other hosts can run.
     #[serde(skip)]
     pub machine_is_off: bool,
 }
@@ -46,22 +47,22 @@ impl HookFiles {
         }
     }
 
-    /// Find what is wrong with them while nothing has been changed yet.
+    /// Checks both files, so that a mistake in them shows before anything is changed.
     pub fn check(&self, cx: &RunContext, operation: &str, host: &str) -> Result<(), StepFailure> {
-        let of = HookVariables {
+        let variables = HookVariables {
             operation,
             host,
             step: "",
         };
         for moment in [HookMoment::Before, HookMoment::After] {
-            if let Some(request) = self.request(moment, cx, of)? {
+            if let Some(request) = self.request(moment, cx, variables)? {
                 tagged_playbook::check(&request)?;
             }
         }
         Ok(())
     }
 
-    /// Run the file of this moment on the node, if there is one. When a task fails, so does the step.
+    /// Runs the file of `moment` on the node, if there is one. Fails if one of its tasks fails.
     pub async fn run(
         &self,
         moment: HookMoment,
@@ -71,6 +72,7 @@ impl HookFiles {
         let Some(request) = self.request(moment, cx, of)? else {
             return Ok(());
         };
+
         let what = format!("--{}-node", moment.word());
         let unreached = if self.machine_is_off {
             tagged_playbook::UnreachedDelegate::Fails
@@ -89,11 +91,13 @@ impl HookFiles {
         let Some(file) = self.file(moment) else {
             return Ok(None);
         };
+
         let playbook = play_of(file, moment, self.machine_is_off, &cx.run).map_err(|error| {
             StepFailure::new(format!(
                 "the playbook for the hook can't be written: {error}"
             ))
         })?;
+
         let variables = tagged_playbook::vars([
             ("kopsrun_operation", json!(of.operation)),
             ("kopsrun_node", json!(of.host)),
@@ -105,7 +109,7 @@ impl HookFiles {
     }
 }
 
-/// A hook as a step of an operation: it runs once in each run.
+/// A hook as a step of an operation. It runs once in each run.
 struct HookStep {
     hooks: HookFiles,
     moment: HookMoment,
@@ -114,16 +118,19 @@ struct HookStep {
     host: String,
 }
 
-/// The step for this moment, where the person named a file for it. [`HookFiles::check`] comes first.
+/// Returns the step that runs the hook of `moment`, or an empty part if the operator gave no file
+/// for it. Call [`HookFiles::check`] first.
 pub(crate) fn plan_part(
     hooks: &HookFiles,
     moment: HookMoment,
     cx: &RunContext,
-    (operation, host): (&'static str, &str),
+    operation: &'static str,
+    host: &str,
 ) -> PlanPart {
     if hooks.file(moment).is_none() {
         return PlanPart::default();
     }
+
     let hook = HookStep {
         hooks: hooks.clone(),
         moment,
@@ -131,6 +138,7 @@ pub(crate) fn plan_part(
         operation,
         host: host.to_owned(),
     };
+
     let word = moment.word();
     let step = StepDefinition::once(hook.hook_variables().step, HookStep::run_tasks)
         .title(format!("Run the --{word}-node tasks on {host}"))
@@ -151,8 +159,8 @@ impl HookStep {
     }
 
     async fn run_tasks(&self) -> Result<String, StepFailure> {
-        let of = self.hook_variables();
-        self.hooks.run(self.moment, &self.cx, of).await?;
+        let variables = self.hook_variables();
+        self.hooks.run(self.moment, &self.cx, variables).await?;
         Ok("tasks completed".to_owned())
     }
 }
@@ -166,7 +174,8 @@ impl HookMoment {
     }
 }
 
-/// A play that imports the file, as the operator would write one: who becomes root says so himself.
+/// Writes a play that imports `file` into the run record, and returns its path. The play does not
+/// set `become`: tasks that need root set it themselves.
 fn play_of(
     file: &Path,
     moment: HookMoment,
@@ -181,11 +190,13 @@ fn play_of(
         "tasks": [{ "import_tasks": file }],
     }]);
     if is_off {
-        (play[0]["gather_facts"], play[0]["ignore_unreachable"]) = (json!(false), json!(true));
+        play[0]["gather_facts"] = json!(false);
+        play[0]["ignore_unreachable"] = json!(true);
     }
+
     let text = play.to_string();
-    // Written once: nodes that are worked on together read it at the same time.
-    if !fs::read(&path).is_ok_and(|there| there == text.as_bytes()) {
+    // Write it only once: nodes that are changed in parallel read it at the same time.
+    if !fs::read(&path).is_ok_and(|existing| existing == text.as_bytes()) {
         run.write_file(&name, text.as_bytes())?;
     }
     Ok(path)

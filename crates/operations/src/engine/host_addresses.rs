@@ -1,4 +1,5 @@
-//! The addresses of a host, and which of them counts for which purpose. The orders of precedence are kubespray's.
+//! The addresses of a host, and which of them is used for which purpose. The orders of precedence
+//! are those of kubespray.
 
 use crate::engine::StepFailure;
 use crate::engine::variables::{self, Variable};
@@ -10,7 +11,8 @@ use std::net::IpAddr;
 pub struct HostAddresses {
     /// The name in the inventory.
     pub(crate) host: String,
-    /// The variable `ip`. Where the inventory has none, the address that was read from the cluster (`facts::addresses`).
+    /// The variable `ip`. If the inventory has no cluster address, the address that was read from
+    /// the cluster (see `facts::addresses`).
     pub(crate) ip: Option<String>,
     pub(crate) access_ip: Option<String>,
     pub(crate) ip6: Option<String>,
@@ -19,11 +21,12 @@ pub struct HostAddresses {
     pub(crate) etcd_address: Option<String>,
     pub(crate) etcd_access_address: Option<String>,
     pub(crate) etcd_member_name: Option<String>,
-    /// The address of its Node, if `ip` was read from the cluster. A new machine may have another one by now.
+    /// The address in the host's Node object, if `ip` was read from the cluster. A new machine may
+    /// have another address by now.
     pub(crate) of_node: Option<String>,
 }
 
-/// What the cluster says about a host whose address is not in the inventory.
+/// The addresses that were read from the cluster for a host that has none in the inventory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct ObservedAddress {
     pub(crate) current: Option<IpAddr>,
@@ -59,13 +62,13 @@ impl HostAddresses {
         })
     }
 
-    /// Returns whether there is an address for the cluster, not only one for SSH.
+    /// Returns true if the host has an address for cluster traffic, not only one for SSH.
     pub(crate) fn has_cluster_address(&self) -> bool {
-        let mut own = list_set([&self.ip, &self.access_ip, &self.ip6, &self.access_ip6]);
-        own.next().is_some()
+        let mut addresses = list_set([&self.ip, &self.access_ip, &self.ip6, &self.access_ip6]);
+        addresses.next().is_some()
     }
 
-    /// The IP address of the host among its peers.
+    /// Returns the IP address of the host within the cluster, or `None` if it has only DNS names.
     pub fn in_cluster(&self) -> Option<String> {
         let all = [
             &self.ip,
@@ -78,39 +81,41 @@ impl HostAddresses {
         all.find(|text| is_ip(text)).map(str::to_owned)
     }
 
-    /// The address at which other nodes reach its ports. Never `ansible_host`, which may be a public address where only SSH is open.
+    /// Returns the address at which other nodes reach the host's ports. This is never
+    /// `ansible_host`, which may be a public address where only SSH is open.
     pub fn private(&self) -> Option<&str> {
         list_set([&self.ip, &self.access_ip]).next()
     }
 
-    /// The address or name to which SSH connects.
+    /// Returns the address or name to which SSH connects.
     pub(crate) fn for_ssh(&self) -> &str {
         self.ansible_host.as_deref().unwrap_or(&self.host)
     }
 
-    /// The address or name at which the controller reaches its ports.
+    /// Returns the address or name at which the controller reaches the host's ports.
     pub(crate) fn for_controller(&self) -> &str {
         let mut all = list_set([&self.ansible_host, &self.access_ip, &self.ip]);
         all.next().unwrap_or(&self.host)
     }
 
-    /// The IP addresses that its etcd member may have. That of SSH counts only without others: it may be a bastion's or a load balancer's.
+    /// Returns the IP addresses that the host's etcd member may have. The SSH address is used only
+    /// if there is no other, because it may belong to a bastion or a load balancer.
     pub(crate) fn for_etcd(&self) -> BTreeSet<String> {
-        let own = [
+        let candidates = [
             &self.etcd_access_address,
             &self.etcd_address,
             &self.access_ip,
             &self.ip,
         ];
-        let mut addresses: Vec<&str> = list_set(own).filter(|text| is_ip(text)).collect();
+        let mut addresses: Vec<&str> = list_set(candidates).filter(|text| is_ip(text)).collect();
         if addresses.is_empty() {
             addresses.extend(self.ansible_host.as_deref().filter(|text| is_ip(text)));
         }
         addresses.into_iter().map(str::to_owned).collect()
     }
 
-    /// One entry for each kind of address, the host's name last. Two hosts have the same kind at the same index, so a setting of one can be
-    /// rewritten for the other.
+    /// Returns one entry for each kind of address, with the host's name last. An index means the
+    /// same kind for every host, so a setting of one host can be rewritten for another.
     pub(crate) fn by_kind(&self) -> Vec<Option<&str>> {
         let all = [
             &self.access_ip,
@@ -123,16 +128,16 @@ impl HostAddresses {
         all.chain([Some(self.host.as_str())]).collect()
     }
 
-    /// [`Self::by_kind`], after the addresses that only etcd uses.
+    /// Returns the addresses that only etcd uses, followed by [`Self::by_kind`].
     pub(crate) fn by_kind_for_etcd(&self) -> Vec<Option<&str>> {
-        let own = [
+        let etcd_only = [
             self.etcd_access_address.as_deref(),
             self.etcd_address.as_deref(),
         ];
-        own.into_iter().chain(self.by_kind()).collect()
+        etcd_only.into_iter().chain(self.by_kind()).collect()
     }
 
-    /// All its addresses and names, but those that only etcd uses.
+    /// Returns all addresses and names of the host, except those that only etcd uses.
     pub(crate) fn all(&self) -> impl Iterator<Item = &str> {
         self.by_kind().into_iter().flatten()
     }

@@ -1,4 +1,4 @@
-//! The attempts to connect: which are under way, and which hosts have turned out to be down.
+//! Tracks connection attempts: those in progress, and the hosts that were found to be down.
 
 use kopsrun_connection::LinkError;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,15 +9,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The hosts that [`ClusterSite::host`](super::cluster_site::ClusterSite::host) is connecting to. Clones share them.
+/// The hosts that [`ClusterSite::host`](super::cluster_site::ClusterSite::host) is connecting to.
+/// Clones share the list.
 #[derive(Clone, Default)]
 pub struct PendingHosts(Arc<Mutex<Vec<PendingHost>>>);
 
-/// Its name, and when the attempt began.
+/// The name of a host, and the time at which the attempt began.
 type PendingHost = (Weak<str>, Instant);
 
 impl PendingHosts {
-    /// The host is pending until the result is dropped, so also an attempt that is given up ends.
+    /// Marks a host as pending until the returned value is dropped. This also covers an attempt
+    /// that is cancelled.
     pub(super) fn add(&self, name: &str) -> Arc<str> {
         let name = Arc::from(name);
         let mut all = lock(&self.0);
@@ -28,15 +30,17 @@ impl PendingHosts {
         name
     }
 
-    /// A line about those that are pending for at least this long. None: there are none.
+    /// Returns a progress line about the hosts that have been pending for at least `least`, or
+    /// `None` if there are none.
     pub fn describe(&self, least: Duration) -> Option<String> {
-        /// More names than these are counted.
+        /// With more hosts than this, the line gives their number instead of their names.
         const NAMED: usize = 4;
+
         let all = lock(&self.0);
         let slow = all.iter().filter(|(_, since)| since.elapsed() >= least);
-        let names = Vec::from_iter(BTreeSet::from_iter(
-            slow.filter_map(|(name, _)| name.upgrade()),
-        ));
+        let names: BTreeSet<_> = slow.filter_map(|(name, _)| name.upgrade()).collect();
+        let names: Vec<_> = names.into_iter().collect();
+
         match names.len() {
             0 => None,
             1..=NAMED => Some(format!("waiting for SSH on {}…", names.join(", "))),
@@ -45,14 +49,16 @@ impl PendingHosts {
     }
 }
 
-/// Hosts that are down, so that each costs one timeout however often it is asked for. Clones share them.
+/// The hosts that are down, so that each costs only one timeout however often it is needed. Clones
+/// share the list.
 ///
-/// Empty except while a report, a backup or a plan is made: a step must see a host that has come back.
+/// It is empty except while a report, a backup or a plan is made, because a step must notice a host
+/// that has come back.
 #[derive(Clone, Default)]
 pub struct DownHosts(Arc<Mutex<Option<BTreeMap<String, LinkError>>>>);
 
 impl DownHosts {
-    /// Hosts are noted from now until [`Self::forget`].
+    /// Starts recording hosts that are down, until [`Self::forget`] is called.
     pub(super) fn remember(&self) {
         lock(&self.0).get_or_insert_default();
     }
@@ -65,10 +71,15 @@ impl DownHosts {
         lock(&self.0).as_ref()?.get(host).cloned()
     }
 
-    /// Other failures are quick, and an answer of the operator may end them, as with an unknown host key.
+    /// Records `host` if `error` means that it is down. Other failures are not recorded: they are
+    /// quick, and the operator may resolve them, for example by accepting an unknown host key.
     pub(super) fn note(&self, host: &str, error: &LinkError) {
-        if let Some(hosts) = lock(&self.0).as_mut().filter(|_| error.is_down()) {
-            (hosts.entry(host.to_owned())).or_insert_with(|| error.clone());
+        if let Some(hosts) = lock(&self.0).as_mut()
+            && error.is_down()
+        {
+            hosts
+                .entry(host.to_owned())
+                .or_insert_with(|| error.clone());
         }
     }
 }
@@ -79,13 +90,18 @@ mod tests {
 
     #[test]
     fn a_host_that_was_down_for_the_plan_is_tried_again_by_the_steps() {
-        let (host, address) = ("a".to_owned(), "10.0.0.1:22".to_owned());
-        let (down, error) = (DownHosts::default(), LinkError::Refused { host, address });
+        let error = LinkError::Refused {
+            host: "a".to_owned(),
+            address: "10.0.0.1:22".to_owned(),
+        };
+        let down = DownHosts::default();
+
         down.remember();
         down.note("a", &error);
         assert_eq!(down.find("a"), Some(error.clone()));
+
         down.forget();
-        // An attempt of the plan may end late.
+        // An attempt that began during planning may end after it.
         down.note("a", &error);
         assert_eq!(down.find("a"), None);
     }

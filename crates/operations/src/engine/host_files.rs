@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::AsyncWrite;
 
-/// The files at and below these paths of a host, as a tar in memory.
+/// Returns the files at and below `paths` on a host, as a tar archive in memory.
 pub(crate) async fn fetch(
     remote: &RemoteHost,
     paths: &[&str],
@@ -31,7 +31,7 @@ pub(crate) async fn fetch(
     }
 }
 
-/// The same, by their paths.
+/// Returns the files at and below `paths` on a host, keyed by path.
 pub(crate) async fn files(
     remote: &RemoteHost,
     paths: &[&str],
@@ -39,7 +39,7 @@ pub(crate) async fn files(
     Ok(files_and_links(remote, paths).await?.0)
 }
 
-/// Also the links, each with its target.
+/// Like [`files`], but also returns the links, each with its target.
 pub(crate) async fn files_and_links(
     remote: &RemoteHost,
     paths: &[&str],
@@ -56,7 +56,8 @@ pub(crate) async fn files_and_links(
     ))
 }
 
-/// A host may send more than it was asked for, and files are passed on to other nodes.
+/// Returns only those files of `tar` that are at or below `paths`. A host may send more than was
+/// requested, and the files are passed on to other nodes.
 pub(crate) fn requested_files(
     tar: &[u8],
     paths: &[&str],
@@ -70,7 +71,8 @@ pub(crate) fn requested_files(
     Ok(files)
 }
 
-/// Certificates and settings of a node are some megabytes. More than this isn't taken into memory, whatever a host sends.
+/// The most bytes that are accepted from a host into memory. The certificates and settings of a
+/// node are only a few megabytes.
 const MOST: usize = 256 << 20;
 
 struct LimitedBuffer<'a>(&'a mut Vec<u8>);
@@ -97,6 +99,7 @@ impl AsyncWrite for LimitedBuffer<'_> {
         Poll::Ready(Ok(()))
     }
 }
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -120,8 +123,10 @@ mod tests {
             header.set_cksum();
             tar.append(&header, io::empty()).expect("an entry");
         }
+
         let files = requested_files(&tar.into_inner().expect("a tar"), &["/etc/ssl"]);
-        assert_eq!(Vec::from_iter(files.expect("read").keys()), ["/etc/ssl/a"]);
+        let files = files.expect("read");
+        assert_eq!(files.keys().collect::<Vec<_>>(), ["/etc/ssl/a"]);
     }
 
     /// Proves docs/security.md: "A host's agent cannot exhaust the controller's memory".

@@ -1,4 +1,4 @@
-//! The one way from a host's name to its variables and addresses.
+//! The only access to the variables and addresses of a host.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::host_addresses::{HostAddresses, ObservedAddress};
@@ -8,7 +8,8 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// From a host's name and a variable's to its rendered value. An error: its template can't be rendered.
+/// Returns the rendered value of a variable, given the host's name and the variable's name. Fails
+/// if its template can't be rendered.
 pub type RenderVariable = dyn Fn(&str, &str) -> Result<Option<Json>, StepFailure> + Send + Sync;
 
 type AddressesByHost = BTreeMap<String, Result<HostAddresses, StepFailure>>;
@@ -17,7 +18,8 @@ type AddressesByHost = BTreeMap<String, Result<HostAddresses, StepFailure>>;
 #[derive(Clone)]
 pub struct HostVariables {
     render: Arc<RenderVariable>,
-    /// Each host is parsed once: to match hosts with nodes asks for them again and again.
+    /// The addresses in the inventory. They are cached, because matching hosts with nodes reads
+    /// them many times.
     declared: Arc<Mutex<AddressesByHost>>,
     observed: Arc<Mutex<BTreeMap<String, ObservedAddress>>>,
 }
@@ -35,7 +37,8 @@ impl HostVariables {
         }
     }
 
-    /// For another inventory of the same cluster.
+    /// Returns the variables for another inventory of the same cluster. The addresses that were
+    /// read from the cluster are kept.
     pub(super) fn with_source(&self, render: Arc<RenderVariable>) -> Self {
         Self {
             observed: Arc::clone(&self.observed),
@@ -48,27 +51,28 @@ impl ClusterSite {
     /// Returns a variable of a host, or `None` if it is unset.
     ///
     /// # Errors
-    /// Its template can't be rendered, or its value has another type.
+    /// Fails if the variable's template can't be rendered, or if its value has another type.
     pub fn variable<T: VariableType>(
         &self,
         host: &str,
         variable: Variable<T>,
     ) -> Result<Option<T>, StepFailure> {
-        let found = (self.variables.render)(host, variable.name())?;
-        variable.parse(found).map_err(|why| StepFailure {
+        let value = (self.variables.render)(host, variable.name())?;
+        variable.parse(value).map_err(|why| StepFailure {
             message: format!("{host}: {}", why.message),
             ..why
         })
     }
 
-    /// The directory of the inventory file that names the host. Empty for a host that is in no file.
+    /// Returns the directory of the inventory file that names the host, or an empty string if no
+    /// file does.
     pub(crate) fn inventory_dir(&self, host: &str) -> String {
-        // The inventory sets it itself, so it is no template that could fail.
+        // The inventory loader sets this variable, so it is not a template and cannot fail.
         let dir = self.variable(host, variables::INVENTORY_DIR);
         dir.unwrap_or_default().unwrap_or_default()
     }
 
-    /// Returns the addresses of a host as the inventory alone has them.
+    /// Returns the addresses of a host that the inventory declares.
     pub(crate) fn declared_addresses(&self, host: &str) -> Result<HostAddresses, StepFailure> {
         let mut declared = lock(&self.variables.declared);
         let entry = declared.entry(host.to_owned());
@@ -77,10 +81,12 @@ impl ClusterSite {
             .clone()
     }
 
-    /// Returns the addresses of a host: those of the inventory, and the one that was read from the cluster where the inventory has none.
+    /// Returns the addresses of a host: those in the inventory or, if it has no cluster address
+    /// there, also the one that was read from the cluster.
     ///
-    /// A host whose addresses can't be rendered has only its name here. Nothing is done to such a host: [`Self::host`] fails for it, and
-    /// [`Self::check_addresses`] refuses the whole inventory if it runs etcd or the control plane.
+    /// If the addresses can't be rendered, the result has only the host's name. Nothing is done to
+    /// such a host: [`Self::host`] fails for it, and [`Self::check_addresses`] refuses the whole
+    /// inventory if the host runs etcd or the control plane.
     pub fn addresses(&self, host: &str) -> HostAddresses {
         let mut addresses = self
             .declared_addresses(host)
@@ -97,14 +103,17 @@ impl ClusterSite {
         addresses
     }
 
+    /// Checks the addresses of the hosts that run etcd or the control plane.
+    ///
     /// # Errors
-    /// An address of a host that runs etcd or the control plane can't be rendered.
+    /// Fails if one of them can't be rendered.
     pub fn check_addresses(&self) -> Result<(), StepFailure> {
         let mut servers = groups::servers(self).into_iter();
         servers.try_for_each(|host| self.declared_addresses(&host).map(drop))
     }
 
-    /// What is unknown now stays as it was last seen: a replacement deletes the Node while its address is still needed.
+    /// Stores the addresses that were read from the cluster. A value that is unknown now keeps its
+    /// last known state, because a replacement deletes the Node while its address is still needed.
     pub(crate) fn record_address(&self, host: &str, new: ObservedAddress) {
         let mut observed = lock(&self.variables.observed);
         let known = observed.entry(host.to_owned()).or_default();

@@ -1,7 +1,9 @@
-//! What an earlier try set out to do, where the cluster can no longer tell: the labels of a deleted node, the id of a removed member.
+//! Intents: data that a later attempt needs and can no longer read from the cluster, such as the
+//! labels of a deleted node or the id of a removed member.
 //!
-//! A plan names its intents, and the driver writes them down before the first change. One about a node goes into etcd, so that a colleague can
-//! finish the work from another controller. The run record has them all: it counts where etcd can't be asked, or had no quorum then.
+//! A plan lists its intents, and the driver saves them before the first change. An intent about a
+//! node is also saved in etcd, so that a colleague can finish the work from another controller. The
+//! run record has all intents. It is used if etcd is unreachable, or had no quorum at that time.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationStop;
@@ -18,28 +20,32 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The commands whose runs finish each other's work, so steps below them look for their records.
+/// The commands whose runs finish each other's work. Their steps therefore search the run records
+/// of both.
 pub(crate) const ADD_NODE: &str = "add-node";
 pub(crate) const REPLACE_NODE: &str = "replace-node";
 pub(crate) const NODE_JOINS: [&str; 2] = [ADD_NODE, REPLACE_NODE];
 
-/// After this time, only the controller that has the run's record goes on with an intent in etcd: nobody else can dismiss that run.
+/// The time for which other controllers use an intent in etcd. After it, only the controller that
+/// has the run record does, because no other can dismiss that run.
 const SHARED_FOR: SignedDuration = SignedDuration::from_hours(7 * 24);
-/// A file of the run record, with a key in each line. It says that etcd has got the run's intents about nodes, and so knows whether they
-/// still count.
+
+/// A file of the run record, with one etcd key per line. If it exists, the run's intents about
+/// nodes were saved in etcd, so etcd decides whether they are still valid.
 const SHARED: &str = "intents-in-etcd";
 
-/// What a plan wants written down.
+/// An intent that the driver saves for a plan.
 #[derive(Clone)]
 pub(crate) struct PlanIntent {
-    /// Its name in the run record.
+    /// The name of the intent's file in the run record.
     pub(crate) file: &'static str,
-    /// None: it is about the whole cluster, and stays in the run record.
+    /// The node that the intent is about. With `None` it is about the whole cluster, and is saved
+    /// only in the run record.
     pub(crate) node: Option<String>,
     pub(crate) content: Json,
 }
 
-/// The value of an intent's key.
+/// The value of an intent's key in etcd.
 #[derive(Serialize, Deserialize)]
 struct SharedIntent<T> {
     holder: LockHolder,
@@ -47,7 +53,7 @@ struct SharedIntent<T> {
     intent: T,
 }
 
-/// The etcd that keeps the intents, and the keys (or their prefixes) that go when this run is done.
+/// The etcd that keeps the intents, and the keys (or prefixes) to delete when this run is done.
 #[derive(Default)]
 pub(super) struct IntentStore {
     pub(super) etcd: Option<Arc<EtcdCluster>>,
@@ -58,16 +64,18 @@ fn intent_key(file: &str, node: &str) -> String {
     format!("/kopsrun/intents/{node}/{file}")
 }
 
-/// Returns the keys of etcd, or their prefixes, by which other controllers would finish the work of the run with this directory.
+/// Returns the etcd keys (or prefixes) from which other controllers would finish the work of the
+/// run in `run_directory`.
 pub fn list_shared_intents(run_directory: &Path) -> Vec<String> {
     let keys = std::fs::read_to_string(run_directory.join(SHARED)).unwrap_or_default();
     keys.lines().map(str::to_owned).collect()
 }
 
-/// The file of that run, if it has one.
+/// Reads the intent `file` from the record of a run. Returns `None` if the run has no such file.
 ///
 /// # Errors
-/// The file is there and can't be read. To go on without it would be to do something else than was agreed to.
+/// Fails if the file exists but can't be read. Continuing without it would differ from the plan
+/// that the operator approved.
 pub(crate) fn read_intent<T: DeserializeOwned>(
     site: &ClusterSite,
     run_id: &str,
@@ -87,10 +95,11 @@ pub(crate) fn read_intent<T: DeserializeOwned>(
 }
 
 impl RunContext {
-    /// The runs of these commands on this cluster that began at `since` or later, the newest first. This run is among them.
+    /// Returns the runs of `commands` on this cluster that began at `since` or later, newest first.
+    /// The current run is included.
     ///
     /// # Errors
-    /// The run records can't be listed.
+    /// Fails if the run records can't be listed.
     pub(crate) fn list_tries(
         &self,
         commands: &[&str],
@@ -103,10 +112,12 @@ impl RunContext {
         Ok(runs)
     }
 
-    /// The newest intent that `is_meant`, with its run, unless that is done: what a finished run intended is no longer anybody's plan.
+    /// Returns the newest intent for which `is_meant` is true, with its run. Returns `None` if
+    /// there is none, or if that run's work is finished, which makes its intents obsolete.
     ///
     /// # Errors
-    /// The records can't be listed, or the intent of a newer run that isn't done can't be read.
+    /// Fails if the records can't be listed, or if the intent of a newer, unfinished run can't be
+    /// read.
     pub(crate) fn find_intent<T: DeserializeOwned>(
         &self,
         commands: &[&str],
@@ -120,7 +131,7 @@ impl RunContext {
                     return Ok((!is_over).then_some((run, intent)));
                 }
                 Ok(_) => {}
-                // It may have finished the work of all runs before it.
+                // That finished run may have completed the work of all runs before it.
                 Err(_) if is_over => break,
                 Err(unread) => return Err(unread),
             }
@@ -128,17 +139,21 @@ impl RunContext {
         Ok(None)
     }
 
-    /// The same for an intent about a node, whichever controller has written it. `node_of` says which node an intent is about.
+    /// Like [`Self::find_intent`], but for an intent about `node`, which any controller may have
+    /// written. `node_of` returns the node that an intent is about.
     ///
     /// # Errors
-    /// As [`Self::find_intent`], or etcd doesn't answer, or this run is resumed after another one has overtaken it.
+    /// Fails if [`Self::find_intent`] does, if etcd does not answer, or if this run is resumed
+    /// after another one has overtaken it.
     pub(crate) async fn find_node_intent<T: DeserializeOwned>(
         &self,
-        (file, node): (&str, &str),
+        file: &str,
+        node: &str,
         node_of: impl Fn(&T) -> &str,
     ) -> Result<Option<T>, StepFailure> {
         let mut store = self.intents.lock().await;
         let key = intent_key(file, node);
+
         if let Some(etcd) = &store.etcd
             && let Some(value) = etcd.get(&key).await?
         {
@@ -148,8 +163,9 @@ impl RunContext {
                 ))
                 .hint("to plan from the cluster as it is now, delete that key with etcdctl")
             })?;
+
             let is_new = store.keys.insert(key);
-            let counts = match kopsrun_journal::summary(&self.site.runs, &shared.holder.run) {
+            let is_valid = match kopsrun_journal::summary(&self.site.runs, &shared.holder.run) {
                 Some(run) => !overtaken::is_over(&self.site, &run),
                 None if Timestamp::now().duration_since(shared.written) > SHARED_FOR => false,
                 None => {
@@ -162,16 +178,19 @@ impl RunContext {
                     true
                 }
             };
-            if counts && node_of(&shared.intent) == node {
+
+            if is_valid && node_of(&shared.intent) == node {
                 return Ok(Some(shared.intent));
             }
         }
+
         let Some((run, intent)) =
             self.find_intent(&NODE_JOINS, file, |intent| node_of(intent) == node)?
         else {
             return Ok(None);
         };
-        // etcd had it and has it no more: somebody has finished the work.
+
+        // If the intent was saved in etcd and is gone now, another run has finished the work.
         let is_over =
             store.etcd.is_some() && self.site.runs.entry(&run.meta.id).join(SHARED).exists();
         if is_over && run.meta.id == self.run.id() {
@@ -181,13 +200,15 @@ impl RunContext {
         Ok((!is_over).then_some(intent))
     }
 
-    /// When this run is done, nothing that an earlier one intended for the node counts any more.
+    /// Marks all intents about `node` for deletion from etcd when this run is done.
     pub(crate) async fn supersede_intents(&self, node: &str) {
         self.intents.lock().await.keys.insert(intent_key("", node));
     }
 
+    /// Saves the intents in the run record, and those about a node also in etcd.
+    ///
     /// # Errors
-    /// The record or etcd can't be written. Nothing was changed then.
+    /// Fails if the record or etcd can't be written. Nothing has been changed at that point.
     pub(crate) async fn write_intents(&self, intents: &[PlanIntent]) -> Result<(), OperationStop> {
         let mut store = self.intents.lock().await;
         for intent in intents {
@@ -201,25 +222,30 @@ impl RunContext {
                 etcd.put(&key, json!(shared).to_string().as_bytes())
                     .await
                     .map_err(StepFailure::from)?;
+
                 store.keys.insert(key);
                 let keys: Vec<&str> = store.keys.iter().map(String::as_str).collect();
                 self.run.write_file(SHARED, keys.join("\n").as_bytes())?;
             }
-            // After the key: a file without its key would look like work that somebody has finished.
+
+            // Write the file after the key: a file without its key would look like finished work.
             self.run
                 .write_file(intent.file, format!("{:#}", intent.content).as_bytes())?;
         }
         Ok(())
     }
 
-    /// When the work is done. `reconnect` is for the case that the members which this run knew are gone by now.
+    /// Deletes this run's intents from etcd when its work is done. `reconnect` is used if that
+    /// fails, because the members that this run knew may be gone by now.
     pub(crate) async fn delete_intents(
         &self,
         reconnect: impl AsyncFn() -> Result<EtcdCluster, StepFailure>,
     ) {
         let store = std::mem::take(&mut *self.intents.lock().await);
-        // Killed before its last line, this run is not one that others have overtaken.
+        // Remove this file first. Otherwise, if the run is killed before it ends, the missing keys
+        // would look as if another run had overtaken it.
         std::fs::remove_file(self.run.dir().join(SHARED)).ok();
+
         for key in &store.keys {
             if let Some(etcd) = &store.etcd
                 && etcd.delete_prefix(key).await.is_err()

@@ -1,6 +1,7 @@
-//! The two locks of an operation: files on the controller, which the kernel frees with the process, and a leased key in the cluster.
+//! The two locks of an operation: lock files on the controller, which the kernel releases when the
+//! process ends, and a leased key in etcd.
 //!
-//! A run with `--plan` changes nothing, so it takes neither and waits for nobody.
+//! A run with `--plan` changes nothing, so it takes neither lock and never waits for one.
 
 use crate::engine::report::OperationStop;
 use crate::engine::run_identity::RunIdentity;
@@ -10,14 +11,17 @@ use kopsrun_journal::{EventSink, FileLock, LockError, LockHolder, is_dead};
 use std::sync::Arc;
 
 impl RunContext {
-    /// The locks of the inventory, and of each machine, to which another inventory may lead.
+    /// Takes the lock files of the inventory and of each machine. Machines are locked too, because
+    /// another inventory may name the same ones.
     pub(crate) fn lock_controller(&self) -> Result<Vec<FileLock>, OperationStop> {
         if self.mode.plan_only {
             return Ok(Vec::new());
         }
+
         let holder = LockHolder::from_run(self.run.meta());
         let locks = RunIdentity::from_record(self.run.dir()).lock(&self.site, &holder);
         let locks = locks.map_err(describe_lock_error)?;
+
         if let Some(dead) = locks.iter().find_map(|lock| lock.left_by.as_ref()) {
             let text = format!("took over a stale lock: {dead} ended without releasing it");
             self.warn(None, text);
@@ -25,7 +29,7 @@ impl RunContext {
         Ok(locks)
     }
 
-    /// Takes the lock in this etcd. The driver releases it. Returns what its key holds meanwhile.
+    /// Takes the cluster lock in `etcd`, and returns the value of its key. The driver releases it.
     pub(crate) async fn lock_etcd(&self, etcd: &Arc<EtcdCluster>) -> Result<String, OperationStop> {
         let value = serde_json::to_string(&LockHolder::from_run(self.run.meta()));
         let value = value.unwrap_or_default();
@@ -33,7 +37,9 @@ impl RunContext {
         if self.mode.plan_only {
             return Ok(value);
         }
-        // Left behind by this run before it was resumed, or by another that was recorded here and whose process is gone.
+
+        // A lock is stale if this run left it before it was resumed, or if its holder was recorded
+        // on this controller and that process is gone.
         let is_stale = |held: &str| {
             serde_json::from_str::<LockHolder>(held).is_ok_and(|holder| {
                 holder.run == self.run.id() || is_dead(&self.site.runs, &holder.run)
@@ -52,7 +58,8 @@ impl RunContext {
         }
     }
 
-    /// Before anything that can't be taken back: nobody else works on this cluster.
+    /// Verifies that this run still holds the cluster lock, and takes it again if it was lost. Call
+    /// this before anything that can't be undone.
     pub(crate) async fn verify_cluster_lock(&self) -> Result<(), StepFailure> {
         match self.lease.lock().await.as_mut() {
             Some(lease) => lease.reacquire_if_lost().await.map_err(|error| {

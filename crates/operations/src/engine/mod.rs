@@ -1,7 +1,8 @@
 //! Runs the steps of an operation so that it can be killed at any moment and repeated.
 //!
-//! What is true of the live cluster decides, never what was recorded: a step whose goal is reached is skipped, one that
-//! was half-way is run again. The record is for people, and for undoing what a process before this one did.
+//! The state of the live cluster decides, never the run record: a step whose goal is reached is
+//! skipped, and a half-finished step is run again. The record serves people, and the undoing of
+//! what an earlier process did.
 
 pub mod cluster_site;
 pub(crate) mod fan_out;
@@ -44,16 +45,17 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-/// How often it is looked once more whether a step has reached its goal, and how long after each other.
+/// The number of times that a step's check is repeated until it confirms the goal.
 pub(crate) const LOOKS: u32 = 30;
+/// The pause between those checks.
 pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 
-/// Why a step can't go on, for the person who has to.
+/// The reason why a step can't continue, with advice for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct StepFailure {
     pub message: String,
-    /// What to do about it, a sentence or a command each.
+    /// Advice for the operator. Each entry is one sentence or one command.
     pub hints: Vec<String>,
 }
 
@@ -78,7 +80,7 @@ impl StepFailure {
         self
     }
 
-    /// The message and its hints, for a place that has only one line.
+    /// Returns the message and its hints as a single line.
     pub fn to_line(&self) -> String {
         let hints = self.hints.iter().map(|hint| format!("; {hint}"));
         self.message.clone() + &hints.collect::<String>()
@@ -106,7 +108,7 @@ impl From<kopsrun_cluster::EtcdError> for StepFailure {
             kopsrun_cluster::EtcdError::Denied(_) => failure.hint(
                 "as etcd's root, for each member's client certificate: etcdctl user add CN --no-password && etcdctl user grant-role CN root",
             ),
-            // Under this alarm not even the lock can be taken.
+            // Under the NOSPACE alarm, even taking the cluster lock fails.
             _ if failure.message.contains("database space exceeded") => {
                 failure.hint("clear the NOSPACE alarm first: kopsrun recover")
             }
@@ -115,13 +117,13 @@ impl From<kopsrun_cluster::EtcdError> for StepFailure {
     }
 }
 
-/// What a step finds when it looks.
+/// The result of a step's check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StepCheck {
-    /// Its goal is reached; the sentence says how that shows.
+    /// The goal is reached. The text describes the evidence.
     Done(String),
     Needed,
-    /// It must not run.
+    /// The step must not run.
     Blocked(StepFailure),
 }
 
@@ -137,25 +139,27 @@ impl StepCheck {
 
 /// One step of an operation. `check`, `run` and `undo` may be called any number of times, by several processes.
 pub trait OperationStep: Send + Sync {
-    /// Short and stable, for the record: `remove-member`.
+    /// Returns a short, stable id for the run record, such as `remove-member`.
     fn id(&self) -> &str;
 
     fn title(&self) -> String;
 
-    /// What it does, for the plan.
+    /// Returns the description of the step that the plan shows.
     fn sentence(&self) -> String;
 
-    /// Once it has run there is only forward.
+    /// Returns true if the step cannot be undone once it has run.
     fn point_of_no_return(&self) -> bool {
         false
     }
 
     fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>>;
 
-    /// Reach the goal. Its success is believed only when `check` confirms it. Its failure always counts: it may test more than `check` does.
+    /// Makes the change. A success counts only when `check` confirms it. A failure always counts,
+    /// because `run` may test more than `check` does.
     fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>>;
 
-    /// Take back what `run` did, or find that there is nothing. None: it leaves nothing behind that matters.
+    /// Undoes what `run` did, if it did anything. Returns `None` if the step leaves nothing behind
+    /// that needs undoing.
     fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
         None
     }
@@ -164,7 +168,7 @@ pub trait OperationStep: Send + Sync {
 /// A step that a plan holds.
 pub type SharedStep = Arc<dyn OperationStep>;
 
-/// A step as the plan shows it.
+/// Returns the entry with which the plan shows `step`.
 pub fn planned_step(step: &dyn OperationStep, done: bool) -> PlannedStep {
     PlannedStep {
         id: step.id().to_owned(),
@@ -176,11 +180,11 @@ pub fn planned_step(step: &dyn OperationStep, done: bool) -> PlannedStep {
     }
 }
 
-/// How a sequence of steps ended.
+/// The outcome of a sequence of steps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StepsEnd {
     pub end: RunEnd,
-    /// The step that failed, and why.
+    /// The id of the step that failed, and the reason.
     pub failure: Option<(String, StepFailure)>,
 }
 
@@ -198,7 +202,7 @@ impl StepsEnd {
 /// Runs the steps in order. On failure, or when `stop` is cancelled, what was done since the last point of no return is
 /// undone in reverse.
 ///
-/// An error is one of the record: what can't be recorded isn't done.
+/// Returns an error only if the run record can't be written. What can't be recorded is not done.
 pub async fn run(
     steps: &[SharedStep],
     sink: &dyn EventSink,
@@ -233,9 +237,11 @@ async fn run_recorded(
         step: id.clone(),
         title: step.title(),
     })?;
+
     let span = tracing::debug_span!("step", id);
     let result = run_step(step, sink).instrument(span).await;
     let duration = begin.elapsed().as_secs_f64();
+
     match result {
         Ok((outcome, message)) => sink
             .emit_synced(RunEvent::StepSucceeded {
@@ -266,9 +272,12 @@ async fn run_step(
         StepCheck::Blocked(why) => return Err(why),
         StepCheck::Needed => {}
     }
+
     step.run().await?;
     let mut now = step.check().await;
-    // What was done may show a moment later: another server is asked that is behind, or one is about to start.
+
+    // The result may appear a moment later: the check may reach another server that lags behind, or
+    // one that is still starting.
     let mut wait = WaitControl { sink, stop: None }.begin("the result to show");
     for _ in 0..LOOKS {
         if !matches!(now, Ok(StepCheck::Needed) | Err(_)) {
@@ -277,6 +286,7 @@ async fn run_step(
         wait.pause(PAUSE, "").await?;
         now = step.check().await;
     }
+
     match now? {
         StepCheck::Done(how) => Ok((StepOutcome::Done, how)),
         StepCheck::Blocked(failure) => Err(failure),
@@ -287,8 +297,8 @@ async fn run_step(
     }
 }
 
-/// Undo `started` in reverse down to the last point of no return that was really passed. What failed first is why it ended;
-/// what then couldn't be undone is reported with it.
+/// Undoes `started` in reverse order, down to the last point of no return that was really passed.
+/// The first failure stays the reason for the end. A failed undo is added to its hints.
 async fn unwind(
     started: &[SharedStep],
     failed: &dyn OperationStep,
@@ -303,13 +313,14 @@ async fn unwind(
             break;
         }
         if let Err(why) = undo(step.as_ref(), sink).await? {
-            let what = format!("'{}' can't be undone: {}", step.title(), why.message);
-            failure.hints.push(what);
+            let hint = format!("'{}' can't be undone: {}", step.title(), why.message);
+            failure.hints.push(hint);
             failure.hints.extend(why.hints);
             end = RunEnd::Stuck;
             break;
         }
     }
+
     Ok(StepsEnd {
         end,
         failure: Some((failed.id().to_owned(), failure)),
@@ -323,11 +334,13 @@ async fn undo(
     let Some(undoing) = step.undo() else {
         return Ok(Ok(()));
     };
+
     let id = step.id().to_owned();
     sink.emit_synced(RunEvent::UndoStarted {
         step: id.clone(),
         title: step.title(),
     })?;
+
     match undoing.instrument(tracing::debug_span!("undo", id)).await {
         Ok(message) => sink
             .emit_synced(RunEvent::UndoFinished {

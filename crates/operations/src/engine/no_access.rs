@@ -1,4 +1,5 @@
-//! The refusal when no host gives access to etcd or Kubernetes: each cause once, with its advice.
+//! Builds the failure for the case that no host gives access to etcd or Kubernetes. It lists each
+//! cause once, with its advice.
 
 use super::StepFailure;
 use kopsrun_cluster::common_cause::{describe_causes, merge_hints};
@@ -12,7 +13,7 @@ impl AsRef<str> for StepFailure {
 }
 
 impl StepFailure {
-    /// Adds why these hosts can't be used, and what to do about it.
+    /// Adds hints that explain why `hosts` can't be used, and what to do about it.
     #[must_use]
     pub(crate) fn with_causes(mut self, hosts: &[(String, Self)]) -> Self {
         self.hints.extend(describe_causes(hosts));
@@ -21,7 +22,8 @@ impl StepFailure {
         self
     }
 
-    /// A file of a host can't be read. Names the host once, and keeps the advice of a connection failure.
+    /// Converts an error from reading a file of `host`. The message names the host once, and the
+    /// advice of a connection failure is kept.
     pub(crate) fn from_host_io(host: &str, error: std::io::Error) -> Self {
         let mut failure = Self::from(RemoteHostError::from(error));
         let name = format!("{host}: ");
@@ -31,7 +33,8 @@ impl StepFailure {
         failure
     }
 
-    /// `unreachable`: hosts that the etcd client never got, because SSH failed.
+    /// Converts an error of the etcd client. `unreachable` are the hosts that the client never got,
+    /// because SSH to them failed.
     pub(crate) fn from_etcd(error: EtcdError, unreachable: &[(String, Self)]) -> Self {
         match error {
             EtcdError::NoWayIn { closed } => Self::no_access("etcd", unreachable, closed),
@@ -39,7 +42,7 @@ impl StepFailure {
         }
     }
 
-    /// The same for the Kubernetes client.
+    /// Like [`Self::from_etcd`], but for an error of the Kubernetes client.
     pub(crate) fn from_kube(error: KubeError, unreachable: &[(String, Self)]) -> Self {
         match error {
             KubeError::NoWayIn { closed } => {
@@ -49,7 +52,8 @@ impl StepFailure {
         }
     }
 
-    /// The causes belong to the message: some callers pass on nothing else.
+    /// Returns the failure that no host reaches `service`. The causes are part of the message,
+    /// because some callers drop the hints.
     pub(crate) fn no_access(
         service: &str,
         unreachable: &[(String, Self)],
@@ -57,6 +61,7 @@ impl StepFailure {
     ) -> Self {
         let mut hosts = unreachable.to_vec();
         hosts.extend(closed.into_iter().map(|(host, why)| (host, why.into())));
+
         let mut message = format!("can't reach {service} through any host");
         if !hosts.is_empty() {
             message = format!("{message}: {}", describe_causes(&hosts).join("; "));

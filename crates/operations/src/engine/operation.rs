@@ -1,40 +1,46 @@
-//! What the driver asks of an operation.
+//! The interface between the driver and an operation.
 
 use super::report::{OperationReport, OperationStop};
 use super::{OperationPlan, RunContext, StepsEnd};
 use kopsrun_journal::FileLock;
 
-/// Implemented by an operation's options: what the operator asked for. CONTRIBUTING.md walks through a small one.
+/// An operation, implemented by the type that holds its options. CONTRIBUTING.md walks through a
+/// small one.
 ///
-/// To resume is to do the same again: `observe` reads the live cluster, and steps that are done are skipped.
+/// Resuming repeats the whole operation: `observe` reads the live cluster, and steps that are done
+/// are skipped.
 pub(crate) trait Operation {
-    /// What was observed, with the connections that the steps will use.
+    /// The result of `observe`, including the connections that the steps will use.
     type Facts;
 
-    /// False where the options only mean something at the moment at which they are typed.
+    /// False if the options are only meaningful at the moment when the command is typed.
     const CAN_RESUME: bool = true;
 
-    /// False where it only talks to etcd. Otherwise its plan names the operator's step files, and how each node reaches the API server.
+    /// False if the operation only talks to etcd. If true, its plan names the operator's step
+    /// files, and how each node reaches the API server.
     const CHANGES_HOSTS: bool = true;
 
-    /// False where Kubernetes is down when it begins, or where child runs do the work. Otherwise the driver compares machines with their
-    /// nodes before the plan, and the cluster afterwards with what it was (`steps::outcome`).
+    /// False if Kubernetes is down when the operation begins, or if child runs do the work. If
+    /// true, the driver compares the machines with their nodes before the plan, and compares the
+    /// cluster afterwards with its earlier state (see `steps::outcome`).
     const WATCHES_KUBERNETES: bool = true;
 
-    /// True where it must not work on a machine that has taken the address of a dead node, and isn't that node yet.
+    /// Returns true if the operation must not work on a machine that has taken the address of a
+    /// dead node, but has not become that node yet.
     fn refuses_new_machines(&self, _: &RunContext) -> bool {
         false
     }
 
-    /// The hosts that it may change. None: any of the inventory.
+    /// Returns the hosts that the operation may change, or `None` for any host of the inventory.
     fn list_hosts(&self) -> Option<Vec<String>> {
         None
     }
 
-    /// The name of its runs: the command as it is typed.
+    /// Returns the command as it is typed, which is also the name of the operation's runs.
     fn command(&self) -> &'static str;
 
-    /// The locks on the controller. `observe` takes the one in the cluster, as soon as it has reached etcd.
+    /// Takes the locks on the controller. `observe` takes the cluster lock, as soon as it has
+    /// reached etcd.
     fn lock_controller(&self, cx: &RunContext) -> Result<Vec<FileLock>, OperationStop> {
         cx.lock_controller()
     }
@@ -42,18 +48,19 @@ pub(crate) trait Operation {
     /// Reads the cluster and the hosts, and changes neither.
     ///
     /// # Errors
-    /// A precondition doesn't hold, or there is nothing to do.
+    /// Stops the operation if a precondition is not met, or if there is nothing to do.
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop>;
 
-    /// Makes the steps and puts them in their order. It can't reach a host, so a test can draw it from facts that it makes up.
+    /// Builds the steps in their order. It cannot reach a host, so a test can call it with made-up
+    /// facts.
     fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop>;
 
-    /// How a run with `--plan` ends when the plan has steps.
+    /// Returns the report of a run with `--plan` whose plan has steps.
     fn report_plan(&self) -> OperationReport {
         OperationReport::done("plan only; nothing was changed")
     }
 
-    /// The last lines of the run. They claim only what a step has checked.
+    /// Returns the last lines of the run. They must claim only what a step has checked.
     async fn report(
         &self,
         cx: &RunContext,

@@ -1,4 +1,5 @@
-//! The live cluster wins over any record: a run whose work another has finished is closed, and what it intended counts no more.
+//! Closes overtaken runs: those whose work another run has finished. Their intents are then
+//! obsolete, because the live cluster has priority over any run record.
 
 use super::cluster_site::ClusterSite;
 use super::intents::NODE_JOINS;
@@ -8,24 +9,29 @@ use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent, RunMeta, RunStat
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeSet;
 
-/// A file of the run record, with the id of the run that has done all its steps. That may be the run itself.
+/// A file of the run record. It holds the id of the run that completed the work, which may be the
+/// same run.
 const CLOSED: &str = "closed-by";
 const NODE_CHANGES: [&str; 3] = [NODE_JOINS[0], NODE_JOINS[1], "remove-node"];
-/// To resume one of these after another run has finished its work would begin a new rotation.
+/// Resuming one of these commands after another run has finished its work would begin a new
+/// rotation.
 const ROTATIONS: [&str; 2] = ["certs rotate", "secrets rotate"];
 
-/// Nobody has to finish its work any more.
+/// Returns true if `run` is done or closed, so that none of its work is left to finish.
 pub(crate) fn is_over(site: &ClusterSite, run: &RunSummary) -> bool {
     run.state == RunState::Ended(RunEnd::Done)
         || site.runs.entry(&run.meta.id).join(CLOSED).exists()
 }
 
+/// Refuses to resume a closed run.
+///
 /// # Errors
-/// This run is resumed, and is closed.
+/// Fails if `run` is closed.
 pub(crate) fn refuse_closed(run: &RecordedRun) -> Result<(), StepFailure> {
     let Ok(by) = std::fs::read_to_string(run.dir().join(CLOSED)) else {
         return Ok(());
     };
+
     let why = if by == run.id() {
         "this run has done all its steps: there is nothing to resume".to_owned()
     } else if is_rotation(run.meta()) {
@@ -37,6 +43,7 @@ pub(crate) fn refuse_closed(run: &RecordedRun) -> Result<(), StepFailure> {
     Err(StepFailure::new(why).hint("see how the cluster is now: kopsrun status"))
 }
 
+/// Returns the node names in the given options of a run. Each option is a name or a list of names.
 fn list_nodes<'a>(meta: &'a RunMeta, options: &[&str]) -> BTreeSet<&'a str> {
     let values = options.iter().map(|name| &meta.options[name]);
     let values = values.flat_map(|value| {
@@ -51,10 +58,11 @@ fn is_rotation(meta: &RunMeta) -> bool {
     ROTATIONS.contains(&meta.command.as_str())
 }
 
-/// `later` has added, replaced or removed all nodes that `earlier` was about, or has finished its rotation.
+/// Returns true if `later` has added, replaced or removed all nodes that `earlier` was about, or
+/// has finished its rotation.
 fn has_overtaken(later: &RunMeta, earlier: &RunMeta) -> bool {
     if is_rotation(later) {
-        // A child is resumed with its parent, which decides anew whether a rotation is needed.
+        // A child run is resumed with its parent, which decides again whether to rotate.
         let is_same_kind = later.command == earlier.command && earlier.parent.is_none();
         let has_ended_rotation =
             later.options["goal"] == "commit" || later.options["goal"] == "back";
@@ -62,27 +70,32 @@ fn has_overtaken(later: &RunMeta, earlier: &RunMeta) -> bool {
             && (later.options["restart_pods"] == true || earlier.options["restart_pods"] != true);
         return is_same_kind && (has_ended_rotation || has_done_as_much);
     }
+
     let nodes = list_nodes(earlier, &["node", "nodes"]);
     !nodes.is_empty() && nodes.is_subset(&list_nodes(later, &["node", "nodes", "with"]))
 }
 
-/// When this run has done all its steps, and is about to end with `end`.
+/// Closes the earlier runs that this run has overtaken. Call it when this run has done all its
+/// steps and is about to end with `end`.
 ///
 /// # Errors
-/// This run's record can't be written.
+/// Fails if this run's record can't be written.
 pub(crate) fn close_earlier_runs(cx: &RunContext, end: RunEnd) -> std::io::Result<()> {
-    let own = cx.run.meta();
-    let commands: &[&str] = if is_rotation(own) {
+    let meta = cx.run.meta();
+    let commands: &[&str] = if is_rotation(meta) {
         &ROTATIONS
-    } else if NODE_CHANGES.contains(&own.command.as_str()) {
+    } else if NODE_CHANGES.contains(&meta.command.as_str()) {
         &NODE_CHANGES
     } else {
         return Ok(());
     };
-    // A rotation that leaves the cluster worse stays open: its next try compares with what this one saw before.
-    if end != RunEnd::Done && !is_rotation(own) {
-        cx.run.write_file(CLOSED, own.id.as_bytes())?;
+
+    // A rotation that leaves the cluster in a worse state stays open: its next attempt compares the
+    // cluster with the state from before this one.
+    if end != RunEnd::Done && !is_rotation(meta) {
+        cx.run.write_file(CLOSED, meta.id.as_bytes())?;
     }
+
     for run in cx
         .list_tries(commands, Timestamp::UNIX_EPOCH)
         .unwrap_or_default()
@@ -90,7 +103,7 @@ pub(crate) fn close_earlier_runs(cx: &RunContext, end: RunEnd) -> std::io::Resul
         let is_open =
             run.state != RunState::Running && !run.meta.only_plans() && !is_over(&cx.site, &run);
         if is_open
-            && has_overtaken(own, &run.meta)
+            && has_overtaken(meta, &run.meta)
             && let Err(why) = close_run(cx, &run)
         {
             cx.warn(
@@ -103,20 +116,21 @@ pub(crate) fn close_earlier_runs(cx: &RunContext, end: RunEnd) -> std::io::Resul
 }
 
 fn close_run(cx: &RunContext, run: &RunSummary) -> std::io::Result<()> {
-    let own = cx.run.meta();
-    std::fs::write(cx.site.runs.entry(&run.meta.id).join(CLOSED), &own.id)?;
+    let current = cx.run.meta();
+    std::fs::write(cx.site.runs.entry(&run.meta.id).join(CLOSED), &current.id)?;
     if !run.is_unfinished() {
         return Ok(());
     }
-    let reopened = RecordedRun::reopen(&cx.site.runs, &run.meta.id, &own.user, None);
+
+    let reopened = RecordedRun::reopen(&cx.site.runs, &run.meta.id, &current.user, None);
     let (record, _) = reopened.map_err(std::io::Error::other)?;
     record.emit_synced(RunEvent::RunFinished {
         end: RunEnd::Failed,
         exit_code: 2,
         message: Some(format!(
             "overtaken by the run {}: kopsrun {}",
-            own.id,
-            own.short_line()
+            current.id,
+            current.short_line()
         )),
         next: Vec::new(),
     })
@@ -133,10 +147,9 @@ mod tests {
             options,
             ..RunMeta::new("test", &[], Vec::new())
         };
-        let (replace, add_both) = (
-            meta(json!({ "node": "a", "with": "b" })),
-            meta(json!({ "nodes": ["a", "b"] })),
-        );
+        let replace = meta(json!({ "node": "a", "with": "b" }));
+        let add_both = meta(json!({ "nodes": ["a", "b"] }));
+
         assert!(has_overtaken(&meta(json!({ "nodes": ["a"] })), &replace));
         assert!(
             !has_overtaken(&meta(json!({ "nodes": ["b"] })), &replace),

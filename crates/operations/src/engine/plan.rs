@@ -1,13 +1,15 @@
-//! What an operation is going to do: notes for the operator, and steps in their order.
+//! The plan of an operation: notes for the operator, and steps in their order.
 
 use super::intents::PlanIntent;
 use super::{SharedStep, planned_step, step};
 use kopsrun_journal::PlannedStep;
 
-/// A whole plan, as the driver shows and runs it. Where it has no step, nobody is asked, and the operation's report follows at once.
+/// A whole plan, as the driver shows and runs it. If it has no steps, the operator is not asked,
+/// and the operation's report follows at once.
 #[derive(Default)]
 pub(crate) struct OperationPlan {
-    /// An imperative. With a question mark it is the question. Empty: there is nothing to show.
+    /// An imperative sentence. With a question mark added, it is the confirmation question. Empty
+    /// if there is nothing to show.
     pub(crate) title: String,
     pub(crate) part: PlanPart,
 }
@@ -22,17 +24,19 @@ impl OperationPlan {
 /// Steps that belong together.
 #[derive(Default, Clone)]
 pub(crate) struct PlanPart {
-    /// Sentences for the person who decides.
+    /// Sentences for the operator who approves the plan.
     pub(crate) notes: Vec<String>,
-    /// As the plan shows them. With `--plan` there may be some that have no entry in `steps`, because their host is not connected.
+    /// The steps as the plan shows them. With `--plan`, some may have no entry in `steps`, because
+    /// their host is not connected.
     pub(crate) planned: Vec<PlannedStep>,
     pub(crate) steps: Vec<SharedStep>,
-    /// They are written down before the first change.
+    /// The intents, which are saved before the first change.
     pub(crate) intents: Vec<PlanIntent>,
     pub(crate) effects: PlanEffects,
 }
 
-/// How the cluster differs on purpose when the steps are done. The driver takes everything else that got worse for a failure.
+/// The intended differences in the cluster after the steps. The driver treats anything else that
+/// got worse as a failure.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct PlanEffects {
     /// Nodes that must be gone.
@@ -43,9 +47,9 @@ pub(crate) struct PlanEffects {
     pub(crate) new_planes: Vec<String>,
     /// Workloads whose downtime the operator has agreed to.
     pub(crate) stranded_workloads: Vec<String>,
-    /// Hints for the last lines.
+    /// Hints for the final report.
     pub(crate) left_to_do: Vec<String>,
-    /// Kubernetes was down when the plan was made. Only the driver sets it.
+    /// True if Kubernetes was down when the plan was made. Only the driver sets it.
     pub(crate) is_unwatched: bool,
 }
 
@@ -69,13 +73,14 @@ impl PlanPart {
         Self::new(Vec::new(), steps.into_iter().collect())
     }
 
-    /// These parts, one after the other.
+    /// Joins `parts` in their order.
     pub(crate) fn concat<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let parts = parts.into_iter().cloned();
         parts.fold(Self::default(), Self::followed_by)
     }
 
-    /// With what a later run can't read from the cluster (`engine::intents`). `node`: the one that it is about, if any.
+    /// Adds an intent: data that a later run can't read from the cluster (see `engine::intents`).
+    /// `node` is the node that it is about, if any.
     pub(crate) fn with_intent(
         mut self,
         file: &'static str,
@@ -97,29 +102,32 @@ impl PlanPart {
         })
     }
 
-    /// One more step at its end, if there is one.
+    /// Appends `step`, if there is one.
     pub(crate) fn ends_with(self, step: Option<SharedStep>) -> Self {
         self.followed_by(Self::from_steps(step))
     }
 
-    /// For steps on which a point of no return rests that an earlier run has passed: when one fails now, none is undone.
+    /// Makes each step a point of no return, so that none is undone after a failure. Use it if an
+    /// earlier run has passed a point of no return that depends on these steps.
     pub(crate) fn without_undo(mut self) -> Self {
         self.steps = self.steps.into_iter().map(step::make_final).collect();
         self
     }
 
-    /// This part, and then the other.
+    /// Appends `other` to this part.
     pub(crate) fn followed_by(mut self, other: Self) -> Self {
         self.notes.extend(other.notes);
         self.planned.extend(other.planned);
         self.steps.extend(other.steps);
         self.intents.extend(other.intents);
-        let (own, more) = (&mut self.effects, other.effects);
-        own.removed_nodes.extend(more.removed_nodes);
-        own.retired_hosts.extend(more.retired_hosts);
-        own.new_planes.extend(more.new_planes);
-        own.stranded_workloads.extend(more.stranded_workloads);
-        own.left_to_do.extend(more.left_to_do);
+
+        let effects = &mut self.effects;
+        let more = other.effects;
+        effects.removed_nodes.extend(more.removed_nodes);
+        effects.retired_hosts.extend(more.retired_hosts);
+        effects.new_planes.extend(more.new_planes);
+        effects.stranded_workloads.extend(more.stranded_workloads);
+        effects.left_to_do.extend(more.left_to_do);
         self
     }
 }

@@ -1,4 +1,5 @@
-//! Which step files a run uses. They are laid out beside its record, so the record shows what ran.
+//! Selects the step files of a run. They are written beside the run record, so that the record
+//! shows what ran.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -8,7 +9,8 @@ use kopsrun_journal::{RecordedRun, RunMeta};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-/// Where the operator's step files come from. Clones share what was read, so a run and its child runs use the files of the plan.
+/// The source of the operator's step files. Clones share what was read, so a run and its child runs
+/// use the same files as the plan.
 #[derive(Clone)]
 pub struct StepFiles {
     source: StepSource,
@@ -23,7 +25,7 @@ enum StepSource {
 }
 
 impl StepFiles {
-    /// `typed` is `--steps`, as an absolute path. Without it the inventory decides.
+    /// `typed` is the value of `--steps`, as an absolute path. With `None`, the inventory decides.
     pub fn new(typed: Option<PathBuf>) -> Self {
         Self {
             source: typed.map_or(StepSource::Inventory, StepSource::Directory),
@@ -31,7 +33,8 @@ impl StepFiles {
         }
     }
 
-    /// Those that a run began with, whatever the inventory says by now. Fails if `--steps` names others, or if the directory is gone.
+    /// Returns the step files that a run began with, whatever the inventory says now. Fails if
+    /// `--steps` names others, or if the directory is gone.
     pub fn for_resume(&self, meta: &RunMeta) -> Result<Self, StepFailure> {
         if let StepSource::Directory(typed) = &self.source
             && meta.steps.as_ref().map(|dir| dir.canonicalize().ok())
@@ -48,6 +51,7 @@ impl StepFiles {
                     meta.id
                 )));
         }
+
         let directory = meta
             .steps
             .as_deref()
@@ -60,7 +64,8 @@ impl StepFiles {
     }
 }
 
-/// The directory of the operator's step files, if there is one. Fails if it is missing, or if hosts name different ones.
+/// Returns the directory of the operator's step files, or `None` if only the built-in ones are
+/// used. Fails if it is missing, or if hosts name different directories.
 pub fn find_directory(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
     match &site.steps.source {
         StepSource::Inventory => read_variable(site),
@@ -69,13 +74,14 @@ pub fn find_directory(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure
     }
 }
 
-/// All hosts are asked, so that the variable may stand in any group.
+/// Reads the directory from the variables of all hosts, so that it may be set in any group.
 fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
     let mut first: Option<(String, PathBuf)> = None;
     for host in site.inventory.hosts() {
         let Some(value) = site.variable(&host, KOPSRUN_STEPS)? else {
             continue;
         };
+
         let path = value.as_str().filter(|path| !path.is_empty());
         let path = path.ok_or_else(|| {
             StepFailure::new(format!(
@@ -84,6 +90,7 @@ fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
         })?;
         let dir = step_directory::open(&site.resolve_path(&host, path))
             .map_err(|why| why.hint(format!("the inventory variable {KOPSRUN_STEPS} names it")))?;
+
         let (other, used) = first.get_or_insert_with(|| (host.to_string(), dir.clone()));
         if *used != dir {
             return Err(StepFailure::new(format!(
@@ -95,7 +102,8 @@ fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
     Ok(first.map(|(_, dir)| dir))
 }
 
-/// Read and checked at the first call. Later edits don't reach a run that has shown its plan.
+/// Returns the operator's step files. They are read and checked at the first call, so later edits
+/// do not affect a run that has shown its plan.
 fn load_own_files<'a>(
     site: &'a ClusterSite,
     run: &RecordedRun,
@@ -111,7 +119,7 @@ fn layout_root(run: &RecordedRun) -> PathBuf {
     run.dir().join("steps")
 }
 
-/// What a plan says of the operator's step files. Fails if one of them is broken.
+/// Returns the plan's notes about the operator's step files. Fails if one of them is broken.
 pub(crate) fn plan_notes(
     site: &ClusterSite,
     run: &RecordedRun,
@@ -119,7 +127,8 @@ pub(crate) fn plan_notes(
     Ok(load_own_files(site, run)?.notes.clone())
 }
 
-/// The operator has edited this playbook, such as `add-node.yml`. Fails if one of his step files is broken.
+/// Returns true if the operator has edited `playbook`, such as `add-node.yml`. Fails if one of the
+/// operator's step files is broken.
 pub(crate) fn is_edited(
     site: &ClusterSite,
     run: &RecordedRun,
@@ -128,14 +137,15 @@ pub(crate) fn is_edited(
     Ok(load_own_files(site, run)?.is_edited(&format!("playbooks/{playbook}")))
 }
 
-/// A step file and where its roles are.
+/// A step file, and the directories of its roles.
 pub(crate) struct StepFile {
     pub(crate) playbook: PathBuf,
     pub(crate) roles: Vec<PathBuf>,
 }
 
 impl StepFile {
-    /// An absolute `name` is a provisioner of the operator's. It has its roles beside it, and may use those in `root` too.
+    /// Returns the step file `name` below `root`. An absolute `name` is the operator's own
+    /// provisioner, which uses the roles beside it first, and then those in `root`.
     pub(crate) fn in_directory(root: &Path, name: &str) -> Self {
         let mut roles = vec![root.join("roles")];
         if Path::new(name).is_absolute() {
@@ -149,6 +159,7 @@ impl StepFile {
     }
 }
 
+/// Writes the step files beside the run record, and returns the one called `name`.
 pub(crate) fn locate(
     site: &ClusterSite,
     run: &RecordedRun,

@@ -1,16 +1,16 @@
-//! How an operation ended, for the record and for the operator.
+//! The outcome of an operation, for the run record and for the operator.
 
 use crate::engine::{RunContext, StepFailure, StepsEnd};
 use kopsrun_journal::RunEnd;
 
-/// How it ended; everything is in the record too.
+/// The outcome of an operation. All of it is also in the run record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OperationReport {
     pub end: RunEnd,
     /// 0 done, 2 undone or failed, 3 stuck, 5 refused, 6 locked, 99 interrupted.
     pub exit_code: u8,
     pub message: Option<String>,
-    /// What can follow: a sentence or a command each.
+    /// Suggested next actions. Each entry is one sentence or one command.
     pub next: Vec<String>,
 }
 
@@ -19,7 +19,7 @@ impl OperationReport {
         Self::with_end(RunEnd::Done, 0, StepFailure::new(message))
     }
 
-    /// The goal is not reached, and there is nothing to undo or to resume.
+    /// Reports that the goal is not reached, and that there is nothing to undo or to resume.
     pub(crate) fn failed(why: StepFailure) -> Self {
         Self::with_end(RunEnd::Failed, 2, why)
     }
@@ -49,7 +49,7 @@ impl OperationReport {
         self
     }
 
-    /// As the failure of the step that this operation was.
+    /// Converts the report to a failure, for an operation that ran as a step of another one.
     pub(crate) fn to_failure(&self) -> StepFailure {
         StepFailure {
             message: self.message.clone().unwrap_or_default(),
@@ -58,7 +58,7 @@ impl OperationReport {
     }
 }
 
-/// Why an operation ends before its steps do.
+/// The reason why an operation ends early.
 pub enum OperationStop {
     Refused(StepFailure),
     Locked(StepFailure),
@@ -69,8 +69,10 @@ pub enum OperationStop {
 }
 
 impl OperationStop {
+    /// Converts the stop to the report of the run.
+    ///
     /// # Errors
-    /// The record can't be written, so the end can't be either.
+    /// Fails for [`Self::Record`]: if the record can't be written, the report can't be either.
     pub(crate) fn into_report(self) -> std::io::Result<OperationReport> {
         match self {
             Self::Refused(why) => Ok(OperationReport::with_end(RunEnd::Refused, 5, why)),
@@ -118,7 +120,8 @@ impl From<std::io::Error> for OperationStop {
 }
 
 impl StepsEnd {
-    /// For an operation that undoes nothing, and is typed again instead of resumed.
+    /// Like [`Self::into_report`], but for an operation that undoes nothing, and that is run again
+    /// instead of resumed.
     pub(crate) fn into_report_without_resume(self, done: OperationReport) -> OperationReport {
         match self.failure {
             None => done,
@@ -131,7 +134,8 @@ impl StepsEnd {
         }
     }
 
-    /// `done` where all steps are. Otherwise the failure, and how to go on. `undone` says what is true when everything was taken back.
+    /// Returns `done` if all steps succeeded. Otherwise returns the failure, with hints on how to
+    /// continue. `undone` describes the state after everything was rolled back.
     pub(crate) fn into_report(
         self,
         cx: &RunContext,
@@ -141,6 +145,7 @@ impl StepsEnd {
         let Some((step, mut why)) = self.failure else {
             return done;
         };
+
         why.message = format!("{step}: {}", why.message);
         let resume = format!("kopsrun resume {}", cx.run.id());
         let (exit_code, why) = match self.end {

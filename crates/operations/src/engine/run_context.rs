@@ -1,4 +1,4 @@
-//! What every part of a running operation has at hand.
+//! The context that all parts of a running operation share.
 
 use super::StepFailure;
 use super::cluster_site::ClusterSite;
@@ -33,7 +33,7 @@ pub struct RunContext {
     pub(crate) stop: CancellationToken,
     pub(super) lease: Arc<Mutex<Option<ClusterLock>>>,
     pub(super) intents: Arc<Mutex<IntentStore>>,
-    /// Its events are dropped.
+    /// True if the context was made by [`Self::for_preview`]. Its events are then dropped.
     is_preview: bool,
 }
 
@@ -51,8 +51,10 @@ impl RunContext {
                 record.emit(change_event(host, task));
             }
         }));
-        // A daemon makes several runs of one site.
+
+        // A daemon uses one site for several runs, which must not share the hosts that were down.
         site.down = Default::default();
+
         Self {
             site,
             run,
@@ -64,7 +66,7 @@ impl RunContext {
         }
     }
 
-    /// The same run on another view of the cluster, such as its etcd for events.
+    /// Returns the same run with another view of the cluster, such as its etcd for events.
     pub(crate) fn with_site(&self, site: ClusterSite) -> Self {
         Self {
             site,
@@ -72,10 +74,12 @@ impl RunContext {
         }
     }
 
-    /// For the plan of another operation, which this one only wants to know.
+    /// Returns a context for computing the plan of another operation, without running or recording
+    /// it.
     pub(crate) fn for_preview(&self) -> Self {
         let mut cx = self.clone();
-        (cx.mode.plan_only, cx.is_preview) = (true, true);
+        cx.mode.plan_only = true;
+        cx.is_preview = true;
         cx.intents = Arc::default();
         cx
     }
@@ -91,28 +95,31 @@ impl RunContext {
         }
     }
 
-    /// For places where nothing is half changed.
+    /// Checks for a stop request. Call it only where nothing is half changed.
     ///
     /// # Errors
-    /// The operator has stopped the run.
+    /// Fails if the operator has stopped the run.
     pub(crate) fn check_cancelled(&self) -> Result<(), StepFailure> {
         self.wait().check_cancelled()
     }
 
-    /// [`ClusterSite::read_until_stopped`] for a run.
+    /// Awaits `work` with [`ClusterSite::read_until_stopped`].
     ///
     /// # Errors
-    /// `work` fails, or the operator stops the run.
+    /// Fails if `work` does, or if the operator stops the run.
     pub(crate) async fn read_before_steps<T>(
         &self,
         work: impl Future<Output = Result<T, OperationStop>>,
     ) -> Result<T, OperationStop> {
         let ended = self.site.read_until_stopped(self, &self.stop, work).await;
-        let stopped = || OperationReport::from_interruption(StepFailure::stopped_by_operator());
-        (ended.filter(|_| !self.stop.is_cancelled())).unwrap_or_else(|| Err(stopped().into()))
+        match ended {
+            Some(result) if !self.stop.is_cancelled() => result,
+            _ => Err(OperationReport::from_interruption(StepFailure::stopped_by_operator()).into()),
+        }
     }
 
-    /// `file`: a name in `playbooks/`, or the path of the operator's own playbook.
+    /// Prepares a run of a step file. `file` is a name in `playbooks/`, or the path of the
+    /// operator's own playbook.
     pub(crate) fn step_file<'a>(&'a self, file: &'a str) -> StepFileRun<'a> {
         StepFileRun { cx: self, file }
     }

@@ -1,6 +1,7 @@
-//! Which cluster a run worked on, read from its hosts. Locks and interrupted runs follow it, whatever the inventory is called.
+//! The identity of the cluster that a run works on, read from its hosts. Locks and interrupted runs
+//! are matched by it, whatever the inventory is called.
 //!
-//! It needs neither a quorum nor an API server, and stays the same over a restore.
+//! Reading it needs neither a quorum nor an API server, and a restore does not change it.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -19,21 +20,23 @@ use std::time::Duration;
 
 const FILE: &str = "cluster.json";
 const MACHINE_ID: &str = "/etc/machine-id";
-/// How long the other hosts are waited for once one has answered.
+/// The time to wait for each further host after one has answered.
 const STRAGGLERS: Duration = Duration::from_millis(500);
 
-/// Empty: unknown, as for new machines and for records of older versions. Then the inventory's path counts.
+/// The identity of a cluster. It is empty if unknown, as for new machines and for records of older
+/// versions. The inventory's path then identifies the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RunIdentity {
     /// Hashes of the CAs' public keys, also of those before a rotation.
     authorities: BTreeSet<String>,
-    /// A hash of machine id and CA for each host. Clones share machine ids, and a restored copy shares the CA, but neither both.
+    /// One hash of machine id and CA for each host. Cloned machines share the machine id, and a
+    /// restored copy of the cluster shares the CA, but neither shares both.
     pub(crate) machines: BTreeSet<String>,
 }
 
 impl RunIdentity {
-    /// From the etcd and control-plane hosts that answer.
+    /// Reads the identity from the etcd and control-plane hosts that answer.
     pub(crate) async fn read_from_hosts(site: &ClusterSite) -> Self {
         let questions: Vec<_> = groups::servers(site)
             .into_iter()
@@ -43,7 +46,8 @@ impl RunIdentity {
         answers.into_iter().fold(Self::default(), Self::merge)
     }
 
-    /// The lock files of the inventory, and of each machine, to which another inventory may lead.
+    /// Takes the lock files of the inventory and of each machine. Machines are locked too, because
+    /// another inventory may name the same ones.
     pub(crate) fn lock(
         &self,
         site: &ClusterSite,
@@ -55,7 +59,7 @@ impl RunIdentity {
             .collect()
     }
 
-    /// What either of them knows.
+    /// Returns the union of both identities.
     pub(crate) fn merge(mut self, other: Self) -> Self {
         self.authorities.extend(other.authorities);
         self.machines.extend(other.machines);
@@ -64,17 +68,21 @@ impl RunIdentity {
 
     async fn read_from_host(site: ClusterSite, host: String) -> Option<Self> {
         let remote = site.host(&host).await.ok()?;
-        let histories = Vec::from_iter(AUTHORITIES.iter().map(|path| history_path(path)));
+        let histories: Vec<_> = AUTHORITIES.iter().map(|path| history_path(path)).collect();
         let mut paths = [AUTHORITIES, &[MACHINE_ID]].concat();
         paths.extend(histories.iter().map(String::as_str));
         let files = host_files::files(&remote, &paths).await.ok()?;
+
         let histories = histories.iter().filter_map(|path| files.get(path));
-        let history = Vec::from_iter(histories.flat_map(|file| parse_history(file.bytes.expose())));
+        let history: Vec<_> = histories
+            .flat_map(|file| parse_history(file.bytes.expose()))
+            .collect();
         let keys: Vec<String> = AUTHORITIES
             .iter()
             .filter_map(|path| CertificateInfo::read(files.get(*path)?.bytes.expose()))
             .map(|certificate| certificate.spki_sha256)
             .collect();
+
         let id = files.get(MACHINE_ID)?.bytes.expose();
         let identify = |key: &String| {
             hex::encode(&Sha256::new().chain_update(key).chain_update(id).finalize()[..16])
@@ -96,27 +104,28 @@ impl RunIdentity {
         }
     }
 
-    /// What the run of this directory has noted.
+    /// Reads the identity from the run record in `dir`. Returns an empty one if that fails.
     pub(crate) fn from_record(dir: &Path) -> Self {
         let text = std::fs::read(dir.join(FILE)).unwrap_or_default();
         serde_json::from_slice(&text).unwrap_or_default()
     }
 
-    /// Both have CAs, and none in common.
+    /// Returns true if both identities have CAs, and none in common.
     pub(crate) fn is_other_cluster(&self, other: &Self) -> bool {
         !self.authorities.is_empty()
             && !other.authorities.is_empty()
             && self.authorities.is_disjoint(&other.authorities)
     }
 
-    /// `same_inventory` decides where the hosts don't.
+    /// Returns true if both identities have a machine in common. Otherwise `same_inventory` decides,
+    /// unless the CAs show that the clusters differ.
     pub(crate) fn is_same_cluster(&self, other: &Self, same_inventory: bool) -> bool {
         !self.machines.is_disjoint(&other.machines)
             || same_inventory && !self.is_other_cluster(other)
     }
 }
 
-/// The locks that operations hold on this controller, for a change that is no operation.
+/// Takes the locks that operations hold on the controller, for a change that is not an operation.
 pub(crate) async fn lock_machines(
     site: &ClusterSite,
     holder: &LockHolder,
@@ -124,10 +133,10 @@ pub(crate) async fn lock_machines(
     RunIdentity::read_from_hosts(site).await.lock(site, holder)
 }
 
-/// Notes in the run which cluster it works on.
+/// Saves the identity of the cluster in the run record.
 ///
 /// # Errors
-/// The run is resumed, and its inventory now leads to another cluster.
+/// Fails if the run is resumed, and its inventory now leads to another cluster.
 pub(crate) async fn record(site: &ClusterSite, run: &RecordedRun) -> Result<(), StepFailure> {
     let now = RunIdentity::read_from_hosts(site).await;
     let before = RunIdentity::from_record(run.dir());
@@ -138,12 +147,14 @@ pub(crate) async fn record(site: &ClusterSite, run: &RecordedRun) -> Result<(), 
         ))
         .hint("to do the same on this cluster, run the original command again"));
     }
+
     let now = now.merge(before);
     run.write_file(FILE, &serde_json::to_vec_pretty(&now).unwrap_or_default())
         .map_err(|error| StepFailure::new(format!("the run record can't be written: {error}")))
 }
 
-/// `other` is a run of one of these commands on the cluster of `this`: a run goes on with what its own cluster needs, and no other's.
+/// Returns true if `other` is a run of one of `commands` on the same cluster as `this`. A run must
+/// never continue work that belongs to another cluster.
 pub(crate) fn is_try(other: &RunMeta, commands: &[&str], this: &RecordedRun) -> bool {
     commands.contains(&other.command.as_str())
         && this.dir().parent().is_some_and(|runs| {
@@ -163,7 +174,7 @@ mod tests {
             authorities: [authority.to_owned()].into(),
             machines: machines
                 .iter()
-                .map(|one| format!("{authority}{one}"))
+                .map(|machine| format!("{authority}{machine}"))
                 .collect(),
         }
     }
@@ -171,7 +182,8 @@ mod tests {
     #[test]
     fn hosts_decide_and_the_inventory_only_where_they_cant() {
         let ours = identity("ca", &["1", "2", "3"]);
-        let (survivor, copy) = (identity("ca", &["3"]), identity("ca", &["7"]));
+        let survivor = identity("ca", &["3"]);
+        let copy = identity("ca", &["7"]);
         assert!(ours.is_same_cluster(&survivor, false));
         assert!(!ours.is_same_cluster(&copy, false));
         assert!(ours.is_same_cluster(&copy, true), "all machines are new");

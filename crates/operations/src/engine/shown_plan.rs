@@ -1,4 +1,5 @@
-//! A plan that one run has shown and another carries out, as on the page of `kopsrun serve`. The cluster may change in between.
+//! Verifies a plan that one run has shown and another carries out, as on the page of
+//! `kopsrun serve`. The cluster may change in between.
 
 use crate::engine::StepFailure;
 use kopsrun_journal::{PlannedStep, RunEvent};
@@ -13,7 +14,8 @@ pub(crate) fn require_same_steps(
     let (meta, records) = kopsrun_journal::open(runs, shown).map_err(|error| {
         StepFailure::new(format!("the plan that was shown can't be read: {error}"))
     })?;
-    // `last` would name this very run.
+
+    // Compare the id, because the alias `last` would resolve to the current run.
     let is_same = meta.id == shown && records.iter().any(|record| {
         matches!(&record.event, RunEvent::Plan { steps: then, .. } if open_steps(then) == open_steps(steps))
     });
@@ -27,7 +29,8 @@ pub(crate) fn require_same_steps(
     }
 }
 
-/// What is left to do. Sentences don't count: they have numbers that change all the time.
+/// Returns the id and title of each step that is not done. Sentences are left out, because they
+/// contain numbers that change all the time.
 fn open_steps(steps: &[PlannedStep]) -> Vec<(&str, &str)> {
     let open = steps.iter().filter(|step| !step.done);
     open.map(|step| (step.id.as_str(), step.title.as_str()))
@@ -61,6 +64,7 @@ mod tests {
             steps: vec![step("Drain node4", "3 pods")],
         };
         run.emit_synced(plan).expect("written");
+
         let allows = |steps: &[_]| require_same_steps(runs.path(), run.id(), steps).is_ok();
         let drain = step("Drain node4", "4 pods");
         assert!(allows(std::slice::from_ref(&drain)));

@@ -1,4 +1,4 @@
-//! A step, written down in one place: what it is called, and the functions that check, run and undo it.
+//! Defines a step in one place: its names, and the functions that check, run and undo it.
 
 use super::{OperationStep, SharedStep, StepCheck, StepFailure};
 use futures::future::LocalBoxFuture;
@@ -23,13 +23,14 @@ where
 type BoxedFunction<C, T> = Box<dyn for<'a> StepFunction<'a, C, T>>;
 
 enum StepWork<C> {
-    /// The live cluster shows whether it is done: `check`, then `run`.
+    /// The live cluster shows whether the step is done. Holds `check` and `run`.
     Checked(BoxedFunction<C, StepCheck>, BoxedFunction<C, ()>),
-    /// Nothing shows it: `run`, and its result once it has run in this process.
+    /// Nothing shows whether the step is done. Holds `run`, and its result once it has run in this
+    /// process.
     Once(BoxedFunction<C, String>, OnceLock<String>),
 }
 
-/// See [`OperationStep`] for what the functions promise.
+/// The definition of a step. See [`OperationStep`] for the contract of its functions.
 pub(crate) struct StepDefinition<C> {
     pub(crate) planned: PlannedStep,
     functions: StepWork<C>,
@@ -47,7 +48,8 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
         Self::with_work(id, StepWork::Checked(Box::new(check), Box::new(run)))
     }
 
-    /// A step that leaves no trace to check, so every run of the operation repeats it. `run` returns the result that is shown.
+    /// Defines a step that leaves no trace to check, so every run of the operation repeats it.
+    /// `run` returns the text that is shown as its result.
     pub(crate) fn once(id: &str, run: impl for<'a> StepFunction<'a, C, String> + 'static) -> Self {
         Self::with_work(id, StepWork::Once(Box::new(run), OnceLock::new()))
     }
@@ -75,7 +77,7 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
         self
     }
 
-    /// What it does, for the plan.
+    /// Sets the description of the step that the plan shows.
     pub(crate) fn sentence(mut self, sentence: impl Into<String>) -> Self {
         self.planned.sentence = sentence.into();
         self
@@ -86,13 +88,15 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
         self
     }
 
-    /// For one of many steps alike, of which those that are done stay so.
+    /// Undoes the step only if `is_half_way` returns true. Use it for a series of similar steps, in
+    /// which the finished ones must stay done.
     pub(crate) fn undo_only_if(mut self, is_half_way: fn(&C) -> bool) -> Self {
         self.has_undo = is_half_way;
         self
     }
 
-    /// An error of `run` doesn't count if `check` then says that the step is done. Only for a step whose `check` sees the whole result of `run`.
+    /// Ignores an error of `run` if `check` then reports the step as done. Use it only if `check`
+    /// sees the whole result of `run`.
     pub(crate) fn tolerate_lost_answer(mut self) -> Self {
         self.tolerates_lost_answer = true;
         self
@@ -103,7 +107,7 @@ impl<C: Send + Sync + 'static> StepDefinition<C> {
         self
     }
 
-    /// The step, ready for the engine.
+    /// Binds the definition to its context, which gives a step that the engine can run.
     pub(crate) fn bind_context(self, context: &Arc<C>) -> SharedStep {
         Arc::new(BoundStep(self, Arc::clone(context)))
     }
@@ -162,23 +166,24 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
     }
 
     fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
-        let undo = self
-            .0
-            .undo
-            .as_ref()
-            .filter(|_| (self.0.has_undo)(&self.1))?;
+        let undo = self.0.undo.as_ref()?;
+        if !(self.0.has_undo)(&self.1) {
+            return None;
+        }
         Some(undo.call(&self.1))
     }
 }
 
-/// The same step as a point of no return, without its undo.
+/// Returns the same step as a point of no return, without its undo.
 pub(super) fn make_final(step: SharedStep) -> SharedStep {
     async fn check(step: &SharedStep) -> Result<StepCheck, StepFailure> {
         step.check().await
     }
+
     async fn run(step: &SharedStep) -> Result<(), StepFailure> {
         step.run().await
     }
+
     StepDefinition::new(step.id(), check, run)
         .title(step.title())
         .sentence(step.sentence())

@@ -1,4 +1,5 @@
-//! A directory of step files that the operator edits: `kopsrun util eject` fills it, and his files replace the built-in ones one by one.
+//! A directory of step files that the operator edits. `kopsrun util eject` fills it, and each
+//! edited file replaces the built-in file of the same name.
 
 use crate::engine::playbook_path::StepFile;
 use crate::engine::{StepFailure, tagged_playbook};
@@ -37,7 +38,8 @@ static BUILT_IN: LazyLock<BTreeMap<String, &[u8]>> = LazyLock::new(|| {
     files
 });
 
-/// The checksum that each built-in file had when it was ejected, as `sha256sum` writes them. It tells an edit from an older version.
+/// The file with the checksum that each built-in file had when it was ejected, in the format of
+/// `sha256sum`. It distinguishes an edited file from one of an older version.
 const CHECKSUMS: &str = ".ejected.sha256";
 /// The mode of built-in files.
 const MODE: u32 = 0o644;
@@ -68,7 +70,7 @@ fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>, StepFailure> {
     }
 }
 
-/// Whole or not at all: half a file would count as an edit.
+/// Writes a file atomically, because a partial file would look like an edit.
 fn write_file(path: &Path, content: &[u8], mode: u32) -> io::Result<fs::File> {
     let folder = path.parent().unwrap_or(path);
     fs::create_dir_all(folder)?;
@@ -79,7 +81,7 @@ fn write_file(path: &Path, content: &[u8], mode: u32) -> io::Result<fs::File> {
     Ok(file.persist(path)?)
 }
 
-/// By file name.
+/// Returns the checksums of the ejected files, keyed by file name.
 fn read_checksums(dir: &Path) -> Result<BTreeMap<String, String>, StepFailure> {
     let path = dir.join(CHECKSUMS);
     let content = read_if_present(&path)?.unwrap_or_default();
@@ -93,7 +95,7 @@ fn read_checksums(dir: &Path) -> Result<BTreeMap<String, String>, StepFailure> {
     text.lines().map(parse).collect()
 }
 
-/// How a file of the directory relates to the built-in one of its name.
+/// The state of a file of the directory, compared with the built-in file of the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum StepFileState {
@@ -118,7 +120,8 @@ impl StepFileState {
     }
 }
 
-/// Writes the built-in files that are missing or outdated in `dir`, and leaves edited ones alone. Returns how it found each file.
+/// Writes the built-in files that are missing or outdated in `dir`, and leaves edited ones alone.
+/// Returns the state that each file had before.
 ///
 /// Fails if a file can't be read or written.
 pub fn eject(dir: &Path) -> Result<BTreeMap<&'static str, StepFileState>, StepFailure> {
@@ -127,6 +130,7 @@ pub fn eject(dir: &Path) -> Result<BTreeMap<&'static str, StepFileState>, StepFa
         let written = write_file(&path, content, MODE).and_then(|file| file.sync_all());
         written.map_err(|error| file_failure(&path, error))
     };
+
     let mut checksums = read_checksums(dir)?;
     let mut states = BTreeMap::new();
     for (name, built_in) in &*BUILT_IN {
@@ -140,6 +144,7 @@ pub fn eject(dir: &Path) -> Result<BTreeMap<&'static str, StepFileState>, StepFa
         }
         states.insert(name.as_str(), state);
     }
+
     let lines = checksums
         .iter()
         .map(|(name, sum)| format!("{sum}  {name}\n"));
@@ -147,7 +152,7 @@ pub fn eject(dir: &Path) -> Result<BTreeMap<&'static str, StepFileState>, StepFa
     Ok(states)
 }
 
-/// The absolute path of a step directory. Fails if `dir` is none.
+/// Returns the absolute path of a step directory. Fails if `dir` is not one.
 pub(crate) fn open(dir: &Path) -> Result<PathBuf, StepFailure> {
     let why = match fs::read_dir(dir) {
         Ok(_) if dir.join("playbooks").is_dir() || dir.join("roles").is_dir() => {
@@ -157,6 +162,7 @@ pub(crate) fn open(dir: &Path) -> Result<PathBuf, StepFailure> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => "does not exist".to_owned(),
         Err(error) => format!("can't be read: {error}"),
     };
+
     let dir = dir.display();
     Err(
         StepFailure::new(format!("the step directory {dir} {why}")).hint(format!(
@@ -165,7 +171,8 @@ pub(crate) fn open(dir: &Path) -> Result<PathBuf, StepFailure> {
     )
 }
 
-/// All files below `dir`, by their relative path. Hidden ones are those of Git and of editors.
+/// Returns the sorted relative paths of all files below `dir`. Hidden files are skipped, because
+/// they belong to Git or to editors.
 fn list_files(dir: &Path) -> Result<Vec<String>, StepFailure> {
     let entries = WalkDir::new(dir)
         .follow_links(true)
@@ -197,12 +204,14 @@ pub struct OwnStepFiles {
 }
 
 impl OwnStepFiles {
-    /// `name` is relative to the directory of step files.
+    /// Returns true if the operator has edited or added the file `name`, which is relative to the
+    /// step directory.
     pub(super) fn is_edited(&self, name: &str) -> bool {
         self.files.contains_key(name)
     }
 
-    /// Reads `dir`, and lays out the result in `root` to check it. Fails if a playbook couldn't run with these files.
+    /// Reads the operator's files from `dir`, and writes all step files to `root` to check them.
+    /// Fails if a playbook could not run with these files.
     pub fn load(dir: &Path, request: &PlaybookRequest, root: &Path) -> Result<Self, StepFailure> {
         let own = Self::read(dir)?;
         own.check(request, root).map_err(|why| {
@@ -226,7 +235,8 @@ impl OwnStepFiles {
     fn read(dir: &Path) -> Result<Self, StepFailure> {
         let checksums = read_checksums(dir)?;
         let mut own = Self::default();
-        let (mut outdated, mut warnings) = (0, Vec::new());
+        let mut outdated = 0;
+        let mut warnings = Vec::new();
         for name in list_files(dir)? {
             let path = path_in(dir, &name);
             if !name.starts_with("playbooks/") && !name.starts_with("roles/") {
@@ -238,13 +248,15 @@ impl OwnStepFiles {
                 }
                 continue;
             }
-            // Its copy would lose the mark, and would be trusted.
+
+            // A copy of the file would lose the mark of a fetched file, and would be trusted.
             if foreign::is_fetched(&path) {
                 return Err(file_failure(
                     &path,
                     "a file that was fetched from a host can't be a step file",
                 ));
             }
+
             let failed = |error| file_failure(&path, error);
             let content = fs::read(&path).map_err(failed)?;
             let compare =
@@ -260,11 +272,13 @@ impl OwnStepFiles {
                 )),
                 _ => {}
             }
+
             let mode = fs::metadata(&path).map_err(failed)?.permissions().mode() & 0o777;
             own.files.insert(name, OwnFile { content, mode });
         }
-        let (used, unused): (Vec<&str>, Vec<&str>) =
-            (own.files.keys().map(String::as_str)).partition(|name| own.is_used(name));
+
+        let names = own.files.keys().map(String::as_str);
+        let (used, unused): (Vec<&str>, Vec<&str>) = names.partition(|name| own.is_used(name));
         let shown = dir.display();
         let mut notes = vec![if used.is_empty() {
             format!("no step file in {shown} is edited, so the built-in ones are used")
@@ -284,21 +298,24 @@ impl OwnStepFiles {
         Ok(own)
     }
 
-    /// Judged by names: a file that only a template names counts as unused. So it is laid out all the same.
+    /// Returns true if the operator's file `name` seems to be used. This only compares names, and
+    /// misses a name that a template computes, so unused files are written out as well.
     fn is_used(&self, name: &str) -> bool {
         let is_named = |word: &str| {
             let mut others = self.files.iter().filter(|(other, _)| *other != name);
             others.any(|(_, file)| {
                 String::from_utf8_lossy(&file.content)
                     .split(|c: char| !c.is_alphanumeric() && !"_-.".contains(c))
-                    .any(|own| own == word || word.strip_suffix(".yml") == Some(own))
+                    .any(|token| token == word || word.strip_suffix(".yml") == Some(token))
             })
         };
         let is_role = |role: &str| {
             let prefix = format!("roles/{role}/");
             BUILT_IN.keys().any(|name| name.starts_with(&prefix)) || is_named(role)
         };
-        match *Vec::from_iter(name.split('/')) {
+
+        let parts: Vec<_> = name.split('/').collect();
+        match parts[..] {
             _ if BUILT_IN.contains_key(name) => true,
             ["playbooks", "group_vars" | "host_vars", ..] => true,
             ["playbooks", ref rest @ ..] => rest.iter().copied().any(is_named),
@@ -318,7 +335,8 @@ impl OwnStepFiles {
         }
     }
 
-    /// The built-in playbooks show which tags operations run.
+    /// Checks that every playbook still works with the operator's files. The tags that operations
+    /// need are taken from the built-in playbooks.
     fn check(&self, request: &PlaybookRequest, root: &Path) -> Result<(), StepFailure> {
         let names = BUILT_IN
             .keys()
@@ -326,30 +344,39 @@ impl OwnStepFiles {
         let requests = names.map(|name| {
             tagged_playbook::with_step_file(request.clone(), StepFile::in_directory(root, name))
         });
-        let requests = Vec::from_iter(requests);
+        let requests: Vec<_> = requests.collect();
+
         Self::default().lay_out(root)?;
         let tags = requests.iter().map(tagged_playbook::list_tags);
         let tags = tags.collect::<Result<Vec<_>, _>>()?;
+
         self.lay_out(root)?;
-        (requests.iter().zip(&tags))
+        requests
+            .iter()
+            .zip(&tags)
             .try_for_each(|(request, tags)| tagged_playbook::check_edited(request, tags))
     }
 
-    /// Makes `root` hold these files, the other built-in ones, and nothing else.
+    /// Makes `root` contain exactly the operator's files and the remaining built-in ones.
     pub(crate) fn lay_out(&self, root: &Path) -> Result<(), StepFailure> {
         let built_in = BUILT_IN
             .iter()
             .map(|(name, content)| (name, (*content, MODE)));
-        let own = (self.files.iter()).map(|(name, file)| (name, (&*file.content, file.mode)));
-        let mut files = BTreeMap::from_iter(built_in);
+        let own = self
+            .files
+            .iter()
+            .map(|(name, file)| (name, (&*file.content, file.mode)));
+        let mut files: BTreeMap<_, _> = built_in.collect();
         files.extend(own);
+
         for (name, (content, mode)) in &files {
             let path = path_in(root, name);
             if read_if_present(&path)?.as_deref() != Some(*content) {
                 write_file(&path, content, *mode).map_err(|error| file_failure(&path, error))?;
             }
         }
-        // The operator may have deleted a file before he resumed the run.
+
+        // The operator may have deleted a file before resuming the run.
         for name in list_files(root)? {
             let path = path_in(root, &name);
             if !files.contains_key(&name) {

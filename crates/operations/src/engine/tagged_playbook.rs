@@ -1,4 +1,4 @@
-//! Parts of a step file: one tag of a playbook on one host, inside of a run.
+//! Runs a part of a step file inside a run: one tag of a playbook, on one host.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::playbook_path::{self, StepFile};
@@ -15,10 +15,12 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tokio_util::sync::CancellationToken;
 
-/// Defines the shell function `copy_whole FROM TO [MODE]`. The copy keeps owner and times, and gets its name only when it is whole and
-/// on the disk: on a full disk `cp` leaves an empty file, which an undo would take for the original.
+/// Defines the shell function `copy_whole FROM TO [MODE]`. The copy keeps owner and times, and gets
+/// its name only when it is complete and synced to disk. On a full disk, plain `cp` leaves an empty
+/// file, which an undo would mistake for the original.
 ///
-/// The unfinished copy has a leading dot, so that no kubelet reads it as a manifest. Step files have this text as `kopsrun_copy_whole`.
+/// The unfinished copy has a leading dot, so that no kubelet reads it as a manifest. Step files get
+/// this text as `kopsrun_copy_whole`.
 const COPY_WHOLE: &str = r#"copy_whole() {
   unfinished=${2%/*}/.${2##*/}.new
   cp -pL -- "$1" "$unfinished" && { [ -z "${3-}" ] || chmod "$3" "$unfinished"; } && sync "$unfinished" && mv -fT -- "$unfinished" "$2" &&
@@ -27,12 +29,14 @@ const COPY_WHOLE: &str = r#"copy_whole() {
   return 1
 }"#;
 
-/// A shell command. kubeadm would send its own requests through a proxy of `/etc/environment`, and copy that into the manifests.
-/// Step files have this text as `kopsrun_without_proxy`.
+/// A shell command that unsets the proxy variables. Otherwise kubeadm would send its own requests
+/// through a proxy from `/etc/environment`, and copy that proxy into the manifests. Step files get
+/// this text as `kopsrun_without_proxy`.
 pub(crate) const WITHOUT_PROXY: &str = "unset http_proxy https_proxy no_proxy all_proxy ftp_proxy HTTP_PROXY HTTPS_PROXY NO_PROXY ALL_PROXY FTP_PROXY";
 
-/// Defines the shell function `with_runtime_proxy COMMAND…`. ctr pulls by itself, and not through containerd, which has the proxy.
-/// Step files have this text as `kopsrun_with_runtime_proxy`.
+/// Defines the shell function `with_runtime_proxy COMMAND…`, which runs a command with containerd's
+/// proxy variables. `ctr` needs them, because it pulls images itself and not through containerd.
+/// Step files get this text as `kopsrun_with_runtime_proxy`.
 pub(crate) const WITH_RUNTIME_PROXY: &str = r#"with_runtime_proxy() (
   set -f
   for pair in $(tr '\0' '\n' <"/proc/$(systemctl show -p MainPID --value containerd)/environ" | grep -i '^[a-z]*_proxy=' | tr -d ' '); do export "$pair"; done
@@ -43,12 +47,12 @@ pub(crate) const WITH_RUNTIME_PROXY: &str = r#"with_runtime_proxy() (
 #[derive(Clone, Copy)]
 pub(crate) struct StepFileRun<'a> {
     pub(super) cx: &'a RunContext,
-    /// Its name among the playbooks, or the path of the operator's own.
+    /// The name of a file in `playbooks/`, or the path of the operator's own playbook.
     pub(super) file: &'a str,
 }
 
 impl StepFileRun<'_> {
-    /// Run one part on one host.
+    /// Runs the tasks with the tag `part` on `host`.
     pub(crate) async fn run(
         self,
         host: &str,
@@ -69,7 +73,8 @@ impl StepFileRun<'_> {
         .await
     }
 
-    /// Find what is wrong with the step file while nothing has been changed yet.
+    /// Checks that the step file loads and has the tag `part`, so that a mistake shows before
+    /// anything is changed.
     pub(crate) fn check(
         self,
         host: &str,
@@ -90,7 +95,9 @@ impl StepFileRun<'_> {
         let is_provisioner = !file.playbook.starts_with(self.cx.run.dir());
         let request = request(&self.cx.site, file.playbook.clone(), host, vars);
         let mut request = with_step_file(request, file);
-        // The checks ran as root. Variables of the inventory would win over the play's `become`, in the middle of the operation.
+
+        // The checks ran as root, so the step must too. Without these, inventory variables would
+        // override the play's `become` in the middle of the operation.
         if !is_provisioner {
             request.extra_vars.extend(self::vars([
                 ("ansible_become", Json::from(true)),
@@ -102,11 +109,13 @@ impl StepFileRun<'_> {
     }
 }
 
-/// The request, made to run a step file.
+/// Returns `request` changed to run the step file `file`.
 pub(crate) fn with_step_file(mut request: PlaybookRequest, file: StepFile) -> PlaybookRequest {
     request.source = PlaySource::Playbooks(vec![file.playbook]);
-    // The step files refuse to run without it.
-    (request.extra_vars).insert("kopsrun_step_hosts".to_owned(), Value::name("all"));
+    // The step files refuse to run without this variable.
+    request
+        .extra_vars
+        .insert("kopsrun_step_hosts".to_owned(), Value::name("all"));
     request.extra_vars.extend(vars([
         ("kopsrun_copy_whole", Json::from(COPY_WHOLE)),
         ("kopsrun_without_proxy", Json::from(WITHOUT_PROXY)),
@@ -117,7 +126,7 @@ pub(crate) fn with_step_file(mut request: PlaybookRequest, file: StepFile) -> Pl
     request
 }
 
-/// The tags of all tasks that the request would run.
+/// Returns the tags of all tasks that the request would run.
 pub(crate) fn list_tags(request: &PlaybookRequest) -> Result<BTreeSet<String>, StepFailure> {
     let listings = kopsrun_runner::list(request).map_err(|error| describe_faults(&error))?;
     let plays = listings.into_iter().flat_map(|listing| listing.plays);
@@ -135,7 +144,8 @@ fn require_tag(tags: &BTreeSet<String>, tag: &str, file: &str) -> Result<(), Ste
     )
 }
 
-/// Finds what an edit has broken in a step file of which operations run the `required` tags, and tasks that would never run.
+/// Refuses an edited step file that has errors, lacks one of the `required` tags, targets other
+/// hosts, or has a task that would never run. `required` are the tags that operations run.
 pub(crate) fn check_edited(
     request: &PlaybookRequest,
     required: &BTreeSet<String>,
@@ -149,6 +159,7 @@ pub(crate) fn check_edited(
             hints: error.hints,
         });
     }
+
     kopsrun_runner::check(request).map_err(|error| {
         let place = error.place().map(|place| format!("{place}: "));
         StepFailure {
@@ -156,6 +167,7 @@ pub(crate) fn check_edited(
             ..describe_faults(&error)
         }
     })?;
+
     let tags = list_tags(request)?;
     for listing in kopsrun_runner::list(request).map_err(|error| describe_faults(&error))? {
         let file = listing
@@ -166,6 +178,7 @@ pub(crate) fn check_edited(
         for tag in required {
             require_tag(&tags, tag, &file)?;
         }
+
         for play in &listing.plays {
             if play.patterns != ["all"] {
                 return Err(StepFailure::new(format!(
@@ -174,9 +187,11 @@ pub(crate) fn check_edited(
                 ))
                 .hint("kopsrun chooses the host; use `delegate_to` for a task on another one"));
             }
+
             let is_run = |tag: &String| required.contains(tag) || tag == "always";
             if let Some(task) = play.tasks.iter().find(|task| !task.tags.iter().any(is_run)) {
-                let required = Vec::from_iter(required.iter().map(String::as_str)).join(", ");
+                let required: Vec<_> = required.iter().map(String::as_str).collect();
+                let required = required.join(", ");
                 return Err(StepFailure::new(format!(
                     "{}: the task '{}' would never run",
                     task.place, task.name
@@ -188,7 +203,7 @@ pub(crate) fn check_edited(
     Ok(())
 }
 
-/// Variables for a playbook. Their text is data there, and never templated.
+/// Builds variables for a playbook. Their text is treated as data, and is never templated.
 pub(crate) fn vars<'a>(
     pairs: impl IntoIterator<Item = (&'a str, Json)>,
 ) -> IndexMap<String, Value> {
@@ -198,7 +213,7 @@ pub(crate) fn vars<'a>(
         .collect()
 }
 
-/// What it takes to run a playbook on one host, as the operator runs his own.
+/// Builds the request that runs `playbook` on one host, with the operator's usual options.
 pub(crate) fn request(
     site: &ClusterSite,
     playbook: PathBuf,
@@ -208,22 +223,25 @@ pub(crate) fn request(
     let mut request = site.request.clone();
     request.source = PlaySource::Playbooks(vec![playbook]);
     request.limit = Some(host.to_owned());
-    // What the operator said with -e stays, where it isn't what kopsrun knows better.
+    // The operator's `-e` variables stay, unless kopsrun sets the same name.
     request.extra_vars.extend(vars);
-    // A part is short and ends whole; undoing runs parts too, after the operator has stopped the run.
+    // Not cancellable: a part is short and must run to its end. An undo also runs parts, after the
+    // operator has stopped the run.
     request.cancel = CancellationToken::new();
     request
 }
 
-/// What it means when a task can't reach the host that it is delegated to.
+/// The handling of a task that can't reach the host to which it is delegated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnreachedDelegate {
     AsThePlaySays,
-    /// For a play that ignores unreachable hosts only because its own is off.
+    /// The step fails. This is for a play that ignores unreachable hosts only because its own host
+    /// is powered off.
     Fails,
 }
 
-/// Run it inside of the run. `what` is reported when it fails without a word.
+/// Runs the playbook of `request`, and records its events in `run`. `what` names the playbook in a
+/// failure that has no message of its own.
 pub(crate) async fn play(
     site: &ClusterSite,
     run: &Arc<RecordedRun>,
@@ -242,6 +260,7 @@ pub(crate) async fn play(
     let summary = kopsrun_runner::run(request, Arc::clone(&site.connect), sink)
         .await
         .map_err(|error| describe_faults(&error))?;
+
     if unreached == UnreachedDelegate::Fails
         && let Some(why) = watch.unreached_delegate.get()
     {
@@ -253,7 +272,7 @@ pub(crate) async fn play(
     }
 }
 
-/// Find what is wrong with a playbook, without a connection.
+/// Checks that a playbook loads, without connecting to a host.
 pub(crate) fn check(request: &PlaybookRequest) -> Result<(), StepFailure> {
     kopsrun_runner::list(request).map_err(|error| describe_faults(&error))?;
     Ok(())
@@ -270,7 +289,7 @@ pub(crate) fn describe_faults(error: &PlayError) -> StepFailure {
     failure
 }
 
-/// Passes events on and remembers the failures among them.
+/// An event sink that passes events on to the run, and remembers the failures among them.
 struct FailureWatch {
     run: Arc<RecordedRun>,
     failed: Mutex<BTreeSet<(String, String, String)>>,
@@ -279,24 +298,26 @@ struct FailureWatch {
 }
 
 impl FailureWatch {
-    /// Names those hosts of `limit` that have failed.
+    /// Returns a failure that names the failed tasks, and the hosts of `limit` that failed.
     fn failure(&self, limit: &str, what: &str) -> StepFailure {
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
-        let each = Vec::from_iter(
-            failed
-                .iter()
-                .map(|(_, task, why)| format!("'{task}': {why}"))
-                .collect::<BTreeSet<_>>(),
-        );
+        let reasons: BTreeSet<_> = failed
+            .iter()
+            .map(|(_, task, why)| format!("'{task}': {why}"))
+            .collect();
+        let reasons: Vec<_> = reasons.into_iter().collect();
+
         let has_failed = |name: &&str| failed.iter().any(|(host, ..)| host == name);
+        let failed_hosts: Vec<_> = limit.split(',').filter(has_failed).collect();
         // A task may also fail on a host outside of the limit, such as localhost.
-        let host = match Vec::from_iter(limit.split(',').filter(has_failed)).as_slice() {
+        let host = match failed_hosts.as_slice() {
             [] => limit.to_owned(),
             hosts => hosts.join(", "),
         };
-        StepFailure::new(match each.as_slice() {
+
+        StepFailure::new(match reasons.as_slice() {
             [] => format!("{host}: {what} failed"),
-            each => format!("{host}: {}", each.join("; ")),
+            reasons => format!("{host}: {}", reasons.join("; ")),
         })
     }
 
@@ -304,6 +325,7 @@ impl FailureWatch {
         if let RunEvent::TaskStarted { name, .. } = event {
             tracing::debug!(parent: &self.span, "task: {name}");
         }
+
         if let RunEvent::HostResult {
             task,
             result,
@@ -318,6 +340,7 @@ impl FailureWatch {
             self.unreached_delegate
                 .get_or_init(|| format!("'{task}': {why}"));
         }
+
         if let RunEvent::HostResult {
             host,
             task,
@@ -338,7 +361,7 @@ impl FailureWatch {
 impl EventSink for FailureWatch {
     fn emit(&self, event: RunEvent) {
         self.notice(&event);
-        // The end of a play isn't the end of the run; its recap would only puzzle.
+        // The end of a play is not the end of the run, so its recap would only confuse.
         if !matches!(event, RunEvent::Stats { .. }) {
             self.run.emit(event);
         }

@@ -1,14 +1,17 @@
-//! The inventory variables that operations read, each with its name and type. No other module names a variable by a string.
+//! The inventory variables that operations read, each with its name and type. No other module names
+//! a variable by a string.
 //!
-//! A variable is rendered when it is asked for. A kubespray inventory has templates that need kubespray's own defaults, and lookups that
-//! start programs. Those must not stop or slow an operation that doesn't use them.
+//! A variable is rendered only when it is read. A kubespray inventory has templates that need
+//! kubespray's own defaults, and lookups that start programs. These must not stop or slow down an
+//! operation that does not use them.
 
 use crate::engine::StepFailure;
 use serde_json::Value as Json;
 use std::fmt;
 use std::marker::PhantomData;
 
-/// The name of a variable, and the type of its value. Read it with [`ClusterSite::variable`](super::cluster_site::ClusterSite::variable).
+/// The name of a variable, and the type of its value. Read it with
+/// [`ClusterSite::variable`](super::cluster_site::ClusterSite::variable).
 pub struct Variable<T>(&'static str, PhantomData<fn() -> T>);
 
 impl<T> Clone for Variable<T> {
@@ -30,12 +33,12 @@ impl<T> Variable<T> {
         self.0
     }
 
-    /// The same variable, for a reader that takes a value of any type.
+    /// Returns the same variable without its type, for a reader that accepts any value.
     pub(crate) const fn as_json(self) -> Variable<Json> {
         Variable(self.0, PhantomData)
     }
 
-    /// The failure for a value that is not of the `expected` form.
+    /// Returns the failure for a value that does not have the `expected` form.
     pub(crate) fn refuse(self, found: &Json, expected: &str) -> StepFailure {
         StepFailure::new(format!(
             "`{self}` in the inventory is {found}, but must be {expected}"
@@ -44,10 +47,10 @@ impl<T> Variable<T> {
 }
 
 impl<T: VariableType> Variable<T> {
-    /// Converts a rendered value. Null is unset.
+    /// Converts a rendered value. Returns `None` if it is missing, or unset as `T` defines it.
     ///
     /// # Errors
-    /// The value has another type.
+    /// Fails if the value has another type.
     pub(crate) fn parse(self, found: Option<Json>) -> Result<Option<T>, StepFailure> {
         let Some(found) = found.filter(|found| !T::is_unset(found)) else {
             return Ok(None);
@@ -57,7 +60,8 @@ impl<T: VariableType> Variable<T> {
     }
 }
 
-/// A variable of kubespray that kopsrun doesn't follow. It is only read to tell the operator so.
+/// Names a variable of kubespray that kopsrun does not support. It is read only to report that to
+/// the operator.
 pub(crate) const fn name_unsupported(name: &'static str) -> Variable<Json> {
     Variable(name, PhantomData)
 }
@@ -89,7 +93,7 @@ impl VariableType for String {
 impl VariableType for bool {
     const EXPECTED: &'static str = "true or false";
 
-    /// An INI inventory has only strings.
+    /// Also accepts strings such as `"yes"`, because an INI inventory has only strings.
     fn from_json(found: &Json) -> Option<Self> {
         host::parse_boolean(found.to_string().trim_matches('"'))
     }
@@ -103,7 +107,8 @@ impl VariableType for Vec<String> {
     }
 }
 
-/// For values whose form the reader checks, and for those where an empty string has a meaning.
+/// Accepts any value. Use it if the reader checks the form itself, or if an empty string has a
+/// meaning.
 impl VariableType for Json {
     const EXPECTED: &'static str = "any value";
 
@@ -192,7 +197,7 @@ define_variables! {
     }
 }
 
-// Settings of kubespray that kopsrun looks at in one place, but doesn't put into effect.
+// Settings of kubespray that kopsrun reads in one place each, but does not apply.
 define_variables! {
     KUBE_ENCRYPTION_ALGORITHM: String = "kube_encryption_algorithm";
     KUBE_ENCRYPTION_RESOURCES: Vec<String> = "kube_encryption_resources";

@@ -1,25 +1,29 @@
-//! The one way to wait. The live line names what is waited for, and why it is not so yet.
+//! The only way to wait in an operation. The progress line shows what is awaited, and why it has
+//! not happened yet.
 
 use crate::engine::StepFailure;
 use kopsrun_journal::{EventSink, NullSink};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Where a wait is shown, and whether Ctrl-C ends it. In a run it comes from `RunContext::wait`.
+/// The sink that shows a wait, and the token with which Ctrl-C ends it. In a run, get it from
+/// `RunContext::wait`.
 #[derive(Clone, Copy)]
 pub struct WaitControl<'a> {
     pub sink: &'a dyn EventSink,
-    /// None: Ctrl-C doesn't end the wait.
+    /// The token that Ctrl-C cancels, or `None` if the wait can't be interrupted.
     pub stop: Option<&'a CancellationToken>,
 }
 
 impl<'a> WaitControl<'a> {
-    /// For a report, which has no run that could show the wait.
+    /// Shows nothing and can't be interrupted. For reports, which have no run to show the wait.
     pub(crate) const SILENT: Self = Self {
         sink: &NullSink,
         stop: None,
     };
-    /// For a wait in the middle of a change, or in an undo: to give up there would leave the change half done.
+
+    /// Returns a control that ignores Ctrl-C. Use it in the middle of a change or in an undo, where
+    /// giving up would leave the change half done.
     #[must_use]
     pub(crate) fn uninterruptible(self) -> Self {
         Self { stop: None, ..self }
@@ -29,8 +33,10 @@ impl<'a> WaitControl<'a> {
         self.stop.is_some_and(CancellationToken::is_cancelled)
     }
 
+    /// Checks for a stop request.
+    ///
     /// # Errors
-    /// The operator has stopped the run.
+    /// Fails if the operator has stopped the run.
     pub(crate) fn check_cancelled(self) -> Result<(), StepFailure> {
         if self.is_cancelled() {
             return Err(StepFailure::stopped_by_operator());
@@ -38,11 +44,15 @@ impl<'a> WaitControl<'a> {
         Ok(())
     }
 
-    /// Calls `probe` every `pause` until it returns a value. Until then it returns the reason, which may be empty. The reason is shown
-    /// and recorded, so it must not hold a secret. `what` follows the words "waiting for".
+    /// Calls `probe` every `pause` until it returns `Ok(Ok(value))`. `what` follows the words
+    /// "waiting for".
+    ///
+    /// While the wait must continue, `probe` returns `Ok(Err(reason))`. The reason may be empty. It
+    /// is shown and recorded, so it must not contain a secret.
     ///
     /// # Errors
-    /// The probe fails, or the operator stops the run. After `limit`, the error is what `on_timeout` makes of the last reason.
+    /// Fails if the probe fails, or if the operator stops the run. After `limit`, returns the error
+    /// that `on_timeout` makes from the last reason.
     pub(crate) async fn until<T, F>(
         self,
         what: &str,
@@ -66,10 +76,10 @@ impl<'a> WaitControl<'a> {
         }
     }
 
-    /// For `work` that changes nothing and may be long.
+    /// Awaits `work`, which must change nothing and may take long.
     ///
     /// # Errors
-    /// The operator stops the run.
+    /// Fails if the operator stops the run.
     pub(crate) async fn unless_stopped<T>(
         self,
         work: impl Future<Output = T>,
@@ -82,7 +92,8 @@ impl<'a> WaitControl<'a> {
         }
     }
 
-    /// For a loop that keeps state between its probes, or has another end than [`Self::until`].
+    /// Begins a wait for a hand-written loop: one that keeps state between its probes, or ends
+    /// differently from [`Self::until`].
     pub(crate) fn begin(self, what: &str) -> ActiveWait<'a> {
         ActiveWait {
             control: self,
@@ -94,13 +105,17 @@ impl<'a> WaitControl<'a> {
     }
 }
 
-/// A pause of a second or less between two readings, where there is no run to show it. `-vvv` does.
+/// Sleeps between two readings, for a second or less, when there is no run to show the wait. It
+/// appears only with `-vvv`.
 pub(crate) async fn pause(what: &str, time: Duration) {
     WaitControl::SILENT.begin(what).pause(time, "").await.ok();
 }
 
-/// For work that changes no host. None: it was given up, a second after the operator's signal. That second lets a request that takes a
-/// lock or makes a temporary object get its answer, so that the caller can remove it again.
+/// Awaits `work`, which must not change any host. Returns `None` if it is still running one second
+/// after `stop` is cancelled.
+///
+/// That second lets a request that takes a lock or creates a temporary object get its answer, so
+/// that the caller can remove it again.
 pub async fn until_stopped<T>(
     stop: &CancellationToken,
     work: impl Future<Output = T>,
@@ -115,13 +130,13 @@ pub async fn until_stopped<T>(
     }
 }
 
-/// A wait that has begun. Its text leaves the live line when it is dropped.
+/// A wait in progress. Dropping it clears its text from the progress line.
 pub(crate) struct ActiveWait<'a> {
     control: WaitControl<'a>,
     text: String,
     span: tracing::Span,
     started: Instant,
-    /// The reason that the live line has.
+    /// The reason that the progress line shows now.
     shown: Option<String>,
 }
 
@@ -133,15 +148,17 @@ impl ActiveWait<'_> {
     /// Shows the reason if it is new, and sleeps.
     ///
     /// # Errors
-    /// The operator has stopped the run.
+    /// Fails if the operator has stopped the run.
     pub(crate) async fn pause(&mut self, time: Duration, reason: &str) -> Result<(), StepFailure> {
         self.control.check_cancelled()?;
         if self.shown.as_deref() != Some(reason) {
             tracing::debug!(parent: &self.span, "{reason}");
             let separator = if reason.is_empty() { "" } else { ": " };
-            (self.control.sink).progress(format!("{}{separator}{reason}", self.text));
+            let line = format!("{}{separator}{reason}", self.text);
+            self.control.sink.progress(line);
             self.shown = Some(reason.to_owned());
         }
+
         let sleep = tokio::time::sleep(time);
         match self.control.stop {
             Some(stop) => drop(stop.run_until_cancelled(sleep).await),
@@ -211,10 +228,12 @@ mod tests {
 
     #[tokio::test]
     async fn ctrl_c_ends_only_an_interruptible_wait() {
-        let (sink, token) = (&LiveTexts::default(), CancellationToken::new());
+        let sink = &LiveTexts::default();
+        let token = CancellationToken::new();
         token.cancel();
         let stop = Some(&token);
         let wait = WaitControl { sink, stop };
+
         let stopped = Err(StepFailure::stopped_by_operator());
         assert_eq!(wait_through(wait, &["NotReady"]).await, stopped);
         let waited = wait_through(wait.uninterruptible(), &["NotReady"]).await;

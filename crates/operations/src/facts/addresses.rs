@@ -1,7 +1,8 @@
-//! The address that a host has in the cluster, where the inventory has no `ip` for it.
+//! Finds the address that a host has in the cluster, if the inventory has no `ip` for it.
 //!
-//! In a cloud, `ansible_host` is often a public address or a DNS name, and the cluster uses a private network. The hosts that run etcd or
-//! the control plane say which network that is. Other hosts can only choose among its addresses.
+//! In a cloud, `ansible_host` is often a public address or a DNS name, and the cluster uses a
+//! private network. The servers (the hosts that run etcd or the control plane) determine which
+//! network that is. The address of any other host is chosen from that network.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -23,20 +24,21 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For the Nodes of hosts that can't speak for themselves. Kubernetes may be down, and its repair must not wait for it.
+/// The time limit for reading the Nodes of hosts that do not report an address themselves.
+/// Kubernetes may be down, and its repair must not wait for it.
 const NODE_LIMIT: Duration = Duration::from_secs(10);
 const DNS_LIMIT: Duration = Duration::from_secs(5);
 
-/// What is known about the addresses of one host.
+/// The known addresses of one host.
 #[derive(Debug, Default)]
 struct HostNetwork {
     host: String,
     is_server: bool,
-    /// The address to which SSH connects, unless that is a name.
+    /// The address to which SSH connects, or `None` if SSH uses a name.
     ssh: Option<IpAddr>,
-    /// The addresses of its machine. `None`: it can't be reached.
+    /// The addresses of the machine, or `None` if it is unreachable.
     interfaces: Option<Vec<IpNet>>,
-    /// The address that the inventory or its components give a server, if its machine has it.
+    /// The address that the inventory or the components name for a server, if the machine has it.
     advertised: Option<IpNet>,
     of_node: Option<IpAddr>,
 }
@@ -44,16 +46,17 @@ struct HostNetwork {
 impl HostNetwork {
     fn has_address(&self, address: IpAddr) -> bool {
         let mut interfaces = self.interfaces.iter().flatten();
-        interfaces.any(|own| own.addr() == address)
+        interfaces.any(|interface| interface.addr() == address)
     }
 
     fn uses_other_address_than_ssh(&self) -> bool {
         self.advertised
-            .is_some_and(|own| Some(own.addr()) != self.ssh)
+            .is_some_and(|advertised| Some(advertised.addr()) != self.ssh)
     }
 }
 
-/// Reads the cluster addresses of the servers, and of `new_host`, into the site. Asks no host if the inventory has them all.
+/// Reads the cluster addresses of the servers and of `new_host`, and stores them in `site`.
+/// Contacts no host if the inventory has them all.
 ///
 /// An address that can't be found stays unknown, and the operation that needs it refuses.
 pub(crate) async fn observe(site: &ClusterSite, new_host: Option<&str>) {
@@ -87,11 +90,12 @@ pub(crate) async fn observe(site: &ClusterSite, new_host: Option<&str>) {
     }
 }
 
-/// Lists the Nodes. If a worker has neither the name of its Node nor an `ip`, it also reads the worker's address into the site, so that
-/// [`node::find`] finds that Node. Otherwise no host is asked.
+/// Lists the Nodes. If a worker has neither the name of its Node nor an `ip`, this also stores the
+/// worker's address in `site`, so that [`node::find`] finds that Node. Otherwise no host is
+/// contacted.
 ///
 /// # Errors
-/// The Nodes can't be listed.
+/// Fails if the Nodes can't be listed.
 pub async fn list_nodes(site: &ClusterSite, kube: &KubeClient) -> Result<Vec<Node>, StepFailure> {
     let nodes = kube.nodes().await?;
     let names: BTreeSet<&str> = nodes.iter().map(node::name).collect();
@@ -104,8 +108,9 @@ pub async fn list_nodes(site: &ClusterSite, kube: &KubeClient) -> Result<Vec<Nod
     if workers.is_empty() {
         return Ok(nodes);
     }
+
     let mut unlisted = node::list_unlisted(site, &nodes);
-    unlisted.retain(|one| !node::is_plane(one));
+    unlisted.retain(|node| !node::is_plane(node));
     if unlisted.is_empty() {
         return Ok(nodes);
     }
@@ -113,16 +118,17 @@ pub async fn list_nodes(site: &ClusterSite, kube: &KubeClient) -> Result<Vec<Nod
     let reads = workers
         .iter()
         .map(|host| Box::pin(find_worker_address(site, host, &unlisted)));
-    let found = join_hosts(reads.collect()).await;
-    for (host, address) in workers.iter().zip(&found) {
-        // A worker writes its Node's addresses itself, so one that another host or Node has too is not believed.
-        let claims = found.iter().filter(|other| *other == address).count();
-        let has_it = |one: &&Node| {
-            node::addresses(one)
+    let addresses = join_hosts(reads.collect()).await;
+    for (host, address) in workers.iter().zip(&addresses) {
+        // A worker reports its Node's addresses itself, so an address that another host or Node
+        // also has is not trusted.
+        let claims = addresses.iter().filter(|other| *other == address).count();
+        let has_address = |node: &&Node| {
+            node::addresses(node)
                 .take_to_confirm()
-                .any(|own| own.parse().ok() == *address)
+                .any(|text| text.parse().ok() == *address)
         };
-        if address.is_some() && claims == 1 && nodes.iter().filter(has_it).count() == 1 {
+        if address.is_some() && claims == 1 && nodes.iter().filter(has_address).count() == 1 {
             site.record_address(
                 host,
                 ObservedAddress {
@@ -135,7 +141,8 @@ pub async fn list_nodes(site: &ClusterSite, kube: &KubeClient) -> Result<Vec<Nod
     Ok(nodes)
 }
 
-/// Enough nodes to [`node::find`] these hosts among them. All are listed only for many hosts, or for one whose node has another name.
+/// Returns enough Nodes for [`node::find`] to find `hosts` among them. All Nodes are listed only if
+/// there are many hosts, or if a host has no Node of the same name.
 pub(crate) async fn read_nodes_of_hosts(
     site: &ClusterSite,
     kube: &KubeClient,
@@ -150,7 +157,9 @@ pub(crate) async fn read_nodes_of_hosts(
     list_nodes(site, kube).await
 }
 
-/// The address of the one of these Nodes that the worker is: its DNS name leads there, or its machine has that address and machine ID.
+/// Returns the address of the Node among `nodes` that belongs to the worker `host`, if there is
+/// one. Either the worker's DNS name resolves to that address, or its machine has that address and
+/// the Node's machine ID.
 async fn find_worker_address(site: &ClusterSite, host: &str, nodes: &[&Node]) -> Option<IpAddr> {
     let name = site.addresses(host).for_ssh().to_owned();
     let resolved = tokio::time::timeout(DNS_LIMIT, tokio::net::lookup_host((name, 0))).await;
@@ -162,7 +171,7 @@ async fn find_worker_address(site: &ClusterSite, host: &str, nodes: &[&Node]) ->
         .collect();
     let by_name = nodes
         .iter()
-        .filter_map(|one| node_address(one))
+        .filter_map(|node| node_address(node))
         .find(|address| resolved.contains(address));
     if by_name.is_some() {
         return by_name;
@@ -175,13 +184,14 @@ async fn find_worker_address(site: &ClusterSite, host: &str, nodes: &[&Node]) ->
     )
     .ok()?;
     let id = id?;
-    let of_machine = nodes.iter().filter(|one| is_on(one, &id));
+    let of_machine = nodes.iter().filter(|node| is_on(node, &id));
     of_machine
-        .filter_map(|one| node_address(one))
-        .find(|address| interfaces.iter().any(|own| own.addr() == *address))
+        .filter_map(|node| node_address(node))
+        .find(|address| interfaces.iter().any(|network| network.addr() == *address))
 }
 
-/// Notes the address of a server's Node, by which its etcd member is found when the host is dead. For callers that have the Nodes anyway.
+/// Stores the address of a server's Node, by which its etcd member is found if the host is dead.
+/// This is for callers that have already read the Nodes.
 pub fn note_node(site: &ClusterSite, host: &str, node: &Node) {
     let observed = ObservedAddress {
         current: None,
@@ -226,7 +236,8 @@ async fn read_host(site: &ClusterSite, host: &str, is_server: bool) -> HostNetwo
     own
 }
 
-/// The addresses that the components of a server name as their own. Those of Kubernetes come first: etcd may have a network to itself.
+/// Returns the addresses that the components of a server advertise. Those of Kubernetes come first,
+/// because etcd may have a separate network.
 async fn list_advertised(remote: &RemoteHost) -> Vec<String> {
     let (machine, etcd) = tokio::join!(read_machine(remote), etcd_settings::settings(remote));
     let mut addresses = Vec::new();
@@ -235,7 +246,7 @@ async fn list_advertised(remote: &RemoteHost) -> Vec<String> {
         (ComponentKind::ApiServer, "advertise-address"),
     ] {
         let component = machine.iter().find_map(|machine| machine.component(kind));
-        if let Some(value) = component.and_then(|one| one.config.flag(flag)) {
+        if let Some(value) = component.and_then(|component| component.config.flag(flag)) {
             addresses.extend(value.split(',').map(str::to_owned));
         }
     }
@@ -248,12 +259,15 @@ async fn list_advertised(remote: &RemoteHost) -> Vec<String> {
     addresses
 }
 
+/// Fills in `of_node` for the hosts whose address is still unknown.
 async fn read_nodes(site: &ClusterSite, all: &mut [HostNetwork]) {
     let is_wanted = |own: &HostNetwork| own.advertised.is_none() && lacks_address(site, &own.host);
     if !all.iter().any(is_wanted) {
         return;
     }
-    // A dead control-plane host would use up the time, and it is the one whose Node is needed.
+
+    // Use only reachable hosts. A dead control-plane host would use up the time limit, and its Node
+    // is exactly the one that is needed.
     let mut accesses: Vec<Arc<dyn HostAccess>> = Vec::new();
     let control_plane_hosts = groups::control_plane_hosts(site);
     for own in all
@@ -264,6 +278,7 @@ async fn read_nodes(site: &ClusterSite, all: &mut [HostNetwork]) {
             accesses.push(Arc::new(remote));
         }
     }
+
     let opened = match &site.kubeconfig {
         Some(path) => KubeClient::direct(path).await,
         None => KubeClient::open(accesses).await,
@@ -271,6 +286,7 @@ async fn read_nodes(site: &ClusterSite, all: &mut [HostNetwork]) {
     let Ok(kube) = opened else {
         return;
     };
+
     for own in all.iter_mut().filter(|own| is_wanted(own)) {
         let node = node::read_namesake(&kube, &own.host).await;
         own.of_node = node.as_ref().and_then(node_address);
@@ -285,17 +301,19 @@ fn node_address(node: &Node) -> Option<IpAddr> {
         .ok()
 }
 
-/// Returns the address of `own` in the cluster. A node gets certificates for it, so it is never one that another server has.
+/// Returns the address of `own` in the cluster, or `None` if it is unknown or ambiguous. A node gets
+/// certificates for this address, so it is never one that another server has.
 fn choose_address(own: &HostNetwork, all: &[HostNetwork]) -> Option<IpAddr> {
     if let Some(advertised) = own.advertised {
         return Some(advertised.addr());
     }
+
     let servers = || {
         all.iter()
-            .filter(|one| one.is_server && one.host != own.host)
+            .filter(|other| other.is_server && other.host != own.host)
     };
     let is_free = |address: &IpAddr| {
-        !servers().any(|one| one.has_address(*address) || one.of_node == Some(*address))
+        !servers().any(|server| server.has_address(*address) || server.of_node == Some(*address))
     };
 
     let of_node = own.of_node.filter(is_free);
@@ -306,7 +324,7 @@ fn choose_address(own: &HostNetwork, all: &[HostNetwork]) -> Option<IpAddr> {
         return of_node;
     }
 
-    let networks: Vec<IpNet> = servers().filter_map(|one| one.advertised).collect();
+    let networks: Vec<IpNet> = servers().filter_map(|server| server.advertised).collect();
     let mut candidates: Vec<IpAddr> = interfaces.iter().map(IpNet::addr).filter(is_free).collect();
     candidates.retain(|address| networks.iter().any(|network| network.contains(address)));
     if candidates.len() > 1 {
@@ -322,7 +340,8 @@ fn choose_address(own: &HostNetwork, all: &[HostNetwork]) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    /// The address of a worker beside one server at 10.0.0.1, which also holds the virtual IP 10.0.0.100.
+    /// Chooses the address of a worker, given one server at 10.0.0.1 that also holds the virtual IP
+    /// 10.0.0.100.
     fn choose(interfaces: Option<&[&str]>, of_node: Option<&str>) -> Option<String> {
         let parse = |all: &[&str]| {
             all.iter()
@@ -343,6 +362,7 @@ mod tests {
             of_node: of_node.and_then(|text| text.parse().ok()),
             ..HostNetwork::default()
         };
+
         choose_address(&worker, &[server]).map(|address| address.to_string())
     }
 

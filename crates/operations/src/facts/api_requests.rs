@@ -1,4 +1,5 @@
-//! Requests that an API server has to serve. `/readyz` also says ok when no kubelet is let in.
+//! Test requests that an API server must be able to serve. `/readyz` is not enough: it reports ok
+//! even if no kubelet can authenticate.
 
 use crate::engine::StepFailure;
 use crate::facts::machine::read_machine;
@@ -16,9 +17,10 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases
 const PROBE: &str = "kopsrun-probe";
 const TOKEN: &str = "/api/v1/namespaces/kube-system/serviceaccounts/default/token";
 
-/// Credentials from before a change: what clients hold must still work after it.
+/// Client credentials from before a change. They must still work after it.
 pub(crate) struct ClientCredentials {
-    /// The node's name, and its kubelet's certificate. None where it has another kind of credential.
+    /// The node's name and its kubelet's certificate, or `None` if the kubelet has another kind of
+    /// credential.
     kubelet: Option<(String, KubeIdentity)>,
     service_account: KubeIdentity,
 }
@@ -41,7 +43,8 @@ async fn read_kubelet_identity(remote: &RemoteHost) -> Option<KubeIdentity> {
 }
 
 impl ClientCredentials {
-    /// `node`: the name of the host's node, if it is one. `kube` issues a token that may only ask which APIs there are.
+    /// Reads the kubelet's certificate, and gets a token from `kube` that may only list the APIs.
+    /// `node` is the name of the host's node, if it has one.
     pub(crate) async fn read(
         kube: &KubeClient,
         remote: &RemoteHost,
@@ -55,6 +58,7 @@ impl ClientCredentials {
                 &request,
             )
             .await?;
+
         Ok(Self {
             kubelet: node
                 .map(str::to_owned)
@@ -63,10 +67,11 @@ impl ClientCredentials {
         })
     }
 
-    /// Through this API server: a Secret is read, an object is written, and a kubelet and a service account are let in.
+    /// Checks that this API server reads a Secret, writes an object, and accepts a kubelet and a
+    /// service account.
     ///
     /// # Errors
-    /// Which of them fails, and why.
+    /// Returns which of the requests failed, and why.
     pub(crate) async fn try_requests(&self, kube: &KubeClient) -> Result<(), String> {
         let explain = |who: &'static str| move |why: KubeError| format!("{who}: {why}");
         // With a limit, the list comes from etcd and not from the cache.
@@ -75,6 +80,7 @@ impl ClientCredentials {
         write_lease(kube)
             .await
             .map_err(explain("an object can't be written"))?;
+
         let ask = async |identity, path: &str| kube.with_identity(identity)?.text(path).await;
         if let Some((node, identity)) = &self.kubelet {
             let answer = ask(identity, &format!("/api/v1/nodes/{node}")).await;
@@ -87,18 +93,21 @@ impl ClientCredentials {
     }
 }
 
-/// An earlier try may have left the Lease, or deleted it.
+/// Creates and deletes a Lease. It may already exist or already be gone, because of an earlier
+/// attempt.
 async fn write_lease(kube: &KubeClient) -> Result<(), KubeError> {
     let tolerate = |answer: Result<Json, KubeError>, code| match answer {
         Err(why) if why.code() != code => Err(why),
         _ => Ok(()),
     };
+
     let lease = json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": PROBE } });
     tolerate(
         kube.send("create a Lease", (Method::POST, LEASES), &lease)
             .await,
         409,
     )?;
+
     let path = format!("{LEASES}/{PROBE}");
     tolerate(
         kube.send("delete a Lease", (Method::DELETE, &path), &json!({}))
@@ -115,7 +124,7 @@ pub(crate) async fn admit_pod(kube: &KubeClient) -> Result<(), String> {
     kube.admit_pod(&pod).await.map_err(|why| why.to_string())
 }
 
-/// The way of `kubectl logs` and `kubectl exec`.
+/// Checks that the API server reaches the kubelet, as `kubectl logs` and `kubectl exec` need.
 pub(crate) async fn reach_kubelet(kube: &KubeClient, node: &str) -> Result<(), String> {
     let answer = kube
         .text(&format!("/api/v1/nodes/{node}/proxy/healthz"))

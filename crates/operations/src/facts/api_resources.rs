@@ -1,4 +1,5 @@
-//! The resources that an API server serves, by its discovery. Names come from the cluster, so only plain ones become parts of a path.
+//! The resources that an API server serves, read from its discovery API. Their names come from the
+//! cluster, so only plain ones are used in a path.
 
 use crate::engine::StepFailure;
 use crate::facts::settings::{items, to_text};
@@ -22,7 +23,8 @@ pub(crate) struct ServedResource {
 }
 
 impl ServedResource {
-    /// Of a CustomResourceDefinition: in the stored version if that is served, because it needs no conversion. None: no version is served.
+    /// Returns the resource of a CustomResourceDefinition, or `None` if no version is served or a
+    /// name is not plain. The stored version is preferred, because it needs no conversion.
     pub(crate) fn from_definition(definition: &Json) -> Option<Self> {
         let spec = &definition["spec"];
         let served = items(&spec["versions"]).filter(|version| version["served"] == true);
@@ -39,14 +41,15 @@ impl ServedResource {
         })
     }
 
-    /// As kubectl takes it: `deployments`, `Deployment` or `deploy`, each also with `.apps`.
+    /// Returns true if `typed` names this resource in a form that kubectl accepts: `deployments`,
+    /// `Deployment` or `deploy`, each also with `.apps`.
     pub(crate) fn is_called(&self, typed: &str) -> bool {
         let (name, group) = typed.split_once('.').unwrap_or((typed, self.group()));
         group == self.group()
             && [&self.plural, &self.kind]
                 .into_iter()
                 .chain(&self.short_names)
-                .any(|own| own.eq_ignore_ascii_case(name))
+                .any(|known| known.eq_ignore_ascii_case(name))
     }
 
     pub(crate) fn object_path(&self, namespace: Option<&str>, name: &str) -> String {
@@ -59,7 +62,8 @@ impl ServedResource {
             .map_or("", |parts| parts.0)
     }
 
-    /// Its names in `SnapshotSummary::resources`, of which etcd uses one.
+    /// Returns true if `name`, from `SnapshotSummary::resources`, is one of the names under which
+    /// etcd may store this resource.
     pub(crate) fn is_stored_as(&self, name: &str) -> bool {
         let older = [
             ("controllers", "replicationcontrollers"),
@@ -73,7 +77,7 @@ impl ServedResource {
         name == format!("{}.{}", self.plural, self.group()) || is_built_in && name == self.plural
     }
 
-    /// Of all its objects, or of those in one namespace.
+    /// Returns the API path of all objects of this resource, or of those in `namespace`.
     pub(crate) fn path(&self, namespace: Option<&str>) -> String {
         let namespace = namespace.map_or_else(String::new, |name| {
             format!("/namespaces/{}", encode_segment(name))
@@ -86,12 +90,13 @@ impl ServedResource {
     }
 }
 
+/// Returns true if `text` is not empty, and has only ASCII letters, digits, `-`, `_` and `.`.
 pub(crate) fn is_plain(text: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     !text.is_empty() && text.chars().all(allowed)
 }
 
-/// The name of a role may have nearly any character.
+/// Percent-encodes a name for use in a path. The name of a role may contain nearly any character.
 pub(crate) fn encode_segment(name: &str) -> String {
     percent_encoding::utf8_percent_encode(name, NOT_PLAIN).to_string()
 }
@@ -101,7 +106,8 @@ fn version_path(api_version: &str) -> String {
     format!("/{root}/{api_version}")
 }
 
-/// Those that can be listed; of each group, the preferred version first. A version whose aggregated server doesn't answer is left out.
+/// Returns the resources that can be listed, with the preferred version of each group first. A
+/// version whose aggregated API server does not answer is left out.
 pub(crate) async fn list_resources(kube: &KubeClient) -> Result<Vec<ServedResource>, StepFailure> {
     let groups = kube.object("/apis").await?.unwrap_or_default();
     let versions = items(&groups["groups"]).flat_map(|group| items(&group["versions"]));
@@ -109,27 +115,30 @@ pub(crate) async fn list_resources(kube: &KubeClient) -> Result<Vec<ServedResour
     let versions = ["v1"]
         .into_iter()
         .chain(versions.filter(|text| text.split('/').all(is_plain)));
-    let reads = Vec::from_iter(versions.map(async |version| {
+
+    let reads = versions.map(async |version| {
         let list = match kube.object(&version_path(version)).await {
             Err(why) if why.code() == 503 => Json::Null,
             answer => answer?.unwrap_or_default(),
         };
-        let listed =
-            items(&list["resources"]).filter(|one| items(&one["verbs"]).any(|verb| verb == "list"));
-        let resource = |one: &Json| {
+        let listable = items(&list["resources"])
+            .filter(|entry| items(&entry["verbs"]).any(|verb| verb == "list"));
+        let resource = |entry: &Json| {
             Some(ServedResource {
                 api_version: version.to_owned(),
-                plural: one["name"]
+                plural: entry["name"]
                     .as_str()
                     .filter(|name| is_plain(name))?
                     .to_owned(),
-                kind: one["kind"].as_str()?.to_owned(),
-                is_namespaced: one["namespaced"] == true,
-                short_names: items(&one["shortNames"]).map(to_text).collect(),
+                kind: entry["kind"].as_str()?.to_owned(),
+                is_namespaced: entry["namespaced"] == true,
+                short_names: items(&entry["shortNames"]).map(to_text).collect(),
             })
         };
-        Ok::<_, StepFailure>(Vec::from_iter(listed.filter_map(resource)))
-    }));
+        Ok::<_, StepFailure>(listable.filter_map(resource).collect::<Vec<_>>())
+    });
+    let reads: Vec<_> = reads.collect();
+
     let all: Vec<_> = stream::iter(reads).buffered(AT_ONCE).collect().await;
     Ok(all.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
 }

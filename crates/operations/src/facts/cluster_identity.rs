@@ -1,4 +1,4 @@
-//! Which cluster it is: its fingerprint now, and when it was seen last.
+//! Identifies the cluster: by its live fingerprint, or by the one from when it was last seen.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The fingerprint of the live cluster. Authorities are read on the first host that has them.
+/// Returns the fingerprint of the live cluster. Each CA is read from the first host that has it.
 pub(crate) async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerprint {
     let mut print = ClusterFingerprint {
         etcd_cluster_id: format!("{cluster_id:x}"),
@@ -34,6 +34,7 @@ pub(crate) async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerpr
             .and_then(|value| kube_object::uid(&value)),
         ..ClusterFingerprint::default()
     };
+
     for path in AUTHORITIES {
         for gate in etcd.gates() {
             if add_authority(&mut print, gate.host_access.as_ref(), path)
@@ -47,7 +48,8 @@ pub(crate) async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerpr
     print
 }
 
-/// None: the host has no CA at this path.
+/// Adds the host's CA at `path` and its history to `print`. Returns `None` if no CA can be read
+/// there.
 async fn add_authority(
     print: &mut ClusterFingerprint,
     host: &dyn HostAccess,
@@ -65,7 +67,8 @@ async fn add_authority(
     Some(())
 }
 
-/// Write down what the cluster is like now, for the day on which it can't be asked. A failure is reported, and stops nothing.
+/// Saves the cluster's identity and revision on the controller, for a time when the cluster does
+/// not answer. A failure is only a warning.
 pub(crate) async fn note_seen(
     site: &ClusterSite,
     etcd: &EtcdCluster,
@@ -80,6 +83,7 @@ pub(crate) async fn note_seen(
         raft_index: source.raft_index,
         etcd_version: source.etcd_version.clone(),
     };
+
     let written = KnownClusters::read(&site.backups).and_then(|mut known| {
         known.note(&site.cluster, now);
         known.write(&site.backups)
@@ -94,11 +98,11 @@ pub(crate) async fn note_seen(
     }
 }
 
-/// After an upgrade, so that `backup list` can tell which sets no longer fit.
+/// Saves the etcd version after an upgrade, so that `backup list` can show which sets are too old.
 pub(crate) fn note_etcd_version(site: &ClusterSite, version: ReleaseVersion, sink: &dyn EventSink) {
     let written = KnownClusters::read(&site.backups).and_then(|mut known| {
-        if let Some(own) = known.0.get_mut(&site.cluster) {
-            own.etcd_version = version.to_string();
+        if let Some(cluster) = known.0.get_mut(&site.cluster) {
+            cluster.etcd_version = version.to_string();
         }
         known.write(&site.backups)
     });
@@ -110,28 +114,32 @@ pub(crate) fn note_etcd_version(site: &ClusterSite, version: ReleaseVersion, sin
     }
 }
 
-/// The set's etcd version and that of its cluster as it was seen last, if the second can't start from the first's data.
+/// Returns the set's etcd version and the last known version of its cluster, if the latter can't
+/// start from the set's data. Otherwise returns `None`.
 pub fn find_version_gap(
     set: &BackupSet,
     known: &KnownClusters,
 ) -> Option<(ReleaseVersion, ReleaseVersion)> {
     let then = ReleaseVersion::parse(&set.manifest.snapshot.as_ref()?.etcd_version)?;
-    let own = known
+    let matching = known
         .0
         .values()
         .filter(|seen| check_same_cluster(set, seen).is_ok());
-    let now = ReleaseVersion::parse(&own.max_by_key(|seen| seen.at)?.etcd_version)?;
+    let now = ReleaseVersion::parse(&matching.max_by_key(|seen| seen.at)?.etcd_version)?;
     (!now.can_start_from(then)).then_some((then, now))
 }
 
-/// What is known of the cluster that the inventory means: live where it answers, else as it was seen last.
+/// Returns the state of the inventory's cluster: live if it answers, otherwise as it was last seen.
+/// Returns `None` if it was never seen.
 pub async fn expected_cluster(site: &ClusterSite) -> Result<Option<KnownCluster>, StepFailure> {
-    // Begun now, so that a host that is off costs its timeout beside etcd's, not after them.
+    // Connect in the background now, so that the timeout for a powered-off host runs in parallel
+    // with etcd's timeout, and not after it.
     let remotes = tokio::spawn({
         let site = site.clone();
         async move { status::remotes(&site).await }
     });
-    // One member that answers is enough, so nobody waits for a host that is off.
+
+    // One member that answers is enough, so there is no need to wait for a powered-off host.
     if let Ok((etcd, _)) = status::open_within(site, Duration::from_secs(4)).await
         && let Ok(view) = etcd.cluster_view().await
         && !view.stale
@@ -141,7 +149,7 @@ pub async fn expected_cluster(site: &ClusterSite) -> Result<Option<KnownCluster>
     last_seen(site, &on_disks(&remotes.await.unwrap_or_default()).await)
 }
 
-/// The same for who has looked already.
+/// Like [`expected_cluster`], for a caller that has already read the live cluster.
 pub async fn of_live(
     site: &ClusterSite,
     etcd: &EtcdCluster,
@@ -162,7 +170,8 @@ pub async fn of_live(
     Ok(KnownClusters::read(&site.backups)?.with_history(now))
 }
 
-/// What the machines of a cluster that doesn't serve say of it: CAs, and the cluster ids in their data.
+/// Returns the fingerprints on the machines of a cluster that is down: their CAs, and the cluster
+/// ids in their etcd data.
 pub(crate) async fn on_disks(remotes: &[RemoteHost]) -> Vec<ClusterFingerprint> {
     let read = |remote| async move {
         let mut print = ClusterFingerprint::default();
@@ -179,7 +188,8 @@ pub(crate) async fn on_disks(remotes: &[RemoteHost]) -> Vec<ClusterFingerprint> 
     prints
 }
 
-/// The last sight of the cluster on these disks. The inventory's path counts only where no disk contradicts it.
+/// Returns the last known state of the cluster that is on these disks, if any. A match by the
+/// inventory's path counts only if no disk contradicts it.
 pub(crate) fn last_seen(
     site: &ClusterSite,
     disks: &[ClusterFingerprint],
@@ -189,11 +199,13 @@ pub(crate) fn last_seen(
         .map(|disk| &disk.etcd_cluster_id)
         .filter(|id| !id.is_empty())
         .collect();
+
     let fitting = KnownClusters::read(&site.backups)?
         .0
         .into_iter()
         .filter(|(inventory, seen)| {
-            // By its present id alone: a copy that was restored elsewhere once had this one's.
+            // Compare only the current id: a copy that was restored elsewhere once had the same id
+            // as this cluster.
             let is_on_disks = ids == BTreeSet::from([&seen.fingerprint.etcd_cluster_id]);
             (is_on_disks || *inventory == site.cluster)
                 && !disks
@@ -203,7 +215,7 @@ pub(crate) fn last_seen(
     Ok(fitting.map(|(_, seen)| seen).max_by_key(|seen| seen.at))
 }
 
-/// Runs on this cluster, through whichever inventory; the oldest first.
+/// Returns the runs on this cluster, made with any inventory, oldest first.
 pub(crate) fn cluster_runs(
     site: &ClusterSite,
     meant: Option<&KnownCluster>,
@@ -213,7 +225,7 @@ pub(crate) fn cluster_runs(
     let mut runs = kopsrun_journal::list(&site.runs).unwrap_or_default();
     runs.retain(|run| {
         let inventory = inventory_key(&run.meta.inventory);
-        // A run that another controller began has none.
+        // A run that another controller began has no inventory.
         let leads_here = inventory.is_empty()
             || inventory == site.cluster
             || known
@@ -227,7 +239,7 @@ pub(crate) fn cluster_runs(
     runs
 }
 
-/// What names an inventory on this controller.
+/// Returns the key that identifies an inventory on this controller.
 pub fn inventory_key(sources: &[PathBuf]) -> String {
     let names = sources.iter().map(|path| {
         path.canonicalize()
@@ -238,8 +250,8 @@ pub fn inventory_key(sources: &[PathBuf]) -> String {
     names.collect::<Vec<_>>().join(",")
 }
 
-/// Tells sets that may be of this site's cluster from those that are known to be another's: sets of all clusters lie side by
-/// side, and their nodes may have the same names.
+/// Returns a predicate that is false for sets that are known to belong to another cluster. The sets
+/// of all clusters are in the same directory, and their nodes may have the same names.
 pub(crate) async fn sets_of_this_cluster(
     site: &ClusterSite,
 ) -> Result<impl Fn(&BackupSet) -> bool + Sync + use<>, StepFailure> {
@@ -248,7 +260,7 @@ pub(crate) async fn sets_of_this_cluster(
         hosts.is_other_cluster(&RunIdentity::from_fingerprint(print))
     };
     let meant = KnownClusters::read(&site.backups)?.0.remove(&site.cluster);
-    // The inventory may have led to another cluster then.
+    // The inventory may have named another cluster when this entry was saved.
     let meant = meant.filter(|meant| !is_other(&meant.fingerprint));
     Ok(move |set: &BackupSet| {
         let archived = ClusterFingerprint {
@@ -260,12 +272,13 @@ pub(crate) async fn sets_of_this_cluster(
 }
 
 fn may_be(set: &BackupSet, meant: &KnownCluster) -> bool {
-    // One of certificates alone doesn't say whose it is.
-    let silent = set.manifest.cluster.is_none() && set.manifest.snapshot.is_none();
-    silent || check_same_cluster(set, meant).is_ok()
+    // A set with only certificates does not say which cluster it belongs to.
+    let is_anonymous = set.manifest.cluster.is_none() && set.manifest.snapshot.is_none();
+    is_anonymous || check_same_cluster(set, meant).is_ok()
 }
 
-/// The newest set that has this node and may be of this cluster, or the one that is named.
+/// Returns the set named `set` or, with `None`, the newest one that has `node` and may belong to
+/// this cluster.
 pub(crate) async fn newest(
     site: &ClusterSite,
     node: &str,
@@ -284,7 +297,8 @@ pub(crate) async fn newest(
     )?)
 }
 
-/// Whether a set is of the cluster that is meant. An error says why not, or that it is unknown.
+/// Checks that `set` belongs to the cluster `meant`. The error says why it does not, or that this
+/// is unknown.
 pub(crate) fn check_same_cluster(set: &BackupSet, meant: &KnownCluster) -> Result<(), String> {
     let print = match (&set.manifest.cluster, &set.manifest.snapshot) {
         (Some(print), _) => print.clone(),

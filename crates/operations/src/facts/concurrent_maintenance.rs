@@ -1,4 +1,5 @@
-//! Who else works on the nodes. Two at once take down together what each of them alone would have left standing.
+//! Detects other maintenance on the nodes. Two operations at once can cause an outage that neither
+//! would cause alone.
 
 use crate::engine::StepFailure;
 use crate::facts::node;
@@ -7,21 +8,24 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{KubeClient, Node, WrittenBy, annotations, cordoned_by, taints};
 use serde_json::Value;
 
-/// The lock of kured, which restarts machines: an annotation of its DaemonSet, for one machine or for several.
+/// The lock of kured, which reboots machines. It is an annotation on kured's DaemonSet, and covers
+/// one machine or several.
 const KURED: &str = "weave.works/kured-node-lock";
-/// Where its manifest and its chart usually put it.
+/// The API paths of the DaemonSets in the namespaces where kured is usually installed.
 const KURED_LISTS: [&str; 2] = [
     "/apis/apps/v1/namespaces/kube-system/daemonsets",
     "/apis/apps/v1/namespaces/kured/daemonsets",
 ];
-/// Cluster API's name for the machine that a node is.
+/// The annotation with which Cluster API names the Machine of a node.
 const MACHINE: &str = "cluster.x-k8s.io/machine";
 /// Cluster API is about to replace the nodes that have this taint.
 const OUTDATED: &str = "node.cluster.x-k8s.io/outdated-revision";
 
-/// A sentence for each who is at work now. Cordons and Cluster API's marks are sought on `nodes`.
+/// Returns one sentence for each person or tool that is doing maintenance now. Cordons and the
+/// marks of Cluster API are searched on `nodes`.
 ///
-/// A tenant or a kubelet may have written what it rests on. So the caller has to offer a way past, as [`refuse`] does.
+/// A tenant or a kubelet may have written the evidence. So the caller must offer a way to continue
+/// anyway, as [`refuse`] does.
 pub async fn find_maintenance(
     kube: &KubeClient,
     nodes: &[Node],
@@ -29,26 +33,31 @@ pub async fn find_maintenance(
     find_maintenance_beside(kube, nodes, "").await
 }
 
-/// The same for work on the node `own`, which anybody may have cordoned for it.
+/// Like [`find_maintenance`], but ignores a cordon on the node `own`, which anybody may have set to
+/// prepare this work.
 pub(crate) async fn find_maintenance_beside(
     kube: &KubeClient,
     nodes: &[Node],
     own: &str,
 ) -> Result<Vec<String>, StepFailure> {
-    let mut found = foreign_cordons(nodes.iter().filter(|one| node::name(one) != own));
+    let mut found = foreign_cordons(nodes.iter().filter(|node| node::name(node) != own));
     found.extend(find_tools_at_work(kube, &["/apis/apps/v1/daemonsets"]).await?);
     found.extend(managed_by_cluster_api(nodes));
     Ok(found)
 }
 
-/// [`find_maintenance`] by objects that only an administrator can write, for a daemon that has nobody to ask.
+/// Like [`find_maintenance`], but uses only objects that only an administrator can write. This is
+/// for a daemon, which has no operator to ask.
 pub async fn find_administrators_maintenance(
     kube: &KubeClient,
 ) -> Result<Vec<String>, StepFailure> {
     find_tools_at_work(kube, &KURED_LISTS).await
 }
 
-/// `daemon_set_lists`: the API paths in which kured is sought. Kubernetes' roles give a tenant no right to the other tools' kinds.
+/// Returns a sentence for each activity of kured, system-upgrade-controller and Cluster API.
+///
+/// kured is searched in the API paths `daemon_set_lists`. The other tools need no such limit: the
+/// default roles of Kubernetes give a tenant no rights to their kinds.
 async fn find_tools_at_work(
     kube: &KubeClient,
     daemon_set_lists: &[&str],
@@ -58,6 +67,7 @@ async fn find_tools_at_work(
         kube.objects("/apis/upgrade.cattle.io/v1/plans"),
         kube.objects("/apis/cluster.x-k8s.io/v1beta1/machines"),
     )?;
+
     let now = Timestamp::now();
     let sets = sets
         .into_iter()
@@ -81,7 +91,7 @@ async fn find_tools_at_work(
     Ok(found)
 }
 
-/// Stops the operation that would disturb them, unless the person knows of them.
+/// Refuses if other maintenance is in progress, unless the operator has `agreed` to continue.
 pub fn refuse(at_work: &[String], agreed: bool) -> Result<(), StepFailure> {
     if agreed || at_work.is_empty() {
         return Ok(());
@@ -99,19 +109,21 @@ fn foreign_cordons<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<String>
     nodes.into_iter().filter_map(by).collect()
 }
 
-/// The machines for which kured holds its lock.
+/// Returns a sentence for each lock that kured holds on the DaemonSet `set`.
 fn restarts(set: &Value, now: Timestamp) -> Vec<String> {
     let text = set["metadata"]["annotations"][KURED].as_str();
     let Some(text) = text.filter(|text| !text.is_empty()) else {
         return Vec::new();
     };
+
     let lock: Value = serde_json::from_str(text).unwrap_or_default();
-    let one = std::slice::from_ref(&lock);
+    let single = std::slice::from_ref(&lock);
     let locks = match &lock["locks"] {
         Value::Array(several) => several.as_slice(),
-        Value::Null if lock["maxOwners"].is_null() => one,
+        Value::Null if lock["maxOwners"].is_null() => single,
         _ => &[],
     };
+
     let held = locks.iter().filter(|lock| !is_over(lock, now));
     let [namespace, name] =
         ["namespace", "name"].map(|key| set["metadata"][key].as_str().unwrap_or_default());
@@ -122,7 +134,7 @@ fn restarts(set: &Value, now: Timestamp) -> Vec<String> {
     .collect()
 }
 
-/// `TTL` counts nanoseconds; 0 is for ever.
+/// Returns true if a lock of kured has expired. Its `TTL` is in nanoseconds, and 0 means forever.
 fn is_over(lock: &Value, now: Timestamp) -> bool {
     let created = lock["created"].as_str().and_then(|text| text.parse().ok());
     let limit = lock["TTL"].as_i64().filter(|limit| *limit > 0);
@@ -151,13 +163,14 @@ fn machine_deletion(machine: &Value) -> Option<String> {
     Some(format!("Cluster API is deleting the machine {name}"))
 }
 
-/// Nodes that Cluster API replaces by itself, whatever is done to them: one sentence for all.
+/// Returns one sentence about the nodes that Cluster API replaces by itself, whatever is done to
+/// them. Returns `None` if there are none.
 fn managed_by_cluster_api(nodes: &[Node]) -> Option<String> {
-    let of_it = |node: &&Node| {
+    let is_managed = |node: &&Node| {
         annotations(node).take_to_hold_up().contains_key(MACHINE)
             || taints(node).iter().any(|t| t.key == OUTDATED)
     };
-    let names: Vec<&str> = nodes.iter().filter(of_it).map(node::name).collect();
+    let names: Vec<&str> = nodes.iter().filter(is_managed).map(node::name).collect();
     let (first, more) = names.split_first()?;
     Some(match more.len() {
         0 => format!("Cluster API manages {first} and replaces it automatically"),
@@ -185,6 +198,7 @@ mod tests {
         let set = |lock: &Value| json!({ "metadata": { "namespace": "ops", "name": "kured", "annotations": { KURED: lock.to_string() } } });
         let lock = |node: &str, ttl: i64| json!({ "nodeID": node, "created": "2026-12-01T09:00:00Z", "TTL": ttl });
         let hour = 3_600_000_000_000;
+
         for (lock, expected) in [
             (lock("node3", 0), vec!["kured is rebooting node3"]),
             (lock("node3", 2 * hour), vec!["kured is rebooting node3"]),
@@ -201,6 +215,7 @@ mod tests {
                 .collect();
             assert_eq!(restarts(&set(&lock), now), expected, "{lock}");
         }
+
         assert!(restarts(&json!({ "metadata": {} }), now).is_empty());
         let empty = json!({ "metadata": { "annotations": { KURED: "" } } });
         assert!(restarts(&empty, now).is_empty());
@@ -213,6 +228,7 @@ mod tests {
         assert!(upgrades(&plan(&json!(["node1"]))).is_some_and(|s| s.contains("os to node1")));
         assert_eq!(upgrades(&plan(&json!([]))), None);
         assert_eq!(upgrades(&plan(&Value::Null)), None);
+
         let mut machine = json!({ "metadata": { "name": "m-1" } });
         assert_eq!(machine_deletion(&machine), None);
         machine["metadata"]["deletionTimestamp"] = json!("2026-12-01T09:00:00Z");
@@ -235,6 +251,7 @@ mod tests {
             node("c", cordoned_one),
             node("d", json!({})),
         ];
+
         assert!(managed_by_cluster_api(&nodes).is_some_and(|s| s.contains("a and 1 others")));
         assert_eq!(managed_by_cluster_api(&nodes[2..]), None);
         assert_eq!(foreign_cordons(&nodes), ["c is cordoned by somebody"]);

@@ -1,4 +1,4 @@
-//! The control plane of one host, whoever runs it: systemd by units of their own, or the kubelet as static pods.
+//! The control-plane components of one host, whether they run as systemd units or as static pods.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
@@ -15,17 +15,17 @@ use std::sync::Arc;
 
 pub(crate) const API_SERVER: &str = "kube-apiserver";
 
-/// Components that a restart of the machine would start, and that don't run now.
+/// Returns the components that don't run now, but that a reboot would start.
 pub(crate) fn list_stopped(machine: &MachineModel) -> Vec<&ComponentState> {
     let kinds = ComponentKind::CONTROL_PLANE.into_iter();
     let all = kinds.filter_map(|kind| machine.component(kind));
-    all.filter(|one| {
-        one.process.is_none() && one.is_enabled && (!one.is_pod() || machine.has_kubelet())
+    all.filter(|state| {
+        state.process.is_none() && state.is_enabled && (!state.is_pod() || machine.has_kubelet())
     })
     .collect()
 }
 
-/// The first of them, in a sentence.
+/// Returns a sentence about the first stopped component, or `None` if none is stopped.
 pub(crate) fn find_stopped(machine: &MachineModel) -> Option<String> {
     Some(format!(
         "{} is not running",
@@ -33,7 +33,7 @@ pub(crate) fn find_stopped(machine: &MachineModel) -> Option<String> {
     ))
 }
 
-/// Where the API server listens that runs there.
+/// Returns the address and port of the machine's API server, or `None` if it doesn't run.
 pub(crate) fn api_address(machine: &MachineModel) -> Option<(String, u16)> {
     let running = machine
         .component(ComponentKind::ApiServer)?
@@ -41,7 +41,7 @@ pub(crate) fn api_address(machine: &MachineModel) -> Option<(String, u16)> {
     Some(running.listen_address())
 }
 
-/// The `--etcd-servers` with which the API server of this machine runs.
+/// Returns the `--etcd-servers` with which the machine's API server runs.
 pub(crate) fn etcd_servers_of(machine: &MachineModel) -> BTreeSet<String> {
     let running = machine
         .component(ComponentKind::ApiServer)
@@ -55,15 +55,15 @@ pub(crate) fn etcd_servers_of(machine: &MachineModel) -> BTreeSet<String> {
         .collect()
 }
 
-/// Those of all API servers that can be read.
+/// Returns the `--etcd-servers` of all API servers whose host can be read.
 pub(crate) async fn list_etcd_servers(site: &ClusterSite) -> BTreeSet<String> {
     let hosts = groups::control_plane_hosts(site);
-    let each = hosts.iter().map(async |host| {
+    let reads = hosts.iter().map(async |host| {
         Some(etcd_servers_of(
             &read_machine(&site.host(host).await.ok()?).await.ok()?,
         ))
     });
-    join_all(each)
+    join_all(reads)
         .await
         .into_iter()
         .flatten()
@@ -71,7 +71,7 @@ pub(crate) async fn list_etcd_servers(site: &ClusterSite) -> BTreeSet<String> {
         .collect()
 }
 
-/// The certificate that its API server shows.
+/// Returns the certificate that the host's API server presents, or `None` if it can't be fetched.
 pub(crate) async fn served_certificate(
     remote: &RemoteHost,
     machine: &MachineModel,
@@ -80,7 +80,7 @@ pub(crate) async fn served_certificate(
     IssuedCertificate::der(&port_certificate::server_certificate(remote, &address, port).await?)
 }
 
-/// Refuses by name what a restore couldn't stop.
+/// Refuses a host whose control-plane components a restore couldn't stop, and names the obstacle.
 pub(crate) async fn check_stop(remote: &RemoteHost) -> Result<(), StepFailure> {
     let machine = read_machine(remote).await?;
     refuse_obstacles(
@@ -94,7 +94,11 @@ async fn readyz_as_admin(remote: &RemoteHost) -> Result<(), KubeError> {
     kube.readyz().await
 }
 
-/// None where the host's kubeconfig is of no use (missing, expired, for another port): then a running server is all that can be known.
+/// Returns why the API server is not ready, given the error of an administrator's `/readyz`
+/// request.
+///
+/// Returns `None` if the host's kubeconfig is unusable (missing, expired, or for another port). In
+/// that case it is only known that the server runs.
 fn why_not_ready_for_admin(error: &KubeError) -> Option<String> {
     match error {
         KubeError::Api { status, .. } if status.code == 401 => None,
@@ -106,16 +110,18 @@ fn why_not_ready_for_admin(error: &KubeError) -> Option<String> {
     }
 }
 
-/// Why the control plane of this host isn't at work; none: it is, or there is none.
+/// Returns why the host's control plane doesn't serve requests. Returns `None` if it does, or if
+/// the host has no control plane.
 pub(crate) async fn why_not_serving(remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
     Ok(find_fault(remote, &read_machine(remote).await?).await)
 }
 
-/// The same for a caller that has read the model.
+/// Does the check of [`why_not_serving`] with a machine model that the caller has already read.
 pub(crate) async fn find_fault(remote: &RemoteHost, machine: &MachineModel) -> Option<String> {
     if let Some(why) = find_stopped(machine) {
         return Some(why);
     }
+
     let (address, port) = api_address(machine)?;
     let status = port_certificate::status(remote, &address, port, api_server::PATH).await;
     let why = if api_server::is_refusal(status) {

@@ -1,4 +1,5 @@
-//! Whether a scheduler and a controller manager are at work. Without them no evicted pod comes back.
+//! Checks that a scheduler and a controller manager are working. Without them, no evicted pod is
+//! replaced.
 
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::settings::items;
@@ -11,16 +12,19 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The programs, and their Leases in `kube-system`.
+/// The names of the two programs, which are also the names of their Leases in `kube-system`.
 pub const LEASES: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
-/// A leader renews its Lease every two seconds, and another takes over after fifteen.
+/// The time to allow for a change of leader. A leader renews its Lease every two seconds, and
+/// another instance takes over after fifteen.
 pub const TAKEOVER: Duration = Duration::from_secs(20);
-/// After a restart, a new leader has to be elected and to fill its caches before it makes a pod.
+/// The time to allow for the pod of a test Deployment. After a restart, a new leader has to be
+/// elected and to fill its caches before it creates a pod.
 pub(crate) const PROOF_LIMIT: Duration = Duration::from_secs(120);
 const RENEWED_WITHIN: SignedDuration = SignedDuration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The programs whose Lease nobody renews within `limit`. One that runs without leader election has no Lease, and is never among them.
+/// Returns the programs whose Lease is not renewed within `limit`. A program that runs without
+/// leader election has no Lease, and is never returned.
 ///
 /// # Errors
 /// The Leases can't be read, or the operator stops the run.
@@ -31,18 +35,20 @@ pub(crate) async fn find_stalled(
 ) -> Result<Vec<&'static str>, StepFailure> {
     let mut stalled = read_renewals(kube).await?;
     stalled.retain(|_, renewed| Timestamp::now().duration_since(*renewed).abs() > RENEWED_WITHIN);
-    // Our clock may be wrong, so a change counts too.
+
+    // The local clock may be wrong, so any change of the renewal time also counts as a renewal.
     let mut wait = wait.begin("a leader");
     while !stalled.is_empty() && wait.duration() < limit {
-        wait.pause(PAUSE, &Vec::from_iter(stalled.keys().copied()).join(", "))
-            .await?;
+        let names: Vec<_> = stalled.keys().copied().collect();
+        wait.pause(PAUSE, &names.join(", ")).await?;
         let now = read_renewals(kube).await?;
         stalled.retain(|name, renewed| now.get(name) == Some(renewed));
     }
     Ok(stalled.into_keys().collect())
 }
 
-/// The same for a report, which waits only as long as a leader needs to renew its Lease twice.
+/// Runs [`find_stalled`] for a report: it waits only as long as a leader needs to renew its Lease
+/// twice.
 ///
 /// # Errors
 /// The Leases can't be read.
@@ -54,12 +60,14 @@ async fn read_renewals(
     kube: &KubeClient,
 ) -> Result<BTreeMap<&'static str, Timestamp>, StepFailure> {
     let renewals = LEASES.map(|name| kube.lease_renewal("kube-system", name));
-    let each = LEASES.into_iter().zip(try_join_all(renewals).await?);
-    Ok(each
+    let by_program = LEASES.into_iter().zip(try_join_all(renewals).await?);
+    Ok(by_program
         .filter_map(|(name, renewed)| Some((name, renewed?)))
         .collect())
 }
 
+/// Waits until the scheduler and the controller manager each have a leader.
+///
 /// # Errors
 /// One of them has no leader within `limit`, or that can't be checked.
 pub async fn require_leaders(
@@ -73,8 +81,10 @@ pub async fn require_leaders(
     }
 }
 
-/// Creates a Deployment, waits until the controllers have made its pod, and deletes it. A Lease shows only that a process lives, not that
-/// its controllers are turned on. The pod fits no node, so nothing is pulled or started.
+/// Creates a Deployment, waits until the controllers have created its pod, and deletes it.
+///
+/// A Lease shows only that a process runs, not that its controllers are enabled. The pod fits no
+/// node, so nothing is pulled or started.
 ///
 /// # Errors
 /// No controller acts within `limit`.
@@ -101,10 +111,10 @@ pub(crate) async fn prove_deployments(
             _ => Ok(()),
         }
     };
-    // A run that was killed may have left one.
+    // A run that was killed may have left its test Deployment behind.
     delete().await?;
 
-    // With a label of its own, it adopts no ReplicaSet of an earlier one.
+    // A unique label keeps the Deployment from adopting the ReplicaSet of an earlier test.
     let labels =
         json!({ "kopsrun.io/controller-probe": Timestamp::now().as_millisecond().to_string() });
     let deployment = json!({
@@ -130,7 +140,7 @@ pub(crate) async fn prove_deployments(
         _ => {}
     }
 
-    let look = async || {
+    let probe = async || {
         let status = kube.object(&path).await?.unwrap_or_default()["status"].take();
         Ok(has_been_acted_on(&status)
             .then_some(())
@@ -141,13 +151,14 @@ pub(crate) async fn prove_deployments(
             .hint("check the flag `controllers` of kube-controller-manager: a list without `*` turns all others off")
     };
     let proof = wait
-        .until("the pod of a test Deployment", (PAUSE, limit), look, late)
+        .until("the pod of a test Deployment", (PAUSE, limit), probe, late)
         .await;
     delete().await?;
     proof
 }
 
-/// The spec of a pod that the strictest Pod Security level admits, for a node with these labels.
+/// Returns the spec of a pod that the strictest Pod Security level admits, and that fits only nodes
+/// with the labels in `selector`.
 pub(crate) fn describe_unschedulable_pod(selector: &Json) -> Json {
     json!({
         "nodeSelector": selector,
@@ -161,7 +172,8 @@ pub(crate) fn describe_unschedulable_pod(selector: &Json) -> Json {
     })
 }
 
-/// The Deployment has its pod, or the controllers have tried and admission has rejected it. A trial start can't reach any webhook.
+/// Returns whether the Deployment has its pod, or admission has rejected the controllers' attempt
+/// to create it. A rejection counts because the API server of a trial start can't reach webhooks.
 fn has_been_acted_on(status: &Json) -> bool {
     let is_rejected = |condition: &Json| {
         condition["type"] == "ReplicaFailure" || condition["reason"] == "ReplicaSetCreateError"

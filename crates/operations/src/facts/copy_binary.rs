@@ -1,4 +1,4 @@
-//! Programs of a healthy node, brought to this controller: what gets them then is the same to the byte.
+//! Copies programs from a healthy node to the controller, so that other hosts get identical ones.
 
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::host::read_architecture;
@@ -15,52 +15,56 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// A function of the shell that prints the hash of a file. coreutils' takes six times as long as OpenSSL's, and programs are large.
+/// A shell function that prints the SHA-256 of a file. It prefers OpenSSL, because `sha256sum`
+/// takes six times as long and programs are large.
 pub(crate) const SHA256: &str = r#"sha256() { { openssl sha256 -r "$1" || sha256sum "$1"; } 2>/dev/null | cut -c -64 | grep .; }"#;
 
 const PROGRAMS: &str = "programs";
 
-/// Where a run keeps programs as long as it needs them.
+/// Returns the directory in which a run keeps copied programs as long as it needs them.
 pub(crate) fn binary_cache_dir(run: &RecordedRun) -> PathBuf {
     run.dir().join(PROGRAMS)
 }
 
-/// Removes the programs of a run that is done, and those of the tries before it: nobody will go on with them.
+/// Removes the copied programs of a finished run and of its earlier attempts, which nobody will
+/// resume.
 pub(crate) fn clear(cx: &RunContext) {
     let lately = Timestamp::now() - SignedDuration::from_hours(24);
     let tries = cx.list_tries(&[&cx.run.meta().command], lately);
     let tries = tries
         .iter()
         .flatten()
-        .filter(|one| one.state != RunState::Running);
-    let tries = tries.map(|one| cx.site.runs.entry(&one.meta.id).join(PROGRAMS));
+        .filter(|run| run.state != RunState::Running);
+    let tries = tries.map(|run| cx.site.runs.entry(&run.meta.id).join(PROGRAMS));
     for cache_dir in tries.chain([binary_cache_dir(&cx.run)]) {
-        // Most runs had none.
+        // Most runs have no such directory.
         fs::remove_dir_all(cache_dir).ok();
     }
 }
 
-/// etcd and what restores its data, for hosts that lack them.
+/// etcd and its restore tool (`etcdutl` or `etcdctl`), for hosts that lack them.
 pub(crate) struct EtcdPrograms {
     pub(crate) programs: EtcdBinaries,
-    /// Whether it can raise the revision while restoring.
+    /// True if the restore tool can raise the revision (`--bump-revision`).
     pub(crate) bumps: bool,
 }
 
-/// What the host says of them: on this machine they are only files.
-const TOLD: &str = "etcd-programs.json";
+/// The file that records what the source host reported about the programs, because they are not
+/// run on the controller.
+const DESCRIPTION_FILE: &str = "etcd-programs.json";
 
 impl EtcdPrograms {
-    /// Those of a directory that the operator named.
+    /// Returns the programs in a directory that the operator named, or `None` if it lacks them.
     pub(crate) async fn from_directory(dir: &Path) -> Option<Self> {
         let programs = EtcdBinaries::find(dir).await?;
         let bumps = programs.can_raise_revision().await;
         Some(Self { programs, bumps })
     }
 
-    /// What was brought before.
+    /// Returns the programs that were copied to `into` earlier, or `None` if there are none.
     pub(crate) fn from_cache(into: &Path) -> Option<Self> {
-        let description: Value = serde_json::from_slice(&fs::read(into.join(TOLD)).ok()?).ok()?;
+        let description: Value =
+            serde_json::from_slice(&fs::read(into.join(DESCRIPTION_FILE)).ok()?).ok()?;
         let restorer = ["etcdutl", "etcdctl"]
             .into_iter()
             .find(|name| description["restorer"] == *name)?;
@@ -74,7 +78,7 @@ impl EtcdPrograms {
         })
     }
 
-    /// Copies of a host's programs in `into`; None where it lacks one.
+    /// Copies a host's programs to `into`. Returns `None` if the host lacks one of them.
     pub(crate) async fn copy_from_host(
         remote: &RemoteHost,
         release: &str,
@@ -87,6 +91,7 @@ impl EtcdPrograms {
              ETCDCTL_API=3 $found/$r snapshot restore --help 2>&1 | grep -c bump-revision; exit 0"
         );
         let output = remote.script(&script).await?;
+
         let lines: Vec<&str> = output.lines().map(str::trim).collect();
         let [dir, restorer, version, bumps] = lines[..] else {
             return Ok(None);
@@ -94,6 +99,7 @@ impl EtcdPrograms {
         if !["etcdutl", "etcdctl"].contains(&restorer) {
             return Ok(None);
         }
+
         let download = async {
             // Hosts that run etcd from an image have their etcdctl in it.
             let has_client = restorer != "etcdctl"
@@ -108,6 +114,7 @@ impl EtcdPrograms {
             Ok::<_, StepFailure>(())
         };
         let downloaded = download.await;
+
         if dir
             .strip_prefix(UNPACKED_PROGRAMS)
             .is_some_and(|name| !name.contains('/'))
@@ -118,15 +125,16 @@ impl EtcdPrograms {
                 .await?;
         }
         downloaded?;
+
         let output = json!({ "restorer": restorer, "version": version, "bumps": bumps != "0" });
-        let path = into.join(TOLD);
+        let path = into.join(DESCRIPTION_FILE);
         fs::write(&path, output.to_string())
             .map_err(|error| StepFailure::new(format!("{}: {error}", path.display())))?;
         Ok(Self::from_cache(into))
     }
 }
 
-/// Programs that are copied from one machine have to run on the other.
+/// Refuses hosts with different CPU architectures: programs copied from `from` must run on `to`.
 pub(crate) async fn check_same_architecture(
     from: &RemoteHost,
     to: &RemoteHost,
@@ -145,7 +153,7 @@ pub(crate) async fn check_same_architecture(
     }
 }
 
-/// Bring the file at `path` on `remote` to `to`, which appears when it is whole.
+/// Downloads the file at `path` on `remote` to `to`, which appears only when it is complete.
 pub(crate) async fn download_binary(
     remote: &RemoteHost,
     path: &str,
@@ -154,7 +162,7 @@ pub(crate) async fn download_binary(
     download(remote, remote.task("fetch", json!({ "src": path })), to).await
 }
 
-/// The same for all that a task streams.
+/// Writes all that a task streams to the file `to`, which appears only when it is complete.
 pub(crate) async fn download(
     remote: &RemoteHost,
     task: host::ModuleTask,
@@ -172,6 +180,7 @@ pub(crate) async fn download(
         .mode(0o700)
         .open(&part)
         .map_err(failed)?;
+
     let mut file = tokio::fs::File::from_std(file);
     remote.fetch(task, &mut file).await?;
     file.sync_all().await.map_err(failed)?;

@@ -1,6 +1,7 @@
 //! The keys with which API servers encrypt objects in etcd: <https://kubernetes.io/docs/tasks/administer-cluster/encrypt-data/>.
 //!
-//! The first key of a list writes, and all of them read. No message quotes a file, and no type here can be printed.
+//! The first key of a list encrypts, and all of them decrypt. No message quotes a configuration
+//! file, and no type in this module can be printed.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups, host_files};
@@ -22,21 +23,23 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 
 pub(crate) const FLAG: &str = "encryption-provider-config";
-/// Where kopsrun puts the file if it turns the encryption on.
+/// The path of the encryption configuration if kopsrun turns the encryption on.
 pub(crate) const OWN_FILE: &str = concat!(ENCRYPTION_DIR, "/configuration.json");
-/// The keys that rotations have removed. No API server reads it. A snapshot from before a rotation can't be restored without them.
+/// The file with the keys that rotations have removed. No API server reads it, but a snapshot from
+/// before a rotation can't be restored without these keys.
 pub(crate) const RETIRED_FILE: &str = concat!(ENCRYPTION_DIR, "/retired.json");
-/// A key in etcd, there from the moment when all API servers have a rotation's new key to its last step. The files don't show whether the old values are out of the
-/// database. Its value is the cluster's id, so that it means nothing after a restore.
+/// An etcd key that marks an unfinished rotation. It exists from the moment when all API servers
+/// have the new key until the last step. It is needed because the files don't show whether the old
+/// values have left the database. Its value is the cluster ID, so it has no effect after a restore.
 pub(crate) const ROTATION_MARK: &str = "/kopsrun/secrets-rotation";
 pub(crate) const SECRETS: &str = "secrets";
-/// Below it the API servers keep their objects.
+/// The etcd prefix under which the API servers store their objects.
 pub(crate) const REGISTRY: &str = "/registry/";
 const IDENTITY: &str = "identity";
 const KMS: &str = "kms";
 const OWN_NAME: &str = "kopsrun-";
 
-/// One way to read a value. `identity` is plain text, and has neither a name nor a secret.
+/// One key of an encryption provider. `identity` means plain text, and has no name and no secret.
 #[derive(Clone)]
 pub(crate) struct EncryptionKey {
     pub(crate) provider: String,
@@ -59,9 +62,11 @@ impl EncryptionKey {
         }
     }
 
-    /// Its name has a random part: after a restore, a number may come again.
+    /// Generates a `secretbox` key. Its name has a random part, because `number` may repeat after a
+    /// restore.
     pub(crate) fn generate(number: u32) -> Self {
-        let (mut random, mut secret) = (rand::rng(), [0; 32]);
+        let mut random = rand::rng();
+        let mut secret = [0; 32];
         random.fill_bytes(&mut secret);
         Self {
             provider: "secretbox".to_owned(),
@@ -70,7 +75,8 @@ impl EncryptionKey {
         }
     }
 
-    /// The number that [`Self::generate`] was given.
+    /// Returns the number that [`Self::generate`] was given, or `None` if kopsrun didn't name the
+    /// key.
     pub(crate) fn number(&self) -> Option<u32> {
         self.name
             .strip_prefix(OWN_NAME)?
@@ -84,18 +90,18 @@ impl EncryptionKey {
         self.provider == IDENTITY
     }
 
-    /// False for `identity`, and for a KMS, which keeps its key itself.
+    /// Returns false for `identity`, and for a KMS, which keeps its key itself.
     pub(crate) fn has_secret(&self) -> bool {
         !self.secret.expose().is_empty()
     }
 
-    /// As values in etcd name it.
+    /// Returns the provider and the name, by which encrypted values in etcd refer to this key.
     pub(crate) fn id(&self) -> ProviderKey {
         (self.provider.clone(), self.name.clone())
     }
 }
 
-/// `secretbox:name`, or for none the words for plain text.
+/// Returns `provider:name`, or `plain text` for `None` and for `identity`.
 pub(crate) fn describe_key(key: Option<&ProviderKey>) -> String {
     match key {
         Some((provider, name)) if provider != IDENTITY => format!("{provider}:{name}"),
@@ -111,9 +117,9 @@ pub(crate) struct EncryptedResources {
 }
 
 impl EncryptedResources {
-    /// False for an entry that only excepts its resources from a later one with a wildcard.
+    /// Returns false for an entry that only exempts its resources from a later wildcard entry.
     fn is_meant(&self) -> bool {
-        self.resources.iter().any(|one| one == SECRETS)
+        self.resources.iter().any(|resource| resource == SECRETS)
             || !self.keys.iter().all(EncryptionKey::is_identity)
     }
 }
@@ -143,10 +149,11 @@ struct WrittenKey {
 }
 
 impl EncryptionFile {
-    /// None: it is no such file, or it names an unknown provider.
+    /// Returns `None` if the text is no EncryptionConfiguration, or names an unknown provider.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let written: Vec<WrittenResources> =
             serde_json::from_value(parse_document(text)?["resources"].take()).ok()?;
+
         let mut file = Self::default();
         for WrittenResources {
             resources,
@@ -168,7 +175,7 @@ impl EncryptionFile {
                             settings?
                                 .keys
                                 .into_iter()
-                                .map(|one| key(one.name, one.secret)),
+                                .map(|entry| key(entry.name, entry.secret)),
                         );
                     }
                     _ => return None,
@@ -190,7 +197,8 @@ impl EncryptionFile {
         Self::for_secrets(vec![EncryptionKey::identity()])
     }
 
-    /// Only the known parts, so that nothing else of a host's file reaches another machine. Not for one that [`Self::has_kms`].
+    /// Serializes only the known fields, so that nothing else of a host's file reaches another
+    /// machine. Must not be used if [`Self::has_kms`] is true.
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let provider = |key: &EncryptionKey| {
             if key.is_identity() {
@@ -199,7 +207,7 @@ impl EncryptionFile {
                 json!({ &key.provider: { "keys": [{ "name": key.name, "secret": key.secret.expose() }] } })
             }
         };
-        let entry = |one: &EncryptedResources| json!({ "resources": one.resources, "providers": one.keys.iter().map(provider).collect::<Json>() });
+        let entry = |entry: &EncryptedResources| json!({ "resources": entry.resources, "providers": entry.keys.iter().map(provider).collect::<Json>() });
         let document = json!({
             "apiVersion": "apiserver.config.k8s.io/v1",
             "kind": "EncryptionConfiguration",
@@ -212,7 +220,7 @@ impl EncryptionFile {
         self.0.iter().flat_map(|entry| &entry.keys)
     }
 
-    /// Without the entries that only except their resources from a later one.
+    /// Returns all entries except those that only exempt their resources from a later one.
     pub(crate) fn meant_entries(&self) -> impl Iterator<Item = &EncryptedResources> {
         self.0.iter().filter(|entry| entry.is_meant())
     }
@@ -221,13 +229,13 @@ impl EncryptionFile {
         self.keys().any(|key| key.provider == KMS)
     }
 
-    /// New Secrets are written with a key.
+    /// Returns whether new Secrets are written encrypted.
     pub(crate) fn encrypts_secrets(&self) -> bool {
         let covers = |entry: &&EncryptedResources| {
             entry
                 .resources
                 .iter()
-                .any(|one| [SECRETS, "*.", "*.*"].contains(&one.as_str()))
+                .any(|resource| [SECRETS, "*.", "*.*"].contains(&resource.as_str()))
         };
         let first = self
             .0
@@ -237,7 +245,7 @@ impl EncryptionFile {
         first.is_some_and(|key| !key.is_identity())
     }
 
-    /// The same file with another list of keys in each of its [`Self::meant_entries`].
+    /// Returns a copy in which `change` is applied to the keys of each of [`Self::meant_entries`].
     pub(crate) fn map_keys(&self, change: impl Fn(&mut Vec<EncryptionKey>)) -> Self {
         let mut file = self.clone();
         for entry in file.0.iter_mut().filter(|entry| entry.is_meant()) {
@@ -246,12 +254,12 @@ impl EncryptionFile {
         file
     }
 
-    /// It also reads with these keys, and writes as before.
+    /// Returns a copy that can also decrypt with the keys in `more`, and encrypts as before.
     pub(crate) fn with_readers<'a>(
         &self,
         more: impl IntoIterator<Item = &'a EncryptionKey>,
     ) -> Self {
-        let more = Vec::from_iter(more);
+        let more: Vec<_> = more.into_iter().collect();
         self.map_keys(|keys| {
             for &key in &more {
                 if !keys.contains(key) {
@@ -262,13 +270,15 @@ impl EncryptionFile {
     }
 }
 
-/// What the ClusterConfiguration needs for [`OWN_FILE`]. The directory is mounted, because a file that is replaced doesn't reach a mount of itself.
+/// Returns the part of the ClusterConfiguration that makes the API server use [`OWN_FILE`].
+///
+/// The directory is mounted, because a mount of the file would not show a replacement of the file.
 pub(crate) fn cluster_settings() -> Json {
     let volume = json!({ "name": "encryption", "hostPath": ENCRYPTION_DIR, "mountPath": ENCRYPTION_DIR, "readOnly": true, "pathType": "DirectoryOrCreate" });
     json!({ "apiServer": { "extraArgs": [{ "name": FLAG, "value": OWN_FILE }], "extraVolumes": [volume] } })
 }
 
-/// Where the host has the encryption configuration of an API server.
+/// Returns the host path of an API server's encryption configuration, if it has one.
 pub(crate) fn find_file(api_server: &ComponentConfig) -> Option<String> {
     let inside = clean_path(&api_server.directory, api_server.flag(FLAG)?)?;
     clean_path("/", &api_server.host_path(&inside)?)
@@ -278,10 +288,11 @@ pub(crate) fn find_file(api_server: &ComponentConfig) -> Option<String> {
 pub(crate) struct NodeEncryption {
     pub(crate) remote: RemoteHost,
     pub(crate) api_server: ComponentConfig,
-    /// None: its API server has no encryption configuration.
+    /// The encryption configuration, or `None` if the API server has none.
     pub(crate) file: Option<InstalledKeys>,
+    /// The keys in [`RETIRED_FILE`], if there are any.
     pub(crate) retired: Option<InstalledKeys>,
-    /// False: the file is newer than the API server, which doesn't watch it.
+    /// False if the file changed after the API server started, and automatic reload is off.
     pub(crate) is_loaded: bool,
 }
 
@@ -291,7 +302,7 @@ pub(crate) struct InstalledKeys {
     pub(crate) content: EncryptionFile,
 }
 
-/// A link is followed.
+/// Reads an encryption configuration, following symbolic links. Returns `None` if it doesn't exist.
 async fn read_keys(remote: &RemoteHost, path: &str) -> Result<Option<InstalledKeys>, StepFailure> {
     if remote
         .read(path)
@@ -300,6 +311,7 @@ async fn read_keys(remote: &RemoteHost, path: &str) -> Result<Option<InstalledKe
     {
         return Ok(None);
     }
+
     let real = remote.command(&["readlink", "-f", "--", path]).await?;
     let path = clean_path("/", real.trim()).unwrap_or_else(|| path.to_owned());
     let found = host_files::files(remote, &[&path]).await?.remove(&path);
@@ -326,7 +338,10 @@ impl NodeEncryption {
         let machine = read_machine(&remote).await?;
         let state = machine.component(ComponentKind::ApiServer);
         let api_server = state.map(|one| one.config.clone()).unwrap_or_default();
-        let (mut file, mut retired, mut is_loaded) = (None, None, true);
+
+        let mut file = None;
+        let mut retired = None;
+        let mut is_loaded = true;
         if let Some(named) = api_server.flag(FLAG) {
             let path = find_file(&api_server).unwrap_or_else(|| named.to_owned());
             (file, retired) =
@@ -338,6 +353,7 @@ impl NodeEncryption {
             is_loaded = api_server.flag(&format!("{FLAG}-automatic-reload")) == Some("true")
                 || !has_changed_since_start(&remote, state, &path).await?;
         }
+
         Ok(Self {
             remote,
             api_server,
@@ -347,13 +363,13 @@ impl NodeEncryption {
         })
     }
 
-    /// Of all control-plane hosts.
+    /// Reads the encryption of all control-plane hosts.
     pub(crate) async fn read_all(site: &ClusterSite) -> Result<Vec<Self>, StepFailure> {
         let hosts = groups::control_plane_hosts(site);
-        let each = hosts
+        let reads = hosts
             .iter()
             .map(async |host| Self::read(site.host(host).await?).await);
-        try_join_all(Vec::from_iter(each)).await
+        try_join_all(reads.collect::<Vec<_>>()).await
     }
 
     pub(crate) fn encrypts_secrets(&self) -> bool {
@@ -363,7 +379,7 @@ impl NodeEncryption {
     }
 }
 
-/// The value of [`ROTATION_MARK`] in this cluster.
+/// Returns the value that [`ROTATION_MARK`] has in this cluster during a rotation.
 pub(crate) async fn format_mark(etcd: &EtcdCluster) -> Result<Vec<u8>, StepFailure> {
     Ok(format!("{:x}", etcd.cluster_view().await?.cluster_id).into_bytes())
 }
@@ -391,7 +407,10 @@ resources:
     #[test]
     fn file_keeps_its_keys_and_their_order() {
         let file = EncryptionFile::parse(FILE.as_bytes()).expect("a file");
-        let names = Vec::from_iter(file.keys().map(|key| describe_key(Some(&key.id()))));
+        let names: Vec<_> = file
+            .keys()
+            .map(|key| describe_key(Some(&key.id())))
+            .collect();
         assert_eq!(names, ["plain text", "aescbc:a", "aescbc:b", "plain text"]);
         assert!(EncryptionFile::parse(&file.to_bytes()) == Some(file.clone()));
         assert!(file.encrypts_secrets() && !EncryptionFile::without_key().encrypts_secrets());
@@ -419,6 +438,7 @@ resources:
                 "{providers}"
             );
         }
+
         let kept =
             parse("[{aescbc: {keys: [{name: k, secret: a}], kms: x}}, {identity: {kms: y}}]")
                 .expect("a file");

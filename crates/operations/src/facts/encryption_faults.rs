@@ -1,4 +1,4 @@
-//! What is wrong with the encryption of a cluster. `apply`, `secrets status` and `secrets rotate` ask the same questions.
+//! Checks of a cluster's encryption that `apply`, `secrets status` and `secrets rotate` share.
 
 use crate::engine::StepFailure;
 use crate::facts::encryption::{
@@ -7,13 +7,15 @@ use crate::facts::encryption::{
 use kopsrun_backup::key_of_value;
 use kopsrun_cluster::EtcdCluster;
 
-/// The newest of kopsrun's keys.
+/// Returns the newest of the keys that kopsrun has generated, or `None` if there is none.
 pub(crate) fn find_newest<'a>(files: &[&'a EncryptionFile]) -> Option<&'a EncryptionKey> {
     let keys = files.iter().flat_map(|file| file.keys());
     keys.filter(|key| key.number().is_some())
         .max_by_key(|key| (key.number(), &key.name))
 }
 
+/// Checks that the encryption configurations of all hosts are compatible.
+///
 /// # Errors
 /// An API server couldn't read what another one writes, or they encrypt different resources.
 pub(crate) fn check_agreement(files: &[(&str, &EncryptionFile)]) -> Result<(), StepFailure> {
@@ -36,20 +38,23 @@ pub(crate) fn check_agreement(files: &[(&str, &EncryptionFile)]) -> Result<(), S
     Ok(())
 }
 
-/// [`check_agreement`] for those of the nodes that have a file.
+/// Runs [`check_agreement`] for the nodes that have an encryption configuration.
 pub(crate) fn check_nodes(nodes: &[NodeEncryption]) -> Result<(), StepFailure> {
     let files = nodes
         .iter()
         .filter_map(|node| Some((&*node.remote.name, &node.file.as_ref()?.content)));
-    check_agreement(&Vec::from_iter(files))
+    check_agreement(&files.collect::<Vec<_>>())
 }
 
-/// What no comparison of the keys shows: a host and a sentence each.
+/// Returns the faults that a comparison of the keys doesn't show, as pairs of a host and a
+/// sentence.
 pub(crate) fn list_file_faults(nodes: &[NodeEncryption]) -> Vec<(String, String)> {
     let mut faults = Vec::new();
     for node in nodes {
         let Some(file) = &node.file else { continue };
-        let (host, path) = (&node.remote.name, &file.path);
+        let host = &node.remote.name;
+        let path = &file.path;
+
         if !node.is_loaded {
             let text = format!(
                 "kube-apiserver was started before {path} last changed, and may use other keys; to restart it and write all Secrets again: kopsrun secrets rotate"
@@ -66,24 +71,27 @@ pub(crate) fn list_file_faults(nodes: &[NodeEncryption]) -> Vec<(String, String)
     faults
 }
 
-/// Before etcd has the mark of a rotation, its key is in a file and doesn't write yet.
+/// Returns whether a key rotation has begun and is not finished.
+///
+/// Before etcd has the rotation's mark, the only sign is a new key in a file that doesn't encrypt
+/// with it yet.
 pub(crate) async fn is_rotation_unfinished(
     nodes: &[NodeEncryption],
     etcd: &EtcdCluster,
 ) -> Result<bool, StepFailure> {
-    let files = Vec::from_iter(
-        nodes
-            .iter()
-            .flat_map(|node| &node.file)
-            .map(|file| &file.content),
-    );
+    let files: Vec<_> = nodes
+        .iter()
+        .flat_map(|node| &node.file)
+        .map(|file| &file.content)
+        .collect();
     let mut entries = files.iter().flat_map(|file| file.meant_entries());
     let is_waiting =
         find_newest(&files).is_some_and(|key| entries.any(|entry| entry.keys.first() != Some(key)));
     Ok(is_waiting || is_rotation_begun(etcd).await?)
 }
 
-/// Why a rotation is needed before the Secrets count as encrypted. It reads all of them from etcd.
+/// Returns why a rotation is needed before the Secrets count as encrypted, or `None` if none is.
+/// May read all Secrets from etcd.
 pub(crate) async fn find_gap(
     nodes: &[NodeEncryption],
     etcd: &EtcdCluster,
@@ -94,6 +102,7 @@ pub(crate) async fn find_gap(
     if is_rotation_unfinished(nodes, etcd).await? {
         return Ok(Some("the rotation of the Secrets' key is not finished"));
     }
+
     let mut has_plain = false;
     let visit = |_: &[u8], value: &[u8]| has_plain |= key_of_value(value).is_none();
     etcd.scan(&format!("{REGISTRY}{SECRETS}/"), visit).await?;

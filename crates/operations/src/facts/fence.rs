@@ -1,4 +1,4 @@
-//! The device that switches a host's power, and whether it leads to that host's machine.
+//! The fence device that switches a host's power, and the check that it controls the right machine.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
@@ -9,14 +9,15 @@ use kopsrun_power::clouds::CloudMachine;
 use kopsrun_power::{CloudError, FenceDevice, PowerState, is_same_uuid};
 use serde_json::Value as Json;
 
-/// Kubernetes takes the pods and volumes from a node that has this taint and isn't Ready (<https://kep.k8s.io/2268>).
+/// The taint that makes Kubernetes delete the pods and detach the volumes of a NotReady node
+/// (<https://kep.k8s.io/2268>).
 pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 pub(crate) struct HostPower {
     pub(crate) host: String,
     device: FenceDevice,
     machine: CloudMachine,
-    /// As the kubelet reports it.
+    /// The machine's system UUID, as the kubelet reports it.
     node_uuid: Option<String>,
 }
 
@@ -27,12 +28,14 @@ fn read_variable(site: &ClusterSite, host: &str) -> Result<Option<Json>, StepFai
     site.variable(host, FENCE)
 }
 
-/// Also where it is wrong: whoever uses it will say so.
+/// Returns whether the host has the variable `fence`. An invalid one counts too: the code that uses
+/// it reports the error.
 pub fn has_device(site: &ClusterSite, host: &str) -> bool {
     read_variable(site, host) != Ok(None)
 }
 
-/// The hosts whose settings lead to the same machine, in groups. A cloud tells its machines apart by itself.
+/// Returns the groups of hosts whose `fence` settings lead to the same machine. Cloud settings are
+/// skipped, because a cloud identifies each machine itself.
 pub(crate) fn list_shared_devices(site: &ClusterSite) -> Vec<Vec<String>> {
     let mut by_device = std::collections::BTreeMap::<_, Vec<_>>::new();
     for host in site.inventory.hosts().iter() {
@@ -64,7 +67,7 @@ pub fn is_out_of_service(node: &Node) -> bool {
     taints(node).iter().any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
-/// What a cloud needs to find the machine of a node.
+/// Returns the data that a cloud needs to find the machine of a node.
 pub fn describe_machine(node: &Node) -> CloudMachine {
     CloudMachine {
         node: node::name(node).to_owned(),
@@ -80,7 +83,7 @@ pub fn describe_machine(node: &Node) -> CloudMachine {
 }
 
 impl HostPower {
-    /// None: the host has no `fence`. Nothing is sent yet.
+    /// Reads the host's `fence` without contacting the device. Returns `None` if it is not set.
     pub(crate) fn from_inventory(
         site: &ClusterSite,
         host: &str,
@@ -89,11 +92,13 @@ impl HostPower {
         let Some(fence) = read_variable(site, host)? else {
             return Ok(None);
         };
+
         let resolve_path = |path: &str| site.resolve_path(host, path);
         let device = FenceDevice::open(&fence, &resolve_path).map_err(|why| {
             StepFailure::new(format!("{host}: the variable `fence` is wrong: {why}"))
                 .hint("fix it in the inventory; for examples: kopsrun node fence --help")
         })?;
+
         let info = node.and_then(|node| system_info(node).take_to_confirm());
         let without_node = || CloudMachine {
             node: host.to_owned(),
@@ -144,12 +149,14 @@ impl HostPower {
             .map_err(|error| self.describe_error(&error))
     }
 
-    /// False: the device or the node has no UUID to compare.
+    /// Checks by UUID that the device controls the host's machine. Returns false if the device or
+    /// the node has no UUID to compare.
     ///
     /// # Errors
     /// The device doesn't answer, or belongs to another machine.
     pub(crate) async fn compare_uuid(&self) -> Result<bool, StepFailure> {
-        let (host, device) = (&self.host, self.device_name());
+        let host = &self.host;
+        let device = self.device_name();
         let found = self
             .device
             .control
@@ -157,6 +164,7 @@ impl HostPower {
             .await
             .map_err(|error| self.describe_error(&error))?;
         let found = found.or_else(|| self.device.uuid.as_ref().map(|_| "none".to_owned()));
+
         match found.zip(self.device.uuid.as_ref().or(self.node_uuid.as_ref())) {
             None => Ok(false),
             Some((found, expected)) if is_same_uuid(&found, expected) => Ok(true),
@@ -176,7 +184,8 @@ pub(crate) fn describe_state(state: &PowerState) -> &str {
     }
 }
 
-/// A wrong key or a changed host key is no reason to take a machine for dead.
+/// Returns false only if the host is down for SSH. A rejected key or a changed host key is no
+/// reason to consider a machine dead.
 pub(crate) async fn has_running_sshd(site: &ClusterSite, host: &str) -> bool {
     !matches!(site.host(host).await, Err(LinkFailure::Link(error)) if error.is_down())
 }

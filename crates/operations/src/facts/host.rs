@@ -3,29 +3,30 @@
 use crate::engine::StepFailure;
 use ipnet::IpNet;
 use kopsrun_cluster::RemoteHost;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// Has the hash of the settings with which kopsrun has installed the packages of a machine. It outlives a creation.
+/// The file with the hash of the settings with which kopsrun has installed a machine's packages. It
+/// stays after the cluster is created.
 pub(crate) const PREPARED: &str = "/var/lib/kopsrun/prepared";
 
-/// Kubernetes knows the machines of its nodes by it.
+/// Reads `/etc/machine-id`, by which Kubernetes identifies the machine of a node.
 pub(crate) async fn read_machine_id(remote: &RemoteHost) -> Result<String, StepFailure> {
     let id = remote.command(&["cat", "/etc/machine-id"]).await?;
     Ok(id.trim().to_owned())
 }
 
-/// In lower case, as a kubelet registers it.
+/// Returns the hostname in lower case, as a kubelet registers it.
 pub(crate) async fn read_hostname(remote: &RemoteHost) -> Result<String, StepFailure> {
     Ok(remote.command(&["uname", "-n"]).await?.to_ascii_lowercase())
 }
 
-/// As `uname -m` prints it: `x86_64`.
+/// Returns the CPU architecture as `uname -m` prints it, such as `x86_64`.
 pub(crate) async fn read_architecture(remote: &RemoteHost) -> Result<String, StepFailure> {
     Ok(remote.command(&["uname", "-m"]).await?)
 }
 
-/// The IP addresses of all interfaces, the virtual ones too, each with the length of its network's prefix.
+/// Returns the IP addresses of all interfaces, including virtual ones, with their prefix lengths.
 pub(crate) async fn list_interfaces(remote: &RemoteHost) -> Result<Vec<IpNet>, StepFailure> {
     let table = remote.command(&["ip", "-o", "addr"]).await?;
     let interfaces = table.lines().filter_map(|row| {
@@ -38,16 +39,17 @@ pub(crate) async fn list_interfaces(remote: &RemoteHost) -> Result<Vec<IpNet>, S
     Ok(interfaces.collect())
 }
 
-/// [`list_interfaces`] without the prefixes.
+/// Returns the addresses of [`list_interfaces`] without the prefix lengths.
 pub(crate) async fn list_addresses(remote: &RemoteHost) -> Result<Vec<String>, StepFailure> {
     let interfaces = list_interfaces(remote).await?;
     Ok(interfaces
         .iter()
-        .map(|one| one.addr().to_string())
+        .map(|interface| interface.addr().to_string())
         .collect())
 }
 
-/// The paths of the entries of a directory whose names match a shell pattern, sorted. Empty if the directory is missing.
+/// Returns the sorted paths of the entries of a directory whose names match a shell pattern. The
+/// list is empty if the directory is missing.
 pub(crate) async fn list_matching(
     remote: &RemoteHost,
     directory: &str,
@@ -63,17 +65,17 @@ pub(crate) async fn list_matching(
         .into_iter()
         .flatten()
         .filter_map(|file| file["path"].as_str());
-    let mut paths = Vec::from_iter(paths.map(str::to_owned));
+    let mut paths: Vec<_> = paths.map(str::to_owned).collect();
     paths.sort();
     Ok(paths)
 }
 
-/// Whether `path` exists. A link that leads nowhere doesn't.
+/// Returns whether `path` exists. A dangling symbolic link counts as missing.
 pub(crate) async fn has_path(remote: &RemoteHost, path: &str) -> Result<bool, StepFailure> {
     Ok(remote.stat(path).await?.is_some())
 }
 
-/// The SHA-256 of those files that exist, in hexadecimal, by path.
+/// Returns the SHA-256 of each of the files that exists, in hexadecimal, by path.
 pub(crate) async fn read_checksums(
     remote: &RemoteHost,
     paths: &[&str],
@@ -84,7 +86,7 @@ pub(crate) async fn read_checksums(
         let rows = sums
             .lines()
             .filter_map(|row| Some((row.get(66..)?.to_owned(), row.get(..64)?.to_owned())));
-        let sums = BTreeMap::from_iter(rows);
+        let sums: BTreeMap<_, _> = rows.collect();
         if !sums.is_empty() {
             return Ok(sums);
         }
@@ -92,7 +94,7 @@ pub(crate) async fn read_checksums(
     Ok(BTreeMap::new())
 }
 
-/// The versions of those packages that are installed, by name.
+/// Returns the version of each of the packages that is installed, by name.
 pub(crate) async fn read_package_versions(
     remote: &RemoteHost,
     names: &[&str],
@@ -117,6 +119,7 @@ pub(crate) async fn read_package_versions(
         names,
     ]
     .concat();
+
     let (deb, rpm) = tokio::try_join!(remote.query(&deb), remote.query(&rpm))?;
     let rows = deb.output.lines().chain(rpm.output.lines());
     let installed = rows.filter_map(|row| row.strip_prefix("installed ")?.split_once(' '));
@@ -125,7 +128,7 @@ pub(crate) async fn read_package_versions(
         .collect())
 }
 
-/// The names of the packages that have installed any of these files, sorted.
+/// Returns the sorted names of the packages that have installed any of these files.
 pub(crate) async fn find_owning_packages(
     remote: &RemoteHost,
     paths: &[&str],
@@ -133,6 +136,7 @@ pub(crate) async fn find_owning_packages(
     let deb = [&["dpkg-query", "-S"], paths].concat();
     let rpm = [&["rpm", "-qf", "--qf", r"%{NAME}: \n"], paths].concat();
     let (deb, rpm) = tokio::try_join!(remote.query(&deb), remote.query(&rpm))?;
+
     // Both also print sentences about diversions, and about files without a package.
     let is_name = |name: &&str| {
         name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
@@ -141,15 +145,16 @@ pub(crate) async fn find_owning_packages(
                 .all(|letter| letter.is_ascii_alphanumeric() || "+-._".contains(letter))
     };
     let rows = deb.output.lines().chain(rpm.output.lines());
-    let names = rows
+    let names: BTreeSet<_> = rows
         .filter_map(|row| Some(row.split_once(':')?.0))
-        .filter(is_name);
-    Ok(Vec::from_iter(std::collections::BTreeSet::from_iter(
-        names.map(str::to_owned),
-    )))
+        .filter(is_name)
+        .map(str::to_owned)
+        .collect();
+    Ok(names.into_iter().collect())
 }
 
-/// The last lines that a unit's own processes have logged, the newest first. For hints, so it is empty if they can't be read.
+/// Returns the last lines that a unit's own processes have logged, the newest first. They serve
+/// only as hints, so the list is empty if they can't be read.
 pub(crate) async fn read_unit_log(remote: &RemoteHost, unit: &str) -> Vec<String> {
     let selector = format!("_SYSTEMD_UNIT={unit}");
     let argv = [

@@ -1,4 +1,5 @@
-//! Misspelt variables and groups. Either would be ignored in silence, and a default may last for the life of the cluster.
+//! Finds misspelt variables and groups in the inventory. They would be silently ignored, and the
+//! default that is used instead may last for the life of the cluster.
 
 use super::kubespray_variables;
 use crate::engine::cluster_site::ClusterSite;
@@ -7,7 +8,11 @@ use crate::engine::{StepFailure, groups};
 use host::suggestions::nearest;
 use std::collections::BTreeSet;
 
-/// One word differs a little, or is cut short: kubespray has hundreds of variables that begin as ours do. Short words are all near each other.
+/// Returns whether `name` looks like a misspelling of `known`: only the underscores differ, or
+/// exactly one word differs a little or is cut short.
+///
+/// The rule is narrow because kubespray has hundreds of variables that begin like kopsrun's. Words
+/// of up to three letters don't count, because they all resemble each other.
 fn is_misspelling(name: &str, known: &str) -> bool {
     let mut differing = name
         .split('_')
@@ -20,6 +25,7 @@ fn is_misspelling(name: &str, known: &str) -> bool {
             .eq(known.split('_').flat_map(str::chars))
             && !name.starts_with('_');
     }
+
     let first = differing.next();
     differing.next().is_none()
         && first.is_some_and(|(word, meant)| {
@@ -28,6 +34,7 @@ fn is_misspelling(name: &str, known: &str) -> bool {
         })
 }
 
+/// Returns the variable of which `name` is a misspelling, unless `name` is itself a known variable.
 fn find_meant(name: &str) -> Option<&'static str> {
     let meant = OF_CLUSTER
         .iter()
@@ -38,6 +45,8 @@ fn find_meant(name: &str) -> Option<&'static str> {
     (!is_known).then_some(meant)
 }
 
+/// Refuses misspelt variables.
+///
 /// # Errors
 /// A variable of a host has nearly the name of one that kopsrun reads.
 pub(crate) fn check_variable_names(
@@ -59,7 +68,7 @@ pub(crate) fn check_variable_names(
     Ok(())
 }
 
-/// Notes on hosts and values that the inventory has, and that have no effect.
+/// Returns notes on the hosts and values in the inventory that have no effect.
 pub(crate) fn warn_of_ignored(site: &ClusterSite) -> Vec<String> {
     let repeated = site.inventory.list_repeated_vars().into_iter();
     let ours = repeated.filter(|(name, ..)| OF_CLUSTER.contains(name));
@@ -70,9 +79,17 @@ pub(crate) fn warn_of_ignored(site: &ClusterSite) -> Vec<String> {
 }
 
 fn warn_of_other_hosts(site: &ClusterSite) -> Option<String> {
-    let members = BTreeSet::from_iter([groups::servers(site), groups::workers(site)].concat());
-    let mut others = Vec::from_iter(site.inventory.hosts().iter().map(ToString::to_string));
-    // kubespray's name for its jump host.
+    let members: BTreeSet<_> = [groups::servers(site), groups::workers(site)]
+        .concat()
+        .into_iter()
+        .collect();
+    let mut others: Vec<_> = site
+        .inventory
+        .hosts()
+        .iter()
+        .map(ToString::to_string)
+        .collect();
+    // `bastion` is kubespray's name for its jump host.
     others.retain(|host| !members.contains(host) && host != "bastion");
     let reason = "LEFT OUT: not in the group kube_control_plane, etcd or kube_node".to_owned();
     (!others.is_empty()).then(|| {

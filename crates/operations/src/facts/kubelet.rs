@@ -11,7 +11,8 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::MachineModel;
 use x509_parser::pem::Pem;
 
-/// The first value of `key` in the kubelet's kubeconfig; empty without one. The private key in that file stays on the host.
+/// Returns the first value of `key` in the kubelet's kubeconfig, or an empty string if there is
+/// none. The private key in that file stays on the host.
 ///
 /// # Errors
 /// The host can't be reached.
@@ -20,7 +21,8 @@ pub async fn read_kubeconfig_value(
     machine: &MachineModel,
     key: &'static str,
 ) -> Result<String, StepFailure> {
-    let (pattern, path) = (format!("s/^ *{key}: *//p"), machine.kubelet_kubeconfig());
+    let pattern = format!("s/^ *{key}: *//p");
+    let path = machine.kubelet_kubeconfig();
     let values = remote
         .query(&["sed", "-n", &pattern, "--", &path])
         .await?
@@ -34,7 +36,7 @@ pub async fn read_kubeconfig_value(
         .to_owned())
 }
 
-/// The CA of the cluster that a kubelet there has access to: PEM in base64, or empty.
+/// Returns the CA in the kubelet's kubeconfig as base64-encoded PEM, or an empty string.
 pub(crate) async fn read_authority(remote: &RemoteHost) -> Result<String, StepFailure> {
     read_kubeconfig_value(
         remote,
@@ -44,28 +46,30 @@ pub(crate) async fn read_authority(remote: &RemoteHost) -> Result<String, StepFa
     .await
 }
 
-/// Reachable nodes of the inventory whose kubelet should run and doesn't, each with its unit.
+/// Returns the reachable nodes whose kubelet should run but doesn't, each with the unit's name.
 pub(crate) async fn find_stopped(site: &ClusterSite) -> Vec<(RemoteHost, String)> {
     let hosts = groups::planes_and_workers(site);
-    let look = hosts.iter().map(|host| async move {
+    let probes = hosts.iter().map(|host| async move {
         let remote = site.host(host).await.ok()?;
         let machine = read_machine(&remote).await.ok()?;
-        // One that is disabled was stopped on purpose. One without a kubeconfig has no cluster yet, or no more.
+        // A disabled kubelet was stopped on purpose. One without a kubeconfig has not joined a
+        // cluster yet, or has left it.
         let unit = machine
             .kubelet_unit()
             .filter(|unit| unit.is_enabled && !unit.is_active)?;
         remote.stat(&machine.kubelet_kubeconfig()).await.ok()??;
         Some((remote, unit.name.clone()))
     });
-    join_all(look).await.into_iter().flatten().collect()
+    join_all(probes).await.into_iter().flatten().collect()
 }
 
-/// The authority that a kubelet trusts, PEM in base64, is none of these (DER).
+/// Returns whether a kubelet trusts none of the CAs in `ours` (DER). `authority` is the CA that it
+/// trusts, as base64-encoded PEM. Returns false if either side is empty.
 pub(crate) fn is_of_another_cluster(authority: &str, ours: &[Vec<u8>]) -> bool {
     let pem = STANDARD.decode(authority.trim()).unwrap_or_default();
     let blocks = Pem::iter_from_buffer(&pem).filter_map(Result::ok);
     let trusted: Vec<Vec<u8>> = blocks.map(|block| block.contents).collect();
-    !trusted.is_empty() && !ours.is_empty() && !trusted.iter().any(|one| ours.contains(one))
+    !trusted.is_empty() && !ours.is_empty() && !trusted.iter().any(|ca| ours.contains(ca))
 }
 
 #[cfg(test)]
@@ -84,7 +88,7 @@ mod tests {
         let ours = [b"ours".to_vec()];
         assert!(is_of_another_cluster(&encode_pem(b"theirs"), &ours));
         assert!(!is_of_another_cluster(&encode_pem(b"ours"), &ours));
-        // Its kubelet has no access, or names a file.
+        // The CA is empty if the kubelet has no kubeconfig, or if that names a CA file.
         assert!(!is_of_another_cluster("", &ours));
     }
 }

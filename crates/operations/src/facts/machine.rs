@@ -1,4 +1,4 @@
-//! The model of a machine, with the errors of operations.
+//! Reads and checks the model of a machine, and reports errors as a `StepFailure`.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
@@ -13,10 +13,10 @@ use kopsrun_cluster::machine::{
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// In seconds. Times of files and processes are known to about one.
+/// The tolerance in seconds when file and process times are compared. Each is exact to about 1 s.
 pub(crate) const TIME_BLUR: i64 = 2;
 
-/// Prints `swap` if a boot would turn swap on.
+/// A shell script that prints `swap` if a boot would turn swap on.
 pub(crate) const FIND_SWAP_AT_BOOT: &str = r#"[ "$(readlink /etc/systemd/system/swap.target)" = /dev/null ] || {
   awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/' /etc/fstab
   ls /etc/systemd/system/*.wants/*.swap /run/systemd/generator/swap.target.wants/*zram*
@@ -27,17 +27,21 @@ pub(crate) async fn read_machine(remote: &RemoteHost) -> Result<MachineModel, St
     machine.map_err(|error| StepFailure::from_host_io(&remote.name, error))
 }
 
-/// The component's process is older than the file, so it may still use what was in it before. A time in the future says nothing.
+/// Returns whether the file changed after the component's process started, so that the process may
+/// still use the old content. A modification time in the future is ignored.
 pub(crate) async fn has_changed_since_start(
     remote: &RemoteHost,
     component: Option<&ComponentState>,
     path: &str,
 ) -> Result<bool, StepFailure> {
-    let Some(process) = component.and_then(|one| one.process.as_ref()) else {
+    let Some(process) = component.and_then(|state| state.process.as_ref()) else {
         return Ok(false);
     };
     let since = process.started.saturating_add(TIME_BLUR + 1)..=Timestamp::now().as_second();
-    Ok((remote.stat(path).await?).is_some_and(|file| since.contains(&(file.mtime as i64))))
+    Ok(remote
+        .stat(path)
+        .await?
+        .is_some_and(|file| since.contains(&(file.mtime as i64))))
 }
 
 /// # Errors
@@ -46,9 +50,13 @@ pub(crate) fn check_start_at_boot(host: &str, machine: &MachineModel) -> Result<
     let running = machine
         .components
         .iter()
-        .filter(|one| one.process.is_some());
-    let disabled = running.filter(|one| ComponentKind::ALL.contains(&one.kind) && !one.is_enabled);
-    let units = Vec::from_iter(disabled.filter_map(|one| one.supervisor.unit())).join(" ");
+        .filter(|state| state.process.is_some());
+    let disabled =
+        running.filter(|state| ComponentKind::ALL.contains(&state.kind) && !state.is_enabled);
+    let units: Vec<_> = disabled
+        .filter_map(|state| state.supervisor.unit())
+        .collect();
+    let units = units.join(" ");
     if units.is_empty() {
         return Ok(());
     }
@@ -67,6 +75,7 @@ pub(crate) async fn check_swap_at_boot(
     let Some(kubelet) = machine.component(ComponentKind::Kubelet) else {
         return Ok(());
     };
+
     let file = kubelet
         .config_file
         .as_ref()
@@ -81,6 +90,7 @@ pub(crate) async fn check_swap_at_boot(
     if allows_swap || remote.script(FIND_SWAP_AT_BOOT).await?.is_empty() {
         return Ok(());
     }
+
     Err(StepFailure::new(format!(
         "after a reboot, {} would have swap, and its kubelet would not start",
         remote.name
@@ -91,7 +101,8 @@ pub(crate) async fn check_swap_at_boot(
     )))
 }
 
-/// Before a node is upgraded, removed or copied: the step files would miss a component that they don't know by name.
+/// Refuses a node with an unusual layout before it is upgraded, removed or copied. The step files
+/// would miss a component that they don't know by name.
 pub(crate) fn check_node_layout(
     host: &str,
     machine: &MachineModel,
@@ -111,14 +122,20 @@ pub(crate) fn refuse_obstacles(
     if obstacles.is_empty() {
         return Ok(());
     }
-    let reasons: Vec<&str> = obstacles.iter().map(|one| one.reason.as_str()).collect();
+    let reasons: Vec<&str> = obstacles
+        .iter()
+        .map(|obstacle| obstacle.reason.as_str())
+        .collect();
     Err(StepFailure {
         message: format!("{host}: {}", reasons.join("; ")),
-        hints: obstacles.into_iter().map(|one| one.hint).collect(),
+        hints: obstacles
+            .into_iter()
+            .map(|obstacle| obstacle.hint)
+            .collect(),
     })
 }
 
-/// Where the host has the file that a component sees at `path`.
+/// Returns the host path of the file that a component sees at `path`.
 pub(crate) fn locate_on_host(config: &ComponentConfig, path: &str) -> Option<String> {
     clean_path(
         "/",
@@ -126,7 +143,8 @@ pub(crate) fn locate_on_host(config: &ComponentConfig, path: &str) -> Option<Str
     )
 }
 
-/// The files that the flags of a control-plane component name outside the usual directories of certificates, as the host sees them.
+/// Returns the host paths of up to 100 files that the flags of a control-plane component name
+/// outside the usual certificate directories.
 pub(crate) fn list_named_files(component: &ComponentState) -> BTreeSet<String> {
     if !ComponentKind::CONTROL_PLANE.contains(&component.kind) {
         return BTreeSet::new();
@@ -143,7 +161,7 @@ pub(crate) fn list_named_files(component: &ComponentState) -> BTreeSet<String> {
         .collect()
 }
 
-/// The kubeconfig of kube-proxy, and that of a kubelet which doesn't have it in the usual place.
+/// Returns the kubeconfig path of kube-proxy or of a kubelet, unless it is the kubelet's default.
 pub(crate) fn find_node_kubeconfig(component: &ComponentState) -> Option<String> {
     if !matches!(
         component.kind,
@@ -162,7 +180,10 @@ pub(crate) fn find_node_kubeconfig(component: &ComponentState) -> Option<String>
     path.filter(|path| path != layout::KUBELET_KUBECONFIG)
 }
 
-/// Both for a whole host. Any host can claim to have a control plane, so only the inventory's are asked for that.
+/// Returns the paths of [`list_named_files`] and [`find_node_kubeconfig`] for a whole host.
+///
+/// Any host can claim to run a control plane, so flags are followed only on the inventory's
+/// control-plane nodes.
 pub(crate) async fn read_named_files(
     site: &ClusterSite,
     remote: &RemoteHost,
@@ -172,18 +193,18 @@ pub(crate) async fn read_named_files(
     if !is_plane && !has_host(groups::workers(site)) {
         return Ok(BTreeSet::new());
     }
+
     let machine = read_machine(remote).await?;
-    let named = machine
-        .components
-        .iter()
-        .filter(|_| is_plane)
-        .flat_map(list_named_files);
-    Ok(named
-        .chain(machine.components.iter().filter_map(find_node_kubeconfig))
-        .collect())
+    let mut paths = BTreeSet::new();
+    if is_plane {
+        paths.extend(machine.components.iter().flat_map(list_named_files));
+    }
+    paths.extend(machine.components.iter().filter_map(find_node_kubeconfig));
+    Ok(paths)
 }
 
-/// It lies where kubespray and kubeadm keep certificates and nothing else.
+/// Returns whether the path is in a directory where kubespray or kubeadm keep certificates and
+/// nothing else.
 pub(crate) fn is_in_usual_directory(path: &str) -> bool {
     PATHS.iter().any(|usual| Path::new(path).starts_with(usual))
 }

@@ -1,4 +1,4 @@
-//! The inventory's manifests of add-ons.
+//! Reads the add-on manifests that the inventory names.
 
 use crate::engine::StepFailure;
 use kopsrun_language::yaml::{self, YamlNode};
@@ -17,9 +17,9 @@ pub(crate) enum NetworkAddOn {
 #[derive(Clone)]
 pub(crate) struct ManifestText {
     pub(crate) path: PathBuf,
-    /// The addresses that it gives to pods, if it is of a network add-on that kopsrun knows.
+    /// The pod address ranges that the manifest configures for network add-ons that kopsrun knows.
     pub(crate) pod_ranges: Vec<(NetworkAddOn, String)>,
-    /// It may have Secrets.
+    /// The content of the file, which may contain Secrets.
     pub(crate) text: Secret<String>,
 }
 
@@ -32,7 +32,7 @@ impl ManifestText {
 pub(crate) fn read_manifests<'a>(
     paths: impl IntoIterator<Item = &'a PathBuf>,
 ) -> Result<Vec<ManifestText>, StepFailure> {
-    let each = paths.into_iter().map(|path| {
+    let manifests = paths.into_iter().map(|path| {
         let refusal = |why: &str| StepFailure::new(format!("the manifest {} {why}", path.display()));
         let text = std::fs::read_to_string(path).map_err(|error| {
             refusal(&format!("can't be read: {error}"))
@@ -49,10 +49,10 @@ pub(crate) fn read_manifests<'a>(
             text: Secret::new(text),
         })
     });
-    each.collect()
+    manifests.collect()
 }
 
-/// All values at a path of keys. A list stands for its items.
+/// Returns all values at a path of keys. A list on the way is replaced by its items.
 fn select<'a>(node: &'a YamlNode, path: &[&str]) -> Vec<&'a YamlNode> {
     match (node.as_seq(), path) {
         (Some(items), _) => items.iter().flat_map(|item| select(item, path)).collect(),
@@ -64,37 +64,41 @@ fn select<'a>(node: &'a YamlNode, path: &[&str]) -> Vec<&'a YamlNode> {
     }
 }
 
+/// Returns the pod address ranges that a Kubernetes object configures for Flannel, Calico or
+/// Cilium.
 fn find_pod_ranges(object: &YamlNode) -> Vec<(NetworkAddOn, String)> {
     let texts = |path: &[&str]| {
-        Vec::from_iter(
-            select(object, path)
-                .into_iter()
-                .filter_map(YamlNode::as_str),
-        )
+        select(object, path)
+            .into_iter()
+            .filter_map(YamlNode::as_str)
+            .collect::<Vec<_>>()
     };
-    let of = |add_on, ranges: Vec<&str>| {
+    let label_ranges = |add_on, ranges: Vec<&str>| {
         let ranges = ranges.into_iter().flat_map(str::split_whitespace);
-        Vec::from_iter(ranges.map(|range| (add_on, range.to_owned())))
+        ranges
+            .map(|range| (add_on, range.to_owned()))
+            .collect::<Vec<_>>()
     };
+
     match texts(&["kind"]).concat().as_str() {
         "List" => select(object, &["items"])
             .into_iter()
             .flat_map(find_pod_ranges)
             .collect(),
-        "Installation" => of(
+        "Installation" => label_ranges(
             NetworkAddOn::Calico,
             texts(&["spec", "calicoNetwork", "ipPools", "cidr"]),
         ),
         "DaemonSet" => {
             let variables = select(object, &["spec", "template", "spec", "containers", "env"]);
-            let pools = variables.into_iter().filter_map(|one| {
-                (one.get("name")?.as_str()? == "CALICO_IPV4POOL_CIDR")
-                    .then_some(one.get("value")?.as_str()?)
+            let pools = variables.into_iter().filter_map(|variable| {
+                (variable.get("name")?.as_str()? == "CALICO_IPV4POOL_CIDR")
+                    .then_some(variable.get("value")?.as_str()?)
             });
-            of(NetworkAddOn::Calico, pools.collect())
+            label_ranges(NetworkAddOn::Calico, pools.collect())
         }
         // In its other modes, Cilium takes the ranges from Kubernetes or from a cloud.
-        "ConfigMap" if texts(&["data", "ipam"]) == ["cluster-pool"] => of(
+        "ConfigMap" if texts(&["data", "ipam"]) == ["cluster-pool"] => label_ranges(
             NetworkAddOn::Cilium,
             texts(&["data", "cluster-pool-ipv4-cidr"]),
         ),
@@ -102,10 +106,8 @@ fn find_pod_ranges(object: &YamlNode) -> Vec<(NetworkAddOn, String)> {
             let flannel: serde_json::Value =
                 serde_json::from_str(&texts(&["data", "net-conf.json"]).concat())
                     .unwrap_or_default();
-            of(
-                NetworkAddOn::Flannel,
-                Vec::from_iter(flannel["Network"].as_str()),
-            )
+            let network = flannel["Network"].as_str();
+            label_ranges(NetworkAddOn::Flannel, network.into_iter().collect())
         }
         _ => Vec::new(),
     }

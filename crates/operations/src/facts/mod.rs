@@ -1,4 +1,4 @@
-//! What is read from the inventory, the hosts and the cluster.
+//! Facts that are read from the inventory, the hosts and the cluster.
 
 pub mod addresses;
 pub(crate) mod api_requests;

@@ -1,11 +1,11 @@
-//! What a cluster is called on the web page and in a kubeconfig. Kubernetes itself has no name for it.
+//! The name of a cluster on the web page and in a kubeconfig. Kubernetes itself has no such name.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::variables;
 use std::path::Path;
 
-/// Defaults of kubespray and kubeadm, and usual file names: they tell no cluster from another.
+/// Names that don't identify a cluster: defaults of kubespray and kubeadm, and usual file names.
 const GENERIC: [&str; 5] = [
     "cluster.local",
     "kubernetes",
@@ -23,7 +23,8 @@ pub fn guess_name(site: &ClusterSite) -> String {
     choose_name(variable, &site.cluster)
 }
 
-/// `inventories`: their paths, separated by commas.
+/// Returns the first name that is not generic: the variable, the file stem of the first inventory,
+/// or one of its directories. `inventories` is a comma-separated list of paths.
 fn choose_name(variable: Option<String>, inventories: &str) -> String {
     let first = Path::new(inventories.split(',').next().unwrap_or_default());
     let folders = first.ancestors().skip(1).filter_map(Path::file_name);

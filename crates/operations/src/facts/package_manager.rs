@@ -1,4 +1,4 @@
-//! What a machine's package manager is doing, and what it can get.
+//! Checks whether a machine's package manager is busy, and which packages it can install.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
@@ -8,13 +8,15 @@ use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The roles give apt and dnf the same, for one that starts after the wait.
+/// The longest wait for the package manager's lock. The roles give apt and dnf the same timeout, in
+/// case another process takes the lock after this wait.
 const PATIENCE: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_secs(2);
 /// The default of `kube_package_repository`.
 pub(crate) const REPOSITORY: &str = "https://pkgs.k8s.io/core:/stable:";
 
-/// Prints a process that holds a lock of apt, dpkg, dnf or rpm. The locks of dnf 4 are files with a process ID.
+/// A script that prints a process that holds a lock of apt, dpkg, dnf or rpm. The locks of dnf 4
+/// are files with a process ID.
 const FIND_HOLDER: &str = r#"for pid in $(awk '$(NF-3) > 0 {print "/proc/" $(NF-3) "/fd"}' /proc/locks | sort -u | xargs -r ls -l /dev/null 2>/dev/null |
   awk -F/ '/:$/ {pid = $3} / \/var\/(lib\/(dpkg|apt\/lists)|cache\/apt\/archives)\/lock|\/\.rpm\.lock$|\/rpmtransaction\.lock$/ {print pid}'
   awk 1 /var/lib/dnf/*_lock.pid /var/cache/dnf/*_lock.pid 2>/dev/null); do
@@ -22,8 +24,9 @@ const FIND_HOLDER: &str = r#"for pid in $(awk '$(NF-3) > 0 {print "/proc/" $(NF-
 done
 exit 0"#;
 
-/// Prints the version of containerd that the machine has, or would get as `$package`. dnf may answer `none`, or with a conflict.
-/// apt's lists may be old or missing, so no answer of it is final.
+/// A script that prints the version of containerd that the machine has, or would get as `$package`.
+/// With dnf it may print `none` or a conflict. With apt it reports no failure, because apt's lists
+/// may be old or missing.
 const FIND_CONTAINERD: &str = r#"export LC_ALL=C
 if systemctl cat containerd.service >/dev/null 2>&1; then
   containerd --version | cut -d' ' -f3
@@ -35,7 +38,8 @@ else
   dnf -q --assumeno install "$package" 2>&1 | grep -m 1 -E '^ *Problem' || echo "${found:-none}" | sort -V | tail -n 1
 fi"#;
 
-/// Fails as `apt-get update` will, for a source that is gone or whose key has expired. It gets no lists, and runs no hooks.
+/// A script that prints the error that `apt-get update` would give for a source that is gone or
+/// whose key has expired. It downloads no package lists and runs no hooks.
 const TRY_APT_SOURCES: &str = r#"[ -e /etc/debian_version ] || exit 0
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -45,8 +49,11 @@ mkdir "$work/lists"
 LC_ALL=C apt-get -qq -c "$work/settings" -o Dir::State::Lists="$work/lists" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache= \
   -o Acquire::Retries=0 -o Acquire::http::Timeout=20 update >"$work/said" 2>&1 || grep -m 1 '^E:' "$work/said" || true"#;
 
-/// Prints `versions`, and the versions of kubeadm in the repository at `$url`. It asks as the installation will, so the package manager's
-/// own proxy and certificates count. A mirror may have its list only compressed: then nothing is printed.
+/// A script that prints `versions`, followed by the versions of kubeadm in the repository at
+/// `$url`.
+///
+/// It uses the package manager, so that the same proxy and certificates apply as in the
+/// installation. It prints nothing if a mirror has only a compressed package list.
 const ASK_REPOSITORY: &str = r#"work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 if [ -e /etc/debian_version ]; then
@@ -59,7 +66,8 @@ else
   echo versions $found
 fi"#;
 
-/// The same for all sources that the machine lists. One that is broken doesn't hide the others.
+/// A script like [`ASK_REPOSITORY`] for all sources that the machine lists. A broken source doesn't
+/// hide the others.
 const ASK_OWN_SOURCES: &str = r#"if [ -e /etc/debian_version ]; then
   apt-get -qq -o Acquire::Retries=0 -o Acquire::http::Timeout=20 update >/dev/null 2>&1
   echo versions $(apt-cache madison kubeadm | awk '{print $3}')
@@ -67,16 +75,18 @@ else
   echo versions $(dnf -qy --setopt='*.skip_if_unavailable=True' --setopt='disable_excludes=all,*' repoquery --qf '%{version}\n' kubeadm)
 fi"#;
 
-/// Prints the URLs in the machine's sources that end as those of Kubernetes do: `…/v1.34/deb`. Not those with a password, and
-/// none without TLS: the key of another minor version is taken from there.
+/// A script that prints the URLs in the machine's sources that end like those of Kubernetes:
+/// `…/v1.34/deb`. It skips URLs with a password. It also skips those without TLS, because the
+/// signing key of another minor version is downloaded from there.
 const FIND_REPOSITORY: &str = r#"grep -hsv '^[[:space:]]*#' /etc/apt/sources.list /etc/apt/sources.list.d/*.list /etc/apt/sources.list.d/*.sources /etc/yum.repos.d/*.repo |
   grep -oE 'https://[A-Za-z0-9._:/~-]+/v1\.[0-9]+/(deb|rpm)' | grep -viE 'cri-?o'
 exit 0"#;
 
-/// Waits while another program installs packages, as unattended-upgrades does daily. `apt-get update` and downloads would fail at once.
+/// Waits while another program installs packages, as unattended-upgrades does daily. Without the
+/// wait, `apt-get update` and downloads would fail at once.
 ///
 /// # Errors
-/// It still does after ten minutes.
+/// The package manager is still busy after ten minutes.
 pub(crate) async fn wait_until_free(
     remote: &RemoteHost,
     wait: WaitControl<'_>,
@@ -100,7 +110,8 @@ pub(crate) async fn wait_until_free(
     wait.until(&what, (PAUSE, PATIENCE), probe, late).await
 }
 
-/// `kube_package_repository` without a last slash. Empty: the machine's own sources have Kubernetes.
+/// Returns `kube_package_repository` without a trailing slash. An empty string means that the
+/// machine's own sources provide Kubernetes.
 pub(crate) fn read_repository(site: &ClusterSite, host: &str) -> Result<String, StepFailure> {
     let url = match site.variable(host, variables::KUBE_PACKAGE_REPOSITORY)? {
         None => REPOSITORY.to_owned(),
@@ -110,10 +121,11 @@ pub(crate) fn read_repository(site: &ClusterSite, host: &str) -> Result<String, 
     Ok(url.trim_end_matches('/').to_owned())
 }
 
-/// The version of containerd that a machine with apt or dnf will run. None: it can't be known before the installation.
+/// Returns the version of containerd that a machine with apt or dnf will run, or `None` if it can't
+/// be known before the installation.
 ///
 /// # Errors
-/// It has no containerd, and dnf finds none or can't install it.
+/// The machine has no containerd, and dnf finds none or can't install it.
 pub(crate) async fn find_containerd(
     site: &ClusterSite,
     remote: &RemoteHost,
@@ -129,6 +141,7 @@ pub(crate) async fn find_containerd(
     let Some(package) = package else {
         return Ok(None);
     };
+
     let script = format!("package={}\n{FIND_CONTAINERD}", quote(package));
     match ask(site, remote, "its package sources", &script).await?.as_str() {
         "none" => Err(StepFailure::new(format!("{}: no package source offers {package}", remote.name))
@@ -169,11 +182,17 @@ pub(crate) async fn check_repository(
     if repository.is_empty() {
         return Ok(());
     }
+
     let what = "`kube_package_repository`";
     let offered = list_repository(site, remote, &repository, what, version).await?;
     if let Some(others) = offered.filter(|offered| !offered.contains(&version)) {
-        let others =
-            Vec::from_iter(others.iter().rev().take(12).map(ToString::to_string)).join(", ");
+        let others: Vec<_> = others
+            .iter()
+            .rev()
+            .take(12)
+            .map(ToString::to_string)
+            .collect();
+        let others = others.join(", ");
         let hint = if others.is_empty() {
             "check `kube_version`".to_owned()
         } else {
@@ -188,8 +207,9 @@ pub(crate) async fn check_repository(
     Ok(())
 }
 
-/// Returns the versions that a repository of Kubernetes has in the directory for the minor version of `version`. `None`: its list can't be
-/// read here. `what` names the repository in a failure.
+/// Returns the versions that a Kubernetes repository has in the directory for the minor version of
+/// `version`, or `None` if its package list can't be read. `what` names the repository in a
+/// failure.
 pub(crate) async fn list_repository(
     site: &ClusterSite,
     remote: &RemoteHost,
@@ -219,7 +239,8 @@ fn parse_versions(answer: &str) -> Option<BTreeSet<ReleaseVersion>> {
     Some(words.filter_map(ReleaseVersion::parse).collect())
 }
 
-/// Returns the repository of Kubernetes that the machine lists, without the directory of its minor version.
+/// Returns the Kubernetes repository that the machine lists, without the directory of its minor
+/// version.
 pub(crate) async fn find_listed_repository(
     remote: &RemoteHost,
 ) -> Result<Option<String>, StepFailure> {
@@ -236,6 +257,7 @@ pub(crate) async fn find_listed_repository(
     Ok(repositories.find(is_url).map(str::to_owned))
 }
 
+/// Runs a script with the host's proxy settings. `what` names the package source in a failure.
 async fn ask(
     site: &ClusterSite,
     remote: &RemoteHost,
@@ -244,9 +266,9 @@ async fn ask(
 ) -> Result<String, StepFailure> {
     let environment = proxy::for_packages(site, &remote.name)?;
     remote.script_with(&environment, script).await.map_err(|why| {
-        let said = why.program_output();
-        let line = said.lines().find(|line| line.contains("Failed to fetch") || line.contains("Curl error"));
-        let line = line.or(said.lines().next_back()).unwrap_or_default().trim_start_matches("E: ").trim();
+        let output = why.program_output();
+        let line = output.lines().find(|line| line.contains("Failed to fetch") || line.contains("Curl error"));
+        let line = line.or(output.lines().next_back()).unwrap_or_default().trim_start_matches("E: ").trim();
         let hint = if environment.is_empty() {
             "behind a proxy, set `http_proxy` and `https_proxy`; without a network, set `kube_bundle`"
         } else {

@@ -1,6 +1,7 @@
 //! The HTTP proxy through which a machine gets packages and images. The variables are kubespray's.
 //!
-//! Only package managers and the container runtime get it. kubeadm would copy it into the control plane's manifests.
+//! Only package managers and the container runtime get the proxy settings. kubeadm must not get
+//! them, because it would copy them into the control plane's manifests.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -12,13 +13,13 @@ use indexmap::IndexSet;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 
-/// Environment variables by name. The values may have a password.
+/// Environment variables by name. The values may contain a password.
 pub(crate) type ProxyEnvironment = BTreeMap<String, String>;
 
 const PROXIES: [Variable<Json>; 2] = [variables::HTTP_PROXY, variables::HTTPS_PROXY];
 const EXCEPTIONS: [Variable<Json>; 2] = [variables::NO_PROXY, variables::ADDITIONAL_NO_PROXY];
 
-/// For a package manager. Empty without a proxy. Connects to no host.
+/// Returns the environment for a package manager. It is empty without a proxy. Connects to no host.
 ///
 /// # Errors
 /// One of the variables has a wrong value.
@@ -29,7 +30,10 @@ pub(crate) fn for_packages(
     read_environment(site, host, false)
 }
 
-/// For the container runtime. It may pull from a registry on any node, and the network plugins that it starts call the API server.
+/// Returns the environment for the container runtime.
+///
+/// By default all nodes bypass the proxy: the runtime may pull from a registry on any node, and the
+/// network plugins that it starts call the API server.
 ///
 /// # Errors
 /// As [`for_packages`].
@@ -38,7 +42,8 @@ pub(crate) fn for_runtime(site: &ClusterSite, host: &str) -> Result<ProxyEnviron
     read_environment(site, host, !is_short)
 }
 
-/// The variable `kopsrun_proxy` of step files: by host, the environment of its package manager.
+/// Returns the name and value of the step file variable `kopsrun_proxy`, which maps each host to
+/// the environment of its package manager.
 ///
 /// # Errors
 /// As [`for_packages`].
@@ -46,10 +51,10 @@ pub(crate) fn step_variable<'a>(
     site: &ClusterSite,
     hosts: impl IntoIterator<Item = &'a str>,
 ) -> Result<(&'static str, Json), StepFailure> {
-    let each = hosts
+    let environments = hosts
         .into_iter()
         .map(|host| Ok((host, for_packages(site, host)?)));
-    let all: Result<BTreeMap<_, _>, StepFailure> = each.collect();
+    let all: Result<BTreeMap<_, _>, StepFailure> = environments.collect();
     Ok(("kopsrun_proxy", json!(all?)))
 }
 
@@ -67,13 +72,13 @@ fn read_environment(
             spec.control_plane_hosts.clone()
         };
         let hosts = hosts.iter().map(String::as_str).chain([host]);
-        let addresses = hosts.filter_map(|one| node::address(site, one));
+        let addresses = hosts.filter_map(|name| node::address(site, name));
         Ok(list_inside(&spec).into_iter().chain(addresses).collect())
     };
     build_environment(host, value, inside)
 }
 
-/// Names and ranges that only the cluster has.
+/// Returns the names and address ranges inside the cluster, which must bypass the proxy.
 fn list_inside(spec: &ClusterSpec) -> Vec<String> {
     let networking = &spec.cluster_overrides["networking"];
     let setting = |key: &str, own: &str| networking[key].as_str().unwrap_or(own).to_owned();
@@ -89,12 +94,14 @@ fn list_inside(spec: &ClusterSpec) -> Vec<String> {
     inside
 }
 
-/// It needs no quotes in a unit's environment file.
+/// Returns whether the text needs no quotes in a unit's environment file.
 fn is_plain(text: &str) -> bool {
     text.chars()
         .all(|c| c.is_ascii_graphic() && !"\"'\\".contains(c))
 }
 
+/// Builds the proxy environment from the inventory variables that `value` reads. `inside` lists the
+/// cluster's own names and addresses for `no_proxy`, and is called only if there is a proxy.
 fn build_environment(
     host: &str,
     value: impl Fn(Variable<Json>) -> Result<Json, StepFailure>,
@@ -105,7 +112,8 @@ fn build_environment(
         match value(name)? {
             found if found.is_null() || found == "" => {}
             Json::String(url)
-                // Else a part of the password would be taken for the proxy's name, and shown in errors.
+                // With unescaped special characters, a part of the password would be taken for the
+                // proxy's name, and shown in errors.
                 if is_plain(&url)
                     && url.rsplit_once('@').is_none_or(|(user, _)| user.matches(['@', '#', '?', '/']).count() == 2)
                     && ["http://", "https://"]
@@ -114,7 +122,7 @@ fn build_environment(
             {
                 environment.insert(name.to_string(), url);
             }
-            // The value isn't shown: it may have a password.
+            // The value isn't shown, because it may contain a password.
             _ => {
                 return Err(StepFailure::new(format!(
                     "{host}: `{name}` must be a URL such as http://proxy.example.org:3128"
@@ -126,29 +134,33 @@ fn build_environment(
     if environment.is_empty() {
         return Ok(environment);
     }
+
     let mut lists = Vec::new();
     for name in EXCEPTIONS {
         let found = value(name)?;
         let list = match &found {
-            Json::Null | Json::Array(_) => Vec::from_iter(items(&found).map(to_text)).join(","),
+            Json::Null | Json::Array(_) => items(&found).map(to_text).collect::<Vec<_>>().join(","),
             other => to_text(other),
         };
-        if !list.split(',').all(|one| is_plain(one.trim())) {
+        if !list.split(',').all(|entry| is_plain(entry.trim())) {
             return Err(StepFailure::new(format!(
                 "{host}: `{name}` is {found}, but must be names and ranges with commas between them"
             )));
         }
         lists.push(list);
     }
+
     lists.extend(inside()?);
     let direct = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
-    let direct = IndexSet::<&str>::from_iter(direct.filter(|one| !one.is_empty()));
-    environment.insert(EXCEPTIONS[0].to_string(), Vec::from_iter(direct).join(","));
-    // apt and curl read small letters. Go prefers capitals.
-    let capitals = environment
+    let direct: IndexSet<&str> = direct.filter(|entry| !entry.is_empty()).collect();
+    let direct: Vec<_> = direct.into_iter().collect();
+    environment.insert(EXCEPTIONS[0].to_string(), direct.join(","));
+
+    // apt and curl read the lower-case names. Go prefers the upper-case ones.
+    let capitals: Vec<_> = environment
         .iter()
-        .map(|(name, value)| (name.to_uppercase(), value.clone()));
-    let capitals = Vec::from_iter(capitals);
+        .map(|(name, value)| (name.to_uppercase(), value.clone()))
+        .collect();
     environment.extend(capitals);
     Ok(environment)
 }
@@ -172,8 +184,9 @@ mod tests {
             "kubeadm_cluster_configuration": { "networking": { "podSubnet": "10.1.0.0/16" } },
         }))
         .expect("an environment");
+
         assert_eq!(
-            Vec::from_iter(environment.keys()),
+            environment.keys().collect::<Vec<_>>(),
             ["HTTPS_PROXY", "NO_PROXY", "https_proxy", "no_proxy"]
         );
         assert_eq!(

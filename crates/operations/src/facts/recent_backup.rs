@@ -1,4 +1,5 @@
-//! A fresh backup that was proven, before etcd or a control plane is changed: what is left when all else fails.
+//! Requires a recent verified backup before etcd or the control plane is changed, as the last
+//! resort if the change fails.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -7,17 +8,19 @@ use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::{BackupSet, KnownCluster};
 use std::time::Duration;
 
-/// How old it may be unless the person says otherwise.
+/// The default for the maximum age of the backup.
 pub const USUAL: Duration = Duration::from_hours(24);
 
-/// Sets of etcd that are this cluster's and have all their files, the oldest first.
+/// Returns the cluster's complete backup sets that have a snapshot, the oldest first.
 ///
-/// Looked for here, where sets are made and proven: what lies in a store can't be restored before it was brought.
+/// Only the controller is searched, where sets are created and verified. A set in a store can't be
+/// restored until it has been downloaded.
 pub(crate) fn sets(
     site: &ClusterSite,
     meant: Option<&KnownCluster>,
 ) -> Result<Vec<BackupSet>, StepFailure> {
-    // Sets of all clusters lie side by side. One that doesn't answer and was never seen from here has none.
+    // The sets of all clusters are in one directory. A cluster that doesn't answer, and that this
+    // controller has never seen, has none.
     let Some(meant) = meant else {
         return Ok(Vec::new());
     };
@@ -30,7 +33,10 @@ pub(crate) fn sets(
     Ok(sets)
 }
 
-/// The name of the newest VERIFIED set of this cluster. An error: there is none, or it is older than `limit`.
+/// Returns the name of the newest verified backup set of this cluster.
+///
+/// # Errors
+/// There is no verified set, or it is older than `limit`.
 pub async fn require_recent_backup(
     site: &ClusterSite,
     limit: Duration,
@@ -39,7 +45,7 @@ pub async fn require_recent_backup(
     recent_backup_of(site, meant.as_ref(), limit)
 }
 
-/// The same for who knows already which cluster it is.
+/// Does the check of [`require_recent_backup`] for a caller that already knows the cluster.
 pub fn recent_backup_of(
     site: &ClusterSite,
     meant: Option<&KnownCluster>,
@@ -49,9 +55,10 @@ pub fn recent_backup_of(
     let newest = all
         .last()
         .map(|set| (set.manifest.set.clone(), set.manifest.taken));
-    let proven = all.into_iter().rfind(|set| set.mark().is_some());
-    let proven = proven.map(|set| (set.manifest.set, set.manifest.taken));
-    check_age(proven, limit, Timestamp::now()).map_err(|mut why| {
+    let verified = all.into_iter().rfind(|set| set.mark().is_some());
+    let verified = verified.map(|set| (set.manifest.set, set.manifest.taken));
+
+    check_age(verified, limit, Timestamp::now()).map_err(|mut why| {
         if let Ok(set) = check_age(newest, limit, Timestamp::now()) {
             why.hints[0] =
                 format!("the newest set only lacks its restore drill: kopsrun backup drill {set}");
@@ -61,16 +68,16 @@ pub fn recent_backup_of(
 }
 
 fn check_age(
-    proven: Option<(String, Timestamp)>,
+    verified: Option<(String, Timestamp)>,
     limit: Duration,
     now: Timestamp,
 ) -> Result<String, StepFailure> {
-    let older = if proven.is_some() {
+    let older = if verified.is_some() {
         "or accept an older backup with --backup-age 48h, "
     } else {
         ""
     };
-    let why = match proven {
+    let why = match verified {
         None => "there is no verified backup of this cluster on the controller".to_owned(),
         Some((set, taken)) => {
             let age = now.duration_since(taken);
@@ -81,6 +88,7 @@ fn check_age(
             format!("the newest verified backup, {set}, is {hours} hours old")
         }
     };
+
     Err(StepFailure::new(why)
         .hint("take a backup: kopsrun backup create; then verify it: kopsrun backup drill")
         .hint(format!(

@@ -16,28 +16,31 @@ pub(crate) const CLUSTER_CONFIGURATION: (&str, &str) = ("kubeadm-config", "Clust
 pub(crate) const KUBELET_CONFIGURATION: (&str, &str) = ("kubelet-config", "kubelet");
 pub(crate) const PROXY_CONFIGURATION: (&str, &str) = ("kube-proxy", "config.conf");
 
-/// Lists whose items are known by their names.
+/// The lists whose items are identified by their names.
 pub(crate) const NAMED_LISTS: [&str; 3] = ["extraArgs", "extraEnvs", "extraVolumes"];
 
-/// Settings for which `false` or 0 is not the same as nothing: their default is another value.
+/// The settings for which `false` or 0 differs from unset, because their default is another value.
 /// <https://kubernetes.io/docs/reference/config-api/kubelet-config.v1beta1/>
 const NOT_ZERO_BY_DEFAULT: &str = "authentication.webhook.enabled cgroupsPerQOS cpuCFSQuota enableControllerAttachDetach enableDebugFlagsHandler \
     enableDebuggingHandlers enableProfilingHandler enableServer enableSystemLogHandler eventRecordQPS failCgroupV1 failSwapOn \
     healthzPort localStorageCapacityIsolation makeIPTablesUtilChains oomScoreAdj registerNode registryPullQPS \
     serializeImagePulls conntrack.maxPerCore conntrack.min";
 
-/// None: it is no mapping in YAML or JSON.
+/// Parses a YAML or JSON mapping. Returns `None` for anything else.
 pub(crate) fn parse_document(text: &[u8]) -> Option<Json> {
-    let (text, name) = (String::from_utf8_lossy(text), Path::new("document").into());
+    let text = String::from_utf8_lossy(text);
+    let name = Path::new("document").into();
     let parsed = yaml::parse_one(&text, &name, &mut Vec::new());
     let value = parsed.and_then(|node| node.value()).ok()?;
     Some(value.to_json()).filter(Json::is_object)
 }
 
-/// None: the cluster has no such document.
+/// Reads the document under `key` of a ConfigMap in `kube-system`. Returns `None` if the ConfigMap
+/// or the key is missing.
 pub(crate) async fn read_config_map(
     kube: &KubeClient,
-    (name, key): (&str, &str),
+    name: &str,
+    key: &str,
 ) -> Result<Option<Json>, StepFailure> {
     let map = kube.config_map("kube-system", name).await?;
     let text = map.and_then(|map| map.data?.remove(key));
@@ -49,7 +52,8 @@ pub(crate) fn require_document(text: &[u8], what: &str) -> Result<Json, StepFail
     parse_document(text).ok_or_else(|| StepFailure::new(format!("{what} is not a YAML mapping")))
 }
 
-/// YAML in blocks and without folded lines, as kubeadm writes it. `is_one_line`: in brackets instead.
+/// Formats a document as block-style YAML without folded lines, as kubeadm writes it. With
+/// `is_one_line`, uses flow style instead.
 pub(crate) fn format_document(document: &Json, is_one_line: bool) -> String {
     let style = DumpStyle {
         width: Some(-1),
@@ -63,19 +67,19 @@ pub(crate) fn manifest_path(kind: ComponentKind) -> String {
     format!("{MANIFESTS}/{}.yaml", kind.program())
 }
 
-/// None for what is no list.
+/// Iterates over the items of a JSON array. Yields nothing for any other value.
 pub(crate) fn items(list: &Json) -> impl Iterator<Item = &Json> {
     list.as_array().into_iter().flatten()
 }
 
-/// A string without quotes, anything else as JSON.
+/// Returns a string without its quotes, and any other value as JSON.
 pub(crate) fn to_text(value: &Json) -> String {
     value
         .as_str()
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// Mappings are merged key by key; anything else is replaced.
+/// Merges `more` into `base`. Mappings are merged key by key; anything else is replaced.
 pub(crate) fn merge_over(base: &mut Json, more: &Json) {
     match (base, more) {
         (Json::Object(base), Json::Object(more)) => {
@@ -87,10 +91,11 @@ pub(crate) fn merge_over(base: &mut Json, more: &Json) {
     }
 }
 
-/// Each value of a document by the keys that lead to it. Keys may have dots in them.
+/// The values of a document, each by its path of keys. A key may contain dots.
 pub(crate) type SettingMap = BTreeMap<Vec<String>, Json>;
 
-/// An item of one of the [`NAMED_LISTS`] is a setting of its own, as a list: a flag may be repeated.
+/// Flattens a document into its settings. Each name in one of the [`NAMED_LISTS`] is a setting of
+/// its own. Its value is a list, because a flag may be repeated.
 pub(crate) fn list_settings(document: &Json) -> SettingMap {
     fn collect(path: &[String], value: &Json, all: &mut SettingMap) {
         let below = |key: &str| [path, &[key.to_owned()]].concat();
@@ -103,7 +108,7 @@ pub(crate) fn list_settings(document: &Json) -> SettingMap {
             Json::Array(list) if path.last().is_some_and(|key| NAMED_LISTS.contains(&&**key)) => {
                 for name in list.iter().map(|item| &item["name"]) {
                     let named = list.iter().filter(|item| item["name"] == *name);
-                    // Go leaves out `readOnly: false`.
+                    // Go omits zero values, such as `readOnly: false`.
                     let named = named.map(|item| {
                         let mut item = item.as_object().cloned().unwrap_or_default();
                         item.retain(|key, value| key != "name" && *value != false && *value != "");
@@ -115,12 +120,13 @@ pub(crate) fn list_settings(document: &Json) -> SettingMap {
             _ => drop(all.insert(path.to_vec(), value.clone())),
         }
     }
+
     let mut all = SettingMap::new();
     collect(&[], document, &mut all);
     all
 }
 
-/// A setting with two values. Null: it is not set.
+/// A setting with two different values. `Json::Null` means that it is not set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SettingDifference {
     pub(crate) path: Vec<String>,
@@ -129,13 +135,13 @@ pub(crate) struct SettingDifference {
 }
 
 impl SettingDifference {
-    /// `authentication.anonymous.enabled`
+    /// Returns the dotted name, such as `authentication.anonymous.enabled`.
     pub(crate) fn name(&self) -> String {
         self.path.join(".")
     }
 }
 
-/// The settings that have another effect in `to` than in `from`.
+/// Returns the settings that have another effect in `to` than in `from`.
 pub(crate) fn find_differences(from: &SettingMap, to: &SettingMap) -> Vec<SettingDifference> {
     let added = to.keys().filter(|path| !from.contains_key(*path));
     let all = from.keys().chain(added).map(|path| SettingDifference {
@@ -143,16 +149,17 @@ pub(crate) fn find_differences(from: &SettingMap, to: &SettingMap) -> Vec<Settin
         from: from.get(path).cloned().unwrap_or_default(),
         to: to.get(path).cloned().unwrap_or_default(),
     });
-    all.filter(|one| !is_same(&one.name(), &one.from, &one.to))
+    all.filter(|setting| !is_same(&setting.name(), &setting.from, &setting.to))
         .collect()
 }
 
-/// The same for two documents.
+/// Runs [`find_differences`] on the settings of two documents.
 pub(crate) fn compare_documents(from: &Json, to: &Json) -> Vec<SettingDifference> {
     find_differences(&list_settings(from), &list_settings(to))
 }
 
-/// Go leaves out what is zero, and writes `5m` as `5m0s`.
+/// Returns whether two values of the setting `path` have the same effect. Go omits zero values, and
+/// writes `5m` as `5m0s`.
 pub(crate) fn is_same(path: &str, own: &Json, other: &Json) -> bool {
     let duration = |value: &Json| value.as_str()?.parse::<SignedDuration>().ok();
     let has_other_default = path.contains("featureGates.")
@@ -171,7 +178,8 @@ pub(crate) fn is_same(path: &str, own: &Json, other: &Json) -> bool {
         || duration(own).is_some() && duration(own) == duration(other)
 }
 
-/// The names and values of the flags that a section of the ClusterConfiguration adds. `extraArgs` was a mapping before v1beta4.
+/// Returns the names and values of the flags that a section of the ClusterConfiguration adds.
+/// `extraArgs` is a list since v1beta4, and was a mapping before.
 pub(crate) fn list_extra_flags(section: &Json) -> Vec<(String, String)> {
     match &section["extraArgs"] {
         Json::Object(flags) => flags
@@ -207,8 +215,9 @@ mod tests {
             "authentication": { "anonymous": { "enabled": false } },
             "podPidsLimit": 9,
         });
-        let found = compare_documents(&own, &other);
-        let paths = Vec::from_iter(found.iter().map(SettingDifference::name));
+
+        let differences = compare_documents(&own, &other);
+        let paths: Vec<_> = differences.iter().map(SettingDifference::name).collect();
         let expected = "authentication.anonymous.enabled clusterDNS failSwapOn featureGates.A maxPods podPidsLimit";
         assert_eq!(paths.join(" "), expected);
         assert!(compare_documents(&own, &own).is_empty());

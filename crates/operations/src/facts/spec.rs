@@ -1,4 +1,5 @@
-//! What the inventory declares about the cluster. The variables have kubespray's names where it has one.
+//! The cluster as the inventory declares it. The variables have kubespray's names where kubespray
+//! has an equivalent.
 //!
 //! Settings of single machines (package repository, registry mirrors) are read by the roles that prepare them.
 
@@ -14,10 +15,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// How nodes reach the API servers.
+/// The way in which nodes reach the API servers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ApiEndpoint {
-    /// A DNS name, load balancer or virtual IP that exists. `address`: what the name stands for, where the inventory has both.
+    /// An existing DNS name, load balancer or virtual IP. `address` is the address behind the name,
+    /// if the inventory has both.
     External {
         host: String,
         port: u16,
@@ -28,7 +30,7 @@ pub enum ApiEndpoint {
 }
 
 impl ApiEndpoint {
-    /// `host:port`, as kubeadm's `controlPlaneEndpoint`.
+    /// Returns `host:port`, as in kubeadm's `controlPlaneEndpoint`.
     pub fn host_and_port(&self) -> String {
         match self {
             Self::External { host, port, .. } => format!("{}:{port}", urls::url_host(host)),
@@ -39,7 +41,7 @@ impl ApiEndpoint {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSpec {
-    /// `kube_version`. Only a new cluster needs one: [`Self::require_version`].
+    /// The variable `kube_version`. Only a new cluster needs it: see [`Self::require_version`].
     pub version: Option<ReleaseVersion>,
     pub name: String,
     pub dns_domain: String,
@@ -50,9 +52,9 @@ pub struct ClusterSpec {
     /// More names and addresses for the API servers' certificates.
     pub extra_names: Vec<String>,
     pub control_plane_hosts: Vec<String>,
-    /// Hosts that take pods. Some may be in `control_plane_hosts` too.
+    /// The hosts that run workloads. Some may be in `control_plane_hosts` too.
     pub workers: Vec<String>,
-    /// Files on the controller.
+    /// The paths of the network add-on's manifests on the controller.
     pub network_manifests: Vec<PathBuf>,
     pub addon_manifests: Vec<PathBuf>,
     pub cgroup_driver: String,
@@ -60,14 +62,15 @@ pub struct ClusterSpec {
     pub cluster_overrides: Json,
     pub kubelet_overrides: Json,
     pub proxy_overrides: Json,
-    /// `kube_encrypt_secret_data`. None: a new cluster encrypts its Secrets, and another stays as it is.
+    /// The variable `kube_encrypt_secret_data`. If it is unset, a new cluster encrypts its Secrets,
+    /// and an existing one stays as it is.
     pub encrypts_secrets: Option<bool>,
-    /// The names of the variables that the inventory sets, of those that are strings with a default.
+    /// The names of the string variables with a default that the inventory sets explicitly.
     declared: BTreeSet<&'static str>,
 }
 
 impl ClusterSpec {
-    /// Connects to no host and opens no file.
+    /// Reads the spec from the inventory's variables. Connects to no host and opens no file.
     pub fn read(site: &ClusterSite) -> Result<Self, StepFailure> {
         let control_plane_hosts = groups::control_plane_hosts(site);
         if control_plane_hosts.is_empty() {
@@ -77,6 +80,7 @@ impl ClusterSpec {
             ))
             .hint(format!("list the control-plane hosts in '{group}' and in 'etcd', and the worker hosts in 'kube_node'")));
         }
+
         let value = |host: &str, variable| site.variable(host, variable);
         let variables = ClusterVariables {
             hosts: &control_plane_hosts,
@@ -100,7 +104,7 @@ impl ClusterSpec {
         self.declared.contains(variable.name())
     }
 
-    /// Control-plane hosts, then the other nodes; each once.
+    /// Returns the control-plane hosts, then the workers that are not among them.
     pub fn hosts(&self) -> Vec<String> {
         let others = self.workers.iter().filter(|host| !self.is_plane(host));
         self.control_plane_hosts
@@ -114,7 +118,7 @@ impl ClusterSpec {
         self.control_plane_hosts.iter().any(|plane| plane == host)
     }
 
-    /// In the order in which they are applied.
+    /// Returns the paths of all manifests, in the order in which they are applied.
     pub fn manifests(&self) -> impl Iterator<Item = &PathBuf> {
         self.network_manifests.iter().chain(&self.addon_manifests)
     }
@@ -122,7 +126,7 @@ impl ClusterSpec {
 
 type ReadVariable<'a> = dyn Fn(&str, Variable<Json>) -> Result<Option<Json>, StepFailure> + 'a;
 
-/// Variables on which all control-plane hosts agree.
+/// A reader of the variables on which all control-plane hosts must agree.
 struct ClusterVariables<'a> {
     hosts: &'a [String],
     value: &'a ReadVariable<'a>,
@@ -130,7 +134,8 @@ struct ClusterVariables<'a> {
     declared: RefCell<BTreeSet<&'static str>>,
 }
 
-/// Three numbers and nothing else: the text becomes part of package names and URLs.
+/// Parses a version of exactly three numbers, with an optional `v`. Nothing else is accepted,
+/// because the text becomes part of package names and URLs.
 fn parse_version(found: &Json) -> Option<ReleaseVersion> {
     let text = found.as_str()?;
     ReleaseVersion::parse(text)
@@ -152,6 +157,7 @@ impl ClusterVariables<'_> {
             })?,
         };
         let addons = self.list(variables::KUBE_ADDON_MANIFESTS)?;
+
         Ok(ClusterSpec {
             version: version.transpose()?,
             name: self.text_or(variables::CLUSTER_NAME, "kubernetes")?,
@@ -174,7 +180,8 @@ impl ClusterVariables<'_> {
         })
     }
 
-    /// kubeadm takes only strings as the values of flags, and people write `value: 30`.
+    /// Reads `kubeadm_cluster_configuration`, and turns numbers and booleans in `extraArgs` into
+    /// strings: kubeadm accepts only strings there, but people write `value: 30`.
     fn read_cluster_overrides(&self) -> Result<Json, StepFailure> {
         const NAME: Variable<Json> = variables::KUBEADM_CLUSTER_CONFIGURATION;
         let mut overrides = self.mapping(NAME)?;
@@ -188,6 +195,7 @@ impl ClusterVariables<'_> {
                     "`{name}` in the inventory is {flags}, but must be a list such as [{{name: v, value: '2'}}]"
                 )));
             }
+
             let flags = flags.as_array_mut().into_iter().flatten();
             for value in flags.filter_map(|flag| flag.get_mut("value")) {
                 if value.is_number() || value.is_boolean() {
@@ -204,10 +212,15 @@ impl ClusterVariables<'_> {
         let wrong = || BALANCER.refuse(&balancer, "like {address: 10.0.0.10, port: 6443}");
         let port = match &balancer["port"] {
             Json::Null => PORT,
-            port => (port.to_string().trim_matches('"').parse()).map_err(|_| wrong())?,
+            port => port
+                .to_string()
+                .trim_matches('"')
+                .parse()
+                .map_err(|_| wrong())?,
         };
         let address = balancer["address"].as_str().map(str::to_owned);
         let name = self.value(variables::APISERVER_LOADBALANCER_DOMAIN_NAME)?;
+
         match name.or_else(|| address.clone()) {
             Some(host) => Ok(ApiEndpoint::External {
                 address: address.filter(|address| *address != host),
@@ -225,6 +238,7 @@ impl ClusterVariables<'_> {
         }
     }
 
+    /// Returns the value that all control-plane hosts have, or `None` if it is unset or empty.
     fn value<T: VariableType>(&self, name: Variable<T>) -> Result<Option<T>, StepFailure> {
         let read = |host: &str| {
             let found = (self.value)(host, name.as_json())?;
@@ -269,7 +283,8 @@ impl ClusterVariables<'_> {
 
 #[cfg(test)]
 impl ClusterSpec {
-    /// Of the control-plane hosts cp1 and cp2 and the worker w1. `cp2.NAME` is a variable of that host alone.
+    /// Builds a spec with the control-plane hosts cp1 and cp2, and the workers cp2 and w1. The key
+    /// `cp2.NAME` sets a variable for that host alone.
     pub(crate) fn from_variables(all: &Json) -> Result<Self, StepFailure> {
         let value = |host: &str, name: Variable<Json>| {
             Ok(all
@@ -321,6 +336,7 @@ mod tests {
             "loadbalancer_apiserver": { "address": "fd00::1", "port": "8443" },
         }))
         .expect("a spec");
+
         assert_eq!(spec.version, ReleaseVersion::parse("1.35.11"));
         assert_eq!(spec.endpoint.host_and_port(), "[fd00::1]:8443");
         assert_eq!(spec.hosts(), ["cp1", "cp2", "w1"]);
@@ -329,6 +345,7 @@ mod tests {
             manifests,
             ["/site/operator.yaml", "/site/cni.yaml", "/etc/more.yaml"].map(Path::new)
         );
+
         let bare = ClusterSpec::from_variables(&json!({})).expect("a spec");
         assert_eq!(bare.endpoint.host_and_port(), "127.0.0.1:6443");
         assert!(bare.require_version().is_err());

@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-/// Host and port of a URL.
+/// Returns the host and the port (443 by default) of a URL, or `None` if it is invalid or has no
+/// host.
 pub fn host_and_port(url: &str) -> Option<(String, u16)> {
     let uri: http::Uri = url.parse().ok()?;
     Some((
@@ -11,7 +12,7 @@ pub fn host_and_port(url: &str) -> Option<(String, u16)> {
     ))
 }
 
-/// The first label of a DNS name, in small letters: `db1` for `DB1.example.com`.
+/// Returns the first label of a DNS name in lower case: `db1` for `DB1.example.com`.
 pub(crate) fn short_name(name: &str) -> String {
     name.split('.').next().unwrap_or(name).to_lowercase()
 }
@@ -20,12 +21,12 @@ pub(crate) fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
 }
 
-/// The URL is one of the machine itself.
+/// Returns true if the URL's host is `localhost` or a loopback address.
 pub(crate) fn is_local(url: &str) -> bool {
     host_and_port(url).is_some_and(|(host, _)| is_loopback(&host))
 }
 
-/// A name or an address as it stands in a URL: IPv6 in brackets.
+/// Formats a name or an address for use in a URL: an IPv6 address gets brackets.
 pub fn url_host(host: &str) -> String {
     if host.contains(':') {
         format!("[{host}]")

@@ -1,4 +1,4 @@
-//! Data that live on one machine: local and hostPath volumes, and those of storage drivers such as TopoLVM.
+//! Data stored on one machine: local and hostPath volumes, and volumes of drivers such as TopoLVM.
 
 use crate::engine::StepFailure;
 use crate::facts::node::{self, selector::selects_node};
@@ -9,21 +9,22 @@ use kopsrun_cluster::kube::{KubeClient, Node, Pod, node_of};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// Pods mount these to work with the machine, not to keep data.
+/// Host paths that pods mount to work with the machine, not to store data.
 const SYSTEM_PATHS: &str = "/dev /etc /lib /proc /run /sys /tmp /usr /var/lib/containerd /var/lib/docker /var/lib/kubelet /var/log /var/run";
 
-/// The PersistentVolumes that a claim is or was bound to. The others hold no data.
+/// The PersistentVolumes that are or were bound to a claim, sorted by the claim's `namespace/name`.
+/// Other PersistentVolumes hold no data.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClaimedVolumes(Vec<(String, PersistentVolume)>);
 
 /// Data on the machine of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LocalVolume {
-    /// `hostPath /srv/db`, or `PersistentVolume db at /srv/db`.
+    /// The kind and location, such as `hostPath /srv/db` or `PersistentVolume db at /srv/db`.
     pub(crate) name: String,
-    /// The name, its claim and its pods.
+    /// The name, followed by the claim and the pods that use the volume.
     pub(crate) description: String,
-    /// Namespace and name.
+    /// The namespace and name of the claim, or `None` for a hostPath or a released volume.
     pub(crate) claim: Option<(String, String)>,
     pub(crate) workloads: BTreeSet<String>,
 }
@@ -49,12 +50,13 @@ impl ClaimedVolumes {
                 volume,
             ))
         };
-        let mut all = Vec::from_iter(all.into_iter().filter_map(with_claim));
+        let mut all: Vec<_> = all.into_iter().filter_map(with_claim).collect();
         all.sort_by(|a, b| a.0.cmp(&b.0));
         Self(all)
     }
 
-    /// With those that were released: they still name their old claim.
+    /// Returns the volumes of the pod's claims, including released ones, which still name their
+    /// claim.
     fn list_volumes(&self, pod: &Pod) -> Vec<&PersistentVolume> {
         let of_claim = |claim: String| {
             let from_there = &self.0[self.0.partition_point(|(name, _)| *name < claim)..];
@@ -66,7 +68,7 @@ impl ClaimedVolumes {
         volumes.map(|(_, volume)| volume).collect()
     }
 
-    /// Where the volumes of this pod can be mounted.
+    /// Returns the node affinities of the pod's volumes, which limit where they can be mounted.
     pub(crate) fn list_affinities(&self, pod: &Pod) -> Vec<&NodeSelector> {
         let volumes = self.list_volumes(pod).into_iter();
         volumes
@@ -75,7 +77,7 @@ impl ClaimedVolumes {
             .collect()
     }
 
-    /// Whether the pod makes a difference to [`Self::list_unpinned`].
+    /// Returns true if the pod uses a volume that [`Self::list_unpinned`] would list.
     pub(crate) fn has_unpinned(&self, pod: &Pod) -> bool {
         let is_unpinned = |volume: &PersistentVolume| {
             node_affinity(volume).is_none() && local_path(volume).is_some()
@@ -83,18 +85,21 @@ impl ClaimedVolumes {
         list_data_paths(pod).next().is_some() || self.list_volumes(pod).into_iter().any(is_unpinned)
     }
 
-    /// `evicted`: the pods that leave the node. The hostPath volumes of those that stay belong to the node, as a DaemonSet does.
+    /// Returns the volumes whose data is on the machine of the node `own`.
+    ///
+    /// `evicted` are the pods that leave the node. The hostPath volumes of pods that stay are not
+    /// listed: they belong to the node, as a DaemonSet does.
     pub(crate) fn find_local(
         &self,
         own: &Node,
         nodes: &[Node],
         evicted: &[Pod],
     ) -> Vec<LocalVolume> {
-        let pods = Vec::from_iter(
-            evicted
-                .iter()
-                .filter(|pod| node_of(pod) == Some(node::name(own))),
-        );
+        let pods: Vec<_> = evicted
+            .iter()
+            .filter(|pod| node_of(pod) == Some(node::name(own)))
+            .collect();
+
         let mut found = Vec::new();
         for (claim, volume) in &self.0 {
             let users = list_users(&pods, claim);
@@ -110,25 +115,28 @@ impl ClaimedVolumes {
                 found.push(describe_claimed(volume, claim, &users));
             }
         }
+
         found.extend(list_host_paths(&pods).into_iter().map(|(_, volume)| volume));
         found
     }
 
-    /// Data that don't hold a pod on its node, by their path: on another node it starts with an empty directory. Each is described
-    /// with those of `pods` that use it.
+    /// Returns the volumes that don't pin a pod to its node, with their paths. On another node,
+    /// such a pod starts with an empty directory. Each description names those of `pods` that use
+    /// it.
     pub(crate) fn list_unpinned<'a>(&'a self, pods: &[&'a Pod]) -> Vec<(&'a str, LocalVolume)> {
         let unpinned = self
             .0
             .iter()
             .filter(|(_, volume)| node_affinity(volume).is_none());
         let claimed = unpinned.filter_map(|(claim, volume)| {
-            let (path, users) = (local_path(volume)?, list_users(pods, claim));
+            let path = local_path(volume)?;
+            let users = list_users(pods, claim);
             Some((path, describe_claimed(volume, claim, &users)))
         });
         claimed.chain(list_host_paths(pods)).collect()
     }
 
-    /// Names and claims of the volumes that none of these nodes can mount.
+    /// Returns the name and the claim of each volume that none of these nodes can mount.
     pub(crate) fn find_orphans(&self, nodes: &[Node]) -> Vec<(&str, &str)> {
         let is_orphan = |volume: &PersistentVolume| {
             let has_node = |affinity| nodes.iter().any(|node| selects_node(affinity, node));
@@ -154,7 +162,7 @@ fn list_users<'a>(pods: &[&'a Pod], claim: &str) -> Vec<&'a Pod> {
     users.copied().collect()
 }
 
-/// Those in which these pods may keep data, by their path.
+/// Returns the hostPath volumes in which these pods may store data, with their paths.
 pub(crate) fn list_host_paths<'a>(pods: &[&'a Pod]) -> Vec<(&'a str, LocalVolume)> {
     let mut all = BTreeMap::<&str, Vec<&Pod>>::new();
     for pod in pods.iter().filter(|pod| !has_finished(pod)) {
@@ -162,14 +170,14 @@ pub(crate) fn list_host_paths<'a>(pods: &[&'a Pod]) -> Vec<(&'a str, LocalVolume
             all.entry(path).or_default().push(pod);
         }
     }
-    let each = all.into_iter();
-    each.map(|(path, users)| {
-        (
-            path,
-            describe_volume(&format!("hostPath {path}"), None, &users),
-        )
-    })
-    .collect()
+    all.into_iter()
+        .map(|(path, users)| {
+            (
+                path,
+                describe_volume(&format!("hostPath {path}"), None, &users),
+            )
+        })
+        .collect()
 }
 
 fn describe_claimed(volume: &PersistentVolume, claim: &str, users: &[&Pod]) -> LocalVolume {
@@ -177,7 +185,11 @@ fn describe_claimed(volume: &PersistentVolume, claim: &str, users: &[&Pod]) -> L
     let path = local_path(volume)
         .map(|path| format!(" at {path}"))
         .unwrap_or_default();
-    let claim = Some(claim).filter(|_| !is_released(volume));
+    let claim = if is_released(volume) {
+        None
+    } else {
+        Some(claim)
+    };
     describe_volume(&format!("PersistentVolume {name}{path}"), claim, users)
 }
 
@@ -187,8 +199,9 @@ fn describe_volume(volume: &str, claim: Option<&str>, users: &[&Pod]) -> LocalVo
         claim.map(|claim| format!("claim {claim}")),
         (!users.is_empty()).then(|| format!("used by {pods}")),
     ];
-    let details = Vec::from_iter(details.into_iter().flatten()).join(", ");
+    let details = details.into_iter().flatten().collect::<Vec<_>>().join(", ");
     let claim = claim.and_then(|claim| claim.split_once('/'));
+
     LocalVolume {
         name: volume.to_owned(),
         description: format!(
@@ -204,7 +217,7 @@ fn describe_volume(volume: &str, claim: Option<&str>, users: &[&Pod]) -> LocalVo
     }
 }
 
-/// `namespace/name` of each.
+/// Returns the pod's PersistentVolumeClaims as `namespace/name`.
 fn list_claims(pod: &Pod) -> impl Iterator<Item = String> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let volumes = pod
@@ -219,7 +232,8 @@ fn list_claims(pod: &Pod) -> impl Iterator<Item = String> {
     })
 }
 
-/// The hostPath volumes in which a pod may keep data: it can write to them, and they aren't the system's.
+/// Returns the host paths in which a pod may store data: those that it mounts writable and that
+/// don't belong to the system.
 fn list_data_paths(pod: &Pod) -> impl Iterator<Item = &str> {
     pod.spec.iter().flat_map(|spec| {
         spec.volumes.iter().flatten().filter_map(|volume| {
@@ -264,7 +278,8 @@ fn local_path(volume: &PersistentVolume) -> Option<&str> {
     local.or(spec.host_path.as_ref().map(|one| one.path.as_str()))
 }
 
-/// A cloud's disk may fit only one node too, but it names a zone, and outlives the machine.
+/// Returns true if the affinity ties a volume to one machine. A cloud disk may also fit only one
+/// node, but its affinity names a zone, and the disk outlives the machine.
 fn names_one_machine(affinity: &NodeSelector, nodes: &[Node]) -> bool {
     let terms = affinity.node_selector_terms.iter();
     let mut keys = terms.flat_map(|term| term.match_expressions.iter().flatten());
@@ -291,23 +306,22 @@ mod tests {
 
     #[test]
     fn volumes_of_one_machine_are_named_with_claim_and_pods() {
-        let (local, driver) = (
-            json!({ "local": { "path": "/data" } }),
-            json!({ "csi": { "driver": "d", "volumeHandle": "h" } }),
-        );
+        let local = json!({ "local": { "path": "/data" } });
+        let driver = json!({ "csi": { "driver": "d", "volumeHandle": "h" } });
         let pods = [make_pod("db", "a", use_claim())];
+
         assert_eq!(
-            describe(vec![make_volume(local.clone(), (HOSTNAME, "a"))], &pods),
+            describe(vec![make_volume(local.clone(), HOSTNAME, "a")], &pods),
             ["PersistentVolume pv at /data (claim default/data, used by default/db-a)"]
         );
         assert_eq!(
-            describe(vec![make_volume(driver.clone(), (HOSTNAME, "a"))], &[]).len(),
+            describe(vec![make_volume(driver.clone(), HOSTNAME, "a")], &[]).len(),
             1
         );
-        assert!(describe(vec![make_volume(local, (HOSTNAME, "b"))], &[]).is_empty());
+        assert!(describe(vec![make_volume(local, HOSTNAME, "b")], &[]).is_empty());
         assert!(
             describe(
-                vec![make_volume(driver, ("topology.kubernetes.io/zone", "a"))],
+                vec![make_volume(driver, "topology.kubernetes.io/zone", "a")],
                 &pods
             )
             .is_empty()

@@ -1,4 +1,4 @@
-//! The applications of a cluster: how many pods each should have, and how many are Ready.
+//! The workloads of a cluster: how many pods each should have, and how many are Ready.
 
 use crate::engine::StepFailure;
 use crate::facts::node;
@@ -11,24 +11,24 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Kind, resource, and the field with the number of pods that it should have.
+/// The kinds of workloads, each with its resource and the field with the desired number of pods.
 const OWNERS: [(&str, &str, &str); 3] = [
     ("Deployment", "deployments", "/spec/replicas"),
     ("StatefulSet", "statefulsets", "/spec/replicas"),
     ("DaemonSet", "daemonsets", "/status/desiredNumberScheduled"),
 ];
 
-/// Each has a page of pods in memory.
+/// The limit on concurrent reads of namespaces. Each read holds a page of pods in memory.
 const NAMESPACES_AT_ONCE: usize = 4;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ReplicaCount {
     ready: u64,
     desired: u64,
-    /// About one pod that isn't Ready.
+    /// The reason why one of the pods is not Ready.
     #[serde(skip)]
     reason: Option<String>,
-    /// Pods whose node isn't Ready.
+    /// The number of pods whose node is not Ready.
     #[serde(skip)]
     on_dead_nodes: u64,
 }
@@ -50,12 +50,13 @@ impl ReplicaCount {
     }
 }
 
-/// By [`workload_name`]. The pods themselves are counted: a workload's status stands still while no controller manager works.
+/// The pod counts of workloads, by [`workload_name`]. The pods themselves are counted, because a
+/// workload's status is not updated while no controller manager is running.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WorkloadSet(BTreeMap<String, ReplicaCount>);
 
 impl WorkloadSet {
-    /// `only`: at least these workloads; none: all of the cluster.
+    /// Reads all workloads in the namespaces of those in `only`, or in the whole cluster if `None`.
     pub(crate) async fn read(
         kube: &KubeClient,
         nodes: &[Node],
@@ -65,9 +66,11 @@ impl WorkloadSet {
             names.iter().map(|name| namespace_of(name)).collect()
         });
         let ready_nodes = list_ready_nodes(nodes);
-        let each =
-            (namespaces.into_iter()).map(|one| Self::read_namespace(kube, one, &ready_nodes));
-        let sets = stream::iter(Vec::from_iter(each)).buffer_unordered(NAMESPACES_AT_ONCE);
+        let reads: Vec<_> = namespaces
+            .into_iter()
+            .map(|namespace| Self::read_namespace(kube, namespace, &ready_nodes))
+            .collect();
+        let sets = stream::iter(reads).buffer_unordered(NAMESPACES_AT_ONCE);
         let sets: Vec<Self> = sets.try_collect().await?;
         Ok(Self(sets.into_iter().flat_map(|set| set.0).collect()))
     }
@@ -92,7 +95,8 @@ impl WorkloadSet {
         desired: &BTreeMap<String, u64>,
         nodes: &[Node],
     ) -> Self {
-        let (mut set, ready_nodes) = (Self::default(), list_ready_nodes(nodes));
+        let mut set = Self::default();
+        let ready_nodes = list_ready_nodes(nodes);
         for pod in pods {
             set.count_pod(pod, &ready_nodes);
         }
@@ -101,13 +105,16 @@ impl WorkloadSet {
     }
 
     fn count_pod(&mut self, pod: &Pod, ready_nodes: &BTreeSet<&str>) {
-        let is_counted = !has_finished(pod) && !is_terminating(pod);
-        let Some(name) = workload_name(pod).filter(|_| is_counted) else {
+        if has_finished(pod) || is_terminating(pod) {
+            return;
+        }
+        let Some(name) = workload_name(pod) else {
             return;
         };
+
         let count = self.0.entry(name).or_default();
         count.desired += 1;
-        // The pods of a dead node may say Ready for minutes.
+        // The pods of a failed node may still be reported as Ready for minutes.
         match node_of(pod).filter(|name| !ready_nodes.contains(name)) {
             Some(name) => {
                 count.on_dead_nodes += 1;
@@ -118,14 +125,16 @@ impl WorkloadSet {
         }
     }
 
-    /// After the pods. A workload that `desired` lacks, such as an operator's, should have the pods that it has.
+    /// Sets the desired numbers; call it after counting the pods. A workload that is missing from
+    /// `desired`, such as an operator's, keeps the number of its pods as the desired number.
     fn set_desired(&mut self, desired: impl IntoIterator<Item = (String, u64)>) {
         for (name, desired) in desired {
             self.0.entry(name).or_default().desired = desired;
         }
     }
 
-    /// A sentence for each workload that has lost Ready pods since `before`. One that was scaled down or deleted has lost none.
+    /// Returns a message for each workload that has lost Ready pods since `before`, by name. A
+    /// workload that was scaled down or deleted doesn't count.
     pub(crate) fn find_regressions(&self, before: &Self) -> BTreeMap<String, String> {
         let worse = self.0.iter().filter_map(|(name, now)| {
             let then = before.0.get(name)?;
@@ -135,7 +144,7 @@ impl WorkloadSet {
         worse.collect()
     }
 
-    /// A sentence for each workload that is short of Ready pods.
+    /// Returns a message for each workload that has fewer Ready pods than desired, by name.
     pub(crate) fn find_short(&self) -> BTreeMap<String, String> {
         let short = self.0.iter().filter(|(_, now)| now.count_missing() > 0);
         short
@@ -147,11 +156,13 @@ impl WorkloadSet {
         self.0.retain(|name, _| !names.contains(name));
     }
 
-    /// What an interrupted run has taken from a workload counts against the run that finishes its work. What went down with a node
-    /// since then doesn't.
+    /// Raises this baseline to the `earlier` one of an interrupted run, so that pods lost in that
+    /// run count against the run that finishes its work. Pods on nodes that have failed don't
+    /// count.
     pub(crate) fn keep_better(&mut self, earlier: &Self) {
         for name in self.find_regressions(earlier).into_keys() {
-            let (now, mut then) = (&self.0[&name], earlier.0[&name].clone());
+            let now = &self.0[&name];
+            let mut then = earlier.0[&name].clone();
             then.ready = then.ready.saturating_sub(now.on_dead_nodes).max(now.ready);
             self.0.insert(name, then);
         }
@@ -163,7 +174,7 @@ fn list_ready_nodes(nodes: &[Node]) -> BTreeSet<&str> {
     ready.map(node::name).collect()
 }
 
-/// How many pods each workload should have.
+/// Reads the desired number of pods of each workload. It is 0 for one that is being deleted.
 async fn read_desired(
     kube: &KubeClient,
     namespace: Option<&str>,
@@ -188,7 +199,9 @@ async fn read_desired(
                 },
             ))
         };
-        let (path, mut all) = (format!("/apis/apps/v1/{scope}{resource}"), Vec::new());
+
+        let path = format!("/apis/apps/v1/{scope}{resource}");
+        let mut all = Vec::new();
         kube.for_each_object(&path, |owner| all.extend(read(owner.take_to_hold_up())))
             .await?;
         Ok::<_, KubeError>(all)
@@ -196,8 +209,8 @@ async fn read_desired(
     Ok(try_join_all(owners).await?.concat())
 }
 
-/// The pods that Jobs, CronJobs, and workloads that are scaled to zero have had or will have. Each has the name of its owner: `cronjobs/report`.
-/// Only those are kept for which `is_wanted` holds.
+/// Returns the pod templates of Jobs, CronJobs and workloads that are scaled to zero, as far as
+/// `is_wanted` accepts them. Each pod is named after its owner, such as `cronjobs/report`.
 ///
 /// # Errors
 /// One of the lists can't be read.
@@ -211,7 +224,7 @@ pub(crate) async fn read_idle_templates(
         ("batch", "jobs", "/spec/template/spec"),
         ("batch", "cronjobs", "/spec/jobTemplate/spec/template/spec"),
     ];
-    let each = lists.map(|(group, resource, template)| async move {
+    let reads = lists.map(|(group, resource, template)| async move {
         let read = |owner: Value| {
             if owner["spec"]["replicas"].as_u64().unwrap_or(0) > 0 {
                 return None;
@@ -222,28 +235,31 @@ pub(crate) async fn read_idle_templates(
             serde_json::from_value(json!({ "metadata": meta, "spec": owner.pointer(template)? }))
                 .ok()
         };
-        let (path, mut pods) = (format!("/apis/{group}/v1/{resource}"), Vec::<Pod>::new());
+
+        let path = format!("/apis/{group}/v1/{resource}");
+        let mut pods = Vec::<Pod>::new();
         kube.for_each_object(&path, |owner| {
             pods.extend(read(owner.take_to_hold_up()).filter(is_wanted));
         })
         .await?;
         Ok::<_, StepFailure>(pods)
     });
-    Ok(try_join_all(each).await?.concat())
+    Ok(try_join_all(reads).await?.concat())
 }
 
 fn namespace_of(workload: &str) -> Option<&str> {
     Some(workload.split_once(' ')?.1.split_once('/')?.0)
 }
 
-/// `Deployment default/web`. None for a pod that nothing keeps running: without a controller, static, or of a Job.
+/// Returns the pod's workload, such as `Deployment default/web`. Returns `None` if no controller
+/// keeps the pod running: it has none, is a static pod, or belongs to a Job.
 pub(crate) fn workload_name(pod: &Pod) -> Option<String> {
     let (kind, name) = controller(pod).filter(|(kind, _)| kind != "Node" && kind != "Job")?;
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     Some(format!("{kind} {namespace}/{name}"))
 }
 
-/// `namespace/name`
+/// Returns the pod's `namespace/name`.
 pub(crate) fn pod_label(pod: &Pod) -> String {
     let meta = &pod.metadata;
     format!(
@@ -262,7 +278,8 @@ pub(crate) fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
-/// With the reason of the kubelet, such as `CrashLoopBackOff`, or that of the scheduler, where there is one.
+/// Describes a pod that is not Ready, with the reason of the scheduler or of the kubelet (such as
+/// `CrashLoopBackOff`) if there is one.
 pub(crate) fn describe_unready_pod(pod: &Pod) -> String {
     let label = pod_label(pod);
     if node_of(pod).is_none() {
@@ -271,13 +288,14 @@ pub(crate) fn describe_unready_pod(pod: &Pod) -> String {
             .iter()
             .flat_map(|status| status.conditions.iter().flatten());
         let why = conditions.filter_map(|one| one.message.as_deref()).next();
-        // The rest is about preemption.
+        // Only the first sentence is useful: the rest is about preemption.
         let why = why.and_then(|text| text.split(". ").next());
         return format!(
             "the pod {label} is Pending ({:.200})",
             why.unwrap_or("no scheduler has looked at it")
         );
     }
+
     let containers = pod.status.iter().flat_map(|status| {
         let first = status.init_container_statuses.iter().flatten();
         first.chain(status.container_statuses.iter().flatten())

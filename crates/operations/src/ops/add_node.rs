@@ -1,4 +1,4 @@
-//! `kopsrun add-node`: machines become nodes, and an etcd member where the inventory says so.
+//! `kopsrun add-node`: joins machines as nodes, and as etcd members if the inventory says so.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{self, is_member};
@@ -22,45 +22,50 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `add-node`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AddOptions {
-    /// Hosts of the inventory.
+    /// The inventory hosts to add.
     pub nodes: Vec<String>,
     pub hooks: HookFiles,
-    /// How old a proven backup may be; none: there needn't be one.
+    /// The maximum age of the latest verified backup, or `None` if no backup is required.
     pub backup_age: Option<Duration>,
     pub ready_timeout: readiness::ReadyTimeout,
 }
 
 pub(crate) struct AddFindings {
-    /// None: there is no Kubernetes, or it doesn't answer.
+    /// The findings for the nodes, or `None` if Kubernetes is not installed or is unreachable.
     nodes: Option<NewNodes>,
-    /// None: no host is in the group `etcd`.
+    /// The findings for the etcd member, or `None` if no host to add is in the group `etcd`.
     member: Option<MemberFindings>,
 }
 
 enum NewNodes {
-    /// None: only the etcd member is missing.
+    /// The hosts join as new nodes. The `JoinFindings` are `None` if only the etcd member is
+    /// missing.
     Join(Option<JoinFindings>, RouteFindings),
     Replace(Box<(ReplaceOptions, NodeReplacement)>),
 }
 
 impl AddOptions {
-    /// The runs that add these nodes, in their order. Each etcd member has its own, because its plan depends on the members before it.
-    /// The other nodes share the first, so that a mistyped name is refused before any change.
+    /// Returns the options of the runs that add these nodes, in order. Each etcd member has its own
+    /// run, because its plan depends on the members before it. The other nodes share the first run,
+    /// so that a mistyped name is refused before any change.
     pub fn split_into_runs(&self, site: &ClusterSite) -> Vec<Self> {
         let (members, others): (Vec<_>, Vec<_>) = self
             .nodes
             .iter()
             .cloned()
             .partition(|host| is_member(site, host));
-        let alone = members.into_iter().map(|host| vec![host]);
-        (!others.is_empty())
-            .then_some(others)
-            .into_iter()
-            .chain(alone)
+
+        let mut runs = Vec::new();
+        if !others.is_empty() {
+            runs.push(others);
+        }
+        runs.extend(members.into_iter().map(|host| vec![host]));
+
+        runs.into_iter()
             .map(|nodes| Self {
                 nodes,
                 ..self.clone()
@@ -72,7 +77,9 @@ impl AddOptions {
 impl Operation for AddOptions {
     type Facts = AddFindings;
 
-    /// It would take the old node over with its pods, and name no volume that is lost. For a member it plans the replacement itself.
+    /// Refuses a new machine at a dead node's address: it would take over the old node and its
+    /// pods, with no report of lost volumes. For an etcd member, `add-node` plans the replacement
+    /// itself.
     fn refuses_new_machines(&self, cx: &RunContext) -> bool {
         !self.nodes.iter().any(|host| is_member(&cx.site, host))
     }
@@ -89,6 +96,7 @@ impl Operation for AddOptions {
         for host in &self.nodes {
             self.hooks.check(cx, COMMAND, host)?;
         }
+
         let Some(host) = self.nodes.iter().find(|host| is_member(&cx.site, host)) else {
             let kube = node::open(&cx.site).await?;
             lock_cluster(cx).await?;
@@ -108,6 +116,7 @@ impl Operation for AddOptions {
                 member: None,
             });
         };
+
         if self.nodes.len() > 1 {
             return Err(StepFailure::new(format!(
                 "{host} will be an etcd member, and members must be added one at a time"
@@ -115,6 +124,7 @@ impl Operation for AddOptions {
             .hint(format!("add it alone first: kopsrun add-node {host}"))
             .into());
         }
+
         let request = MembershipRequest {
             node: host.clone(),
             adds: true,
@@ -173,7 +183,8 @@ impl Operation for AddOptions {
 }
 
 impl AddOptions {
-    /// The node of a machine that is gone is replaced, whichever command was typed. An earlier run may have deleted it.
+    /// Observes the node of an etcd member's host. A node whose machine is gone is replaced, as
+    /// with `replace-node`. An earlier run may already have deleted that node.
     async fn observe_member_node(
         &self,
         cx: &RunContext,
@@ -183,16 +194,18 @@ impl AddOptions {
     ) -> Result<NewNodes, StepFailure> {
         let nodes = addresses::list_nodes(&cx.site, kube).await?;
         let now = node::find(&cx.site, &nodes, host);
-        let before = state_before_replacement(cx, kube, (host, host), now).await?;
+        let before = state_before_replacement(cx, kube, host, host, now).await?;
         let is_lost = match now.and_then(|node| node.metadata.uid.as_ref()) {
             Some(uid) if *uid == before.uid => {
                 is_unconfirmed || node::lacks_node(&cx.site, host).await
             }
             _ => !before.uid.is_empty(),
         };
+
         if !is_lost {
             return self.observe_nodes(cx, kube, &nodes, is_unconfirmed).await;
         }
+
         let replacement = ReplaceOptions {
             node: host.to_owned(),
             ready_timeout: self.ready_timeout,
@@ -214,7 +227,8 @@ impl AddOptions {
         is_unconfirmed: bool,
     ) -> Result<NewNodes, StepFailure> {
         let mut joining = None;
-        // Of an etcd member, only the member may be missing. A run that was killed may have left the node half.
+        // The host of an etcd member may lack only the member. But a killed run may have left its
+        // node half joined.
         let needs_no_node = |host: &String| {
             is_member(&cx.site, host)
                 && match node::find(&cx.site, all, host) {
@@ -222,6 +236,7 @@ impl AddOptions {
                     None => !is_meant_as_node(&cx.site, all, host),
                 }
         };
+
         if !self.nodes.iter().all(needs_no_node) {
             let request = JoinRequest {
                 hosts: &self.nodes,
@@ -231,13 +246,15 @@ impl AddOptions {
             };
             joining = Some(join::observe(cx, request, all, kube).await?);
         }
+
         let routes = match self.find_plane(cx) {
-            Some(plane) => route::observe(cx, kube, (None, Some(plane))).await?,
+            Some(plane) => route::observe(cx, kube, None, Some(plane)).await?,
             None => RouteFindings::default(),
         };
         Ok(NewNodes::Join(joining, routes))
     }
 
+    /// Returns the first of the hosts to add that is a control-plane host.
     fn find_plane(&self, cx: &RunContext) -> Option<&String> {
         let control_plane_hosts = groups::control_plane_hosts(&cx.site);
         self.nodes
@@ -271,8 +288,9 @@ impl AddOptions {
                 }
             }
         };
+
         for host in &self.nodes {
-            let hook = |moment| hooks::plan_part(&self.hooks, moment, cx, (COMMAND, host));
+            let hook = |moment| hooks::plan_part(&self.hooks, moment, cx, COMMAND, host);
             parts.before_hook = hook(HookMoment::Before).followed_by(parts.before_hook);
             parts.after_hook = parts.after_hook.followed_by(hook(HookMoment::After));
         }
@@ -294,7 +312,8 @@ mod tests {
 
     #[test]
     fn one_worker_joins_before_the_others() {
-        let (cluster, hosts) = (TestCluster::new(), ["node4", "node6", "node7"]);
+        let cluster = TestCluster::new();
+        let hosts = ["node4", "node6", "node7"];
         let joining = JoinFindings::for_test(&cluster, &hosts, false);
         let facts = AddFindings {
             nodes: Some(NewNodes::Join(Some(joining), RouteFindings::default())),

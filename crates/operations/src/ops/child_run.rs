@@ -1,5 +1,8 @@
-//! The one way to run an operation inside another, as `apply` and `recover` do. The child has a run of its own, as if it had been typed, so
-//! its locks, cordons and earlier tries work as always. The parent's run shows it, and is the one that is resumed.
+//! Runs an operation inside another, as `apply` and `recover` do; there is no other way to do that.
+//!
+//! The child has a run of its own, as if its command had been typed, so its locks, cordons and
+//! earlier attempts work as usual. The parent's run shows the child's progress, and is the one to
+//! resume.
 
 use crate::OperationRequest;
 use crate::engine::report::OperationReport;
@@ -11,22 +14,24 @@ use kopsrun_journal::{
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// An operation that observes and plans only when its turn has come.
+/// An operation that runs inside another. It observes and plans only when it is started.
 pub(super) struct ChildRun<'a> {
     pub(super) request: &'a OperationRequest,
-    /// The operator has agreed to it with another plan. Otherwise it asks, unless the parent has `--yes`.
+    /// True if the operator has confirmed it as part of another plan. Otherwise the child asks for
+    /// confirmation, unless the parent has `--yes`.
     pub(super) is_confirmed: bool,
-    /// It is a step of the parent's plan, and gets a few lines below that. Otherwise its plan and its steps are shown whole.
+    /// True if the child is a step of the parent's plan, and is shown as a few lines below that
+    /// step. Otherwise its plan and its steps are shown in full.
     pub(super) is_step: bool,
-    /// A file for its record, with name and content.
+    /// The name and content of a file to store in the child's run record.
     pub(super) intent: Option<(&'a str, Vec<u8>)>,
 }
 
 impl ChildRun<'_> {
-    /// Returns how it ended, and the id of its run.
+    /// Runs the child, and returns its report and the id of its run.
     ///
     /// # Errors
-    /// Its record can't be written.
+    /// The child's run record can't be written.
     pub(super) async fn run(self, parent: &RunContext) -> io::Result<(OperationReport, String)> {
         let mut mode = parent.mode;
         mode.yes |= self.is_confirmed;
@@ -41,6 +46,7 @@ impl ChildRun<'_> {
         if let Some((name, content)) = &self.intent {
             run.write_file(name, content)?;
         }
+
         let id = run.id().to_owned();
         let cx = RunContext::new(
             parent.site.clone(),
@@ -49,6 +55,7 @@ impl ChildRun<'_> {
             parent.stop.clone(),
         );
         let mut report = Box::pin(self.request.run(&cx)).await?;
+
         let [own, outer] = [&id, parent.run.id()].map(|id| format!("kopsrun resume {id}"));
         for hint in &mut report.next {
             *hint = hint.replace(&own, &outer);
@@ -68,29 +75,36 @@ impl ChildRun<'_> {
             OperationRequest::Upgrade(options) => vec![format!("--to={}", options.to)],
             _ => Vec::new(),
         };
-        arguments.extend(mode.plan_only.then(|| "--plan".to_owned()));
+        if mode.plan_only {
+            arguments.push("--plan".to_owned());
+        }
+
         RunMeta {
             parent: Some(parent.id.clone()),
             user: parent.user.clone(),
             steps: parent.steps.clone(),
-            // The consent was for the whole: where another controller resumes it alone, it asks.
+            // The confirmation was for the parent's whole plan. If another controller resumes only
+            // the child, it must ask again.
             options: self.request.to_record(RunMode { yes: false, ..mode }),
             ..RunMeta::new(self.request.command(), &arguments, parent.inventory.clone())
         }
     }
 }
 
-/// The end of a child as that of its parent. "Refused" and "rolled back" say that nothing has changed, which is false after another child.
+/// Turns the report of a failed child into the parent's report. "Refused" and "rolled back" imply
+/// that nothing has changed, so they become a failure if an earlier child `has_changed` something.
 pub(super) fn report_failure(
     parent: &RunContext,
     mut report: OperationReport,
     has_changed: bool,
 ) -> OperationReport {
     if report.end == RunEnd::Refused && parent.stop.is_cancelled() {
-        (report.end, report.exit_code) = (RunEnd::Interrupted, 99);
+        report.end = RunEnd::Interrupted;
+        report.exit_code = 99;
     }
     if has_changed && matches!(report.end, RunEnd::Refused | RunEnd::Unwound) {
-        (report.end, report.exit_code) = (RunEnd::Failed, 2);
+        report.end = RunEnd::Failed;
+        report.exit_code = 2;
         report.message = report
             .message
             .map(|text| text.replace("; nothing was changed", ""));
@@ -100,6 +114,7 @@ pub(super) fn report_failure(
     report
 }
 
+/// Returns an observer that forwards all events of the child, except for its start and its end.
 fn forward_whole(parent: Arc<RecordedRun>) -> EventObserver {
     Box::new(move |record: &EventRecord| match &record.event {
         RunEvent::RunStarted { .. } | RunEvent::RunFinished { .. } => {}
@@ -107,14 +122,18 @@ fn forward_whole(parent: Arc<RecordedRun>) -> EventObserver {
     })
 }
 
-/// Each step that has done something becomes a line below the parent's step, with its number in the child's plan.
+/// Returns an observer that shows each step of the child that did something as one line below the
+/// parent's step, with its number in the child's plan.
 fn forward_as_lines(parent: Arc<RecordedRun>) -> EventObserver {
     let steps = Mutex::new((String::new(), 0, 0));
     Box::new(move |record: &EventRecord| {
         let (current, started, planned) =
             &mut *steps.lock().unwrap_or_else(PoisonError::into_inner);
         match &record.event {
-            RunEvent::Plan { steps, .. } => (*started, *planned) = (0, steps.len()),
+            RunEvent::Plan { steps, .. } => {
+                *started = 0;
+                *planned = steps.len();
+            }
             RunEvent::StepStarted { title, .. } => {
                 *started += 1;
                 *current = format!("({started}/{}) {title}", usize::max(*planned, *started));

@@ -1,4 +1,4 @@
-//! The course that every operation takes: lock, observe, plan, show, ask, run, report, compare.
+//! The sequence of every operation: lock, observe, plan, show, confirm, run, report, compare.
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{
@@ -36,12 +36,14 @@ async fn execute_locked<O: Operation>(
         Ok((facts, plan, watch))
     };
     let (facts, plan, watch) = cx.read_before_steps(Box::pin(make_plan)).await?;
+
     if !plan.part.planned.is_empty() {
         if cx.mode.plan_only {
             return Ok(operation.report_plan());
         }
         confirm_plan(cx, &plan).await?;
     }
+
     let mut baseline = None;
     if let Some(watch) = &watch {
         baseline =
@@ -50,12 +52,15 @@ async fn execute_locked<O: Operation>(
     if !plan.part.planned.is_empty() {
         cx.write_intents(&plan.part.intents).await?;
     }
+
     let ended = engine::run(&plan.part.steps, cx, &cx.stop).await?;
     let is_done = ended.is_done() && !cx.mode.plan_only;
+
     let mut report = Box::pin(operation.report(cx, &facts, ended)).await?;
     if let Some((watch, baseline)) = watch.zip(baseline) {
         report = Box::pin(watch.compare(&baseline, &plan.part.effects, report)).await;
     }
+
     if is_done {
         report = report.hints(plan.part.effects.left_to_do.clone());
         if plan.part.effects.is_unwatched {
@@ -68,18 +73,21 @@ async fn execute_locked<O: Operation>(
     Ok(report)
 }
 
-/// None: nothing will be changed, or no Kubernetes answers that could be watched.
+/// Connects to Kubernetes to watch the cluster during the operation. Returns `None` if the
+/// operation doesn't watch, nothing will be changed, or Kubernetes is absent or unreachable.
 async fn begin_watch<'a, O: Operation>(
     operation: &O,
     cx: &'a RunContext,
     plan: &mut OperationPlan,
 ) -> Result<Option<ClusterWatch<'a>>, StepFailure> {
-    // A run that was killed after its last step still owes the comparison.
+    // A run that was killed after its last step must still do the comparison.
     let is_idle = plan.part.planned.is_empty() && (cx.mode.plan_only || !outcome::has_baseline(cx));
     if !O::WATCHES_KUBERNETES || is_idle {
         return Ok(None);
     }
-    // An operation that needs Kubernetes has refused already, and the others may be its repair.
+
+    // An unreachable API is no error here. An operation that needs Kubernetes has already refused,
+    // and any other may be the repair.
     let watch = ClusterWatch::connect(cx).await.unwrap_or_else(|_| {
         plan.part.notes.push(NOT_WATCHED.to_owned());
         plan.part.effects.is_unwatched = true;
@@ -93,7 +101,8 @@ async fn begin_watch<'a, O: Operation>(
     Ok(watch)
 }
 
-/// The notes of the plan that the operation would have now, or its refusal. Takes no lock, shows nothing and changes nothing.
+/// Returns the notes of the plan that the operation would have now, or its refusal. Takes no lock,
+/// shows nothing and changes nothing.
 pub(crate) async fn preview<O: Operation>(
     operation: &O,
     cx: &RunContext,
@@ -132,11 +141,14 @@ async fn show_plan(
 }
 
 async fn confirm_plan(cx: &RunContext, plan: &OperationPlan) -> Result<(), StepFailure> {
-    let (site, part) = (&cx.site, &plan.part);
+    let site = &cx.site;
+    let part = &plan.part;
     if let Some(shown) = &site.shown_plan {
         shown_plan::require_same_steps(&site.runs, shown, &part.planned)?;
     }
-    // What would be lost stands right above the question, however long the plan is.
+
+    // The notes are repeated above the question, so that possible losses are seen after a long
+    // plan.
     let question = format!("{}?", plan.title);
     if cx.mode.yes || site.confirm(question, part.notes.clone()).await {
         return Ok(());

@@ -10,17 +10,24 @@ use kopsrun_cluster::kube::{KubeClient, Node};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What the person asked for.
+/// Options of `node fence`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct FenceOptions {
     /// The host, as the inventory names it.
     pub node: String,
-    /// etcd has no quorum, so Kubernetes is not asked.
+    /// Don't use Kubernetes, because etcd has no quorum.
     pub is_cluster_down: bool,
 }
 
-/// None: the inventory has no Kubernetes, or the host is no node of it.
+pub(crate) struct FenceFindings {
+    fence: Arc<HostFence>,
+    /// Notes for the plan, from the check of the fencing device.
+    notes: Vec<String>,
+}
+
+/// Returns a client and the host's node, or `None` if the inventory has no Kubernetes or the host
+/// is not a node.
 pub(super) async fn read_node(
     cx: &RunContext,
     host: &str,
@@ -34,9 +41,9 @@ pub(super) async fn read_node(
 }
 
 impl Operation for FenceOptions {
-    type Facts = (Arc<HostFence>, Vec<String>);
+    type Facts = FenceFindings;
 
-    /// Days later, the machine may be healthy again.
+    /// A resumed run could come days later, when the machine is healthy again.
     const CAN_RESUME: bool = false;
     const CHANGES_HOSTS: bool = false;
     const WATCHES_KUBERNETES: bool = false;
@@ -46,13 +53,15 @@ impl Operation for FenceOptions {
     }
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let (host, mut found) = (&self.node, None);
+        let host = &self.node;
+        let mut found = None;
         if !self.is_cluster_down {
             found = read_node(cx, host)
                 .await
                 .map_err(|why| why.hint("if the cluster is down: kopsrun recover --plan"))?;
             lock_cluster(cx).await?;
         }
+
         let fence = HostFence::observe(
             cx,
             host,
@@ -64,18 +73,16 @@ impl Operation for FenceOptions {
             StepFailure::new(format!("{host} has no variable `fence` in the inventory"))
                 .hint("for examples: kopsrun node fence --help")
         })?;
+
         let notes = fence
             .check_device()
             .await
             .map_err(|why| OperationReport::failed(why).hint(self.advise_by_hand()))?;
-        Ok((fence, notes))
+        Ok(FenceFindings { fence, notes })
     }
 
-    fn plan(
-        &self,
-        _: &RunContext,
-        (fence, notes): &Self::Facts,
-    ) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let FenceFindings { fence, notes } = facts;
         Ok(OperationPlan::new(
             format!("Fence {}", self.node),
             PlanPart::from_notes(notes.clone()).followed_by(fence.plan_part()),
@@ -85,11 +92,11 @@ impl Operation for FenceOptions {
     async fn report(
         &self,
         _: &RunContext,
-        (fence, _): &Self::Facts,
+        facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
         let host = &self.node;
-        let state = if fence.has_node() {
+        let state = if facts.fence.has_node() {
             "powered off and tainted as out of service"
         } else {
             "powered off"

@@ -1,4 +1,4 @@
-//! The operations: options, what they observe, and their plans.
+//! The operations, each with its options, the facts that it observes, and its plan.
 
 pub mod add_node;
 pub mod apply;
@@ -47,7 +47,7 @@ macro_rules! define_requests {
         })*
 
         impl OperationRequest {
-            /// The name of its runs: the command as it is typed.
+            /// Returns the command as it is typed, which is also the name of its runs.
             pub fn command(&self) -> &'static str {
                 match self {
                     $(Self::$variant(options) => options.name(),)*

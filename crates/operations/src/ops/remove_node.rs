@@ -15,9 +15,10 @@ impl Operation for RemoveOptions {
     type Facts = RemoveFindings;
 
     fn list_hosts(&self) -> Option<Vec<String>> {
-        Some(Vec::from_iter(
-            (self.goal == RemoveGoal::Remove).then(|| self.node.clone()),
-        ))
+        Some(match self.goal {
+            RemoveGoal::Drain => Vec::new(),
+            RemoveGoal::Remove => vec![self.node.clone()],
+        })
     }
 
     fn command(&self) -> &'static str {
@@ -65,7 +66,8 @@ impl Operation for RemoveOptions {
     }
 }
 
-/// Somebody may have uncordoned the node since the drain began, so it is read once more.
+/// Builds the report of a finished drain. Reads the node again, because somebody may have
+/// uncordoned it since the drain began.
 async fn report_drained(cx: &RunContext, kube: &KubeClient, node: &str) -> OperationReport {
     let uncordon = format!("to put it back into service: kopsrun node uncordon {node}");
     match maintenance_cordon::keep_cordon(kube, node, &cx.run).await {

@@ -1,4 +1,5 @@
-//! What the command line, `resume` and child runs all build: an operation with its options. The daemons start a command line.
+//! A request is an operation with its options. The command line, `resume` and child runs all build
+//! one. The daemons do not: they start a kopsrun command instead.
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, RunContext, RunMode, StepFailure, overtaken, run_identity};
@@ -10,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tracing::Instrument;
 
-/// The options of a request: an [`Operation`], or `recover`, which has no steps but those of its children.
+/// The options of a request: an [`Operation`], or `recover`, which only starts child runs.
 pub(super) trait RequestOptions {
     const IS_RESUMABLE: bool;
 
@@ -53,7 +54,8 @@ impl RequestOptions for RecoverOptions {
     }
 }
 
-/// None: the record is that of another operation.
+/// Parses the options in a run record. Returns `None` if the record belongs to another operation,
+/// its options are invalid, or the operation cannot be resumed.
 pub(super) fn parse_options<O: RequestOptions + DeserializeOwned>(meta: &RunMeta) -> Option<O> {
     let fields = meta.options.as_object().cloned().unwrap_or_default();
     let options: O = serde_json::from_value(fields.into()).ok()?;
@@ -61,7 +63,7 @@ pub(super) fn parse_options<O: RequestOptions + DeserializeOwned>(meta: &RunMeta
 }
 
 impl OperationRequest {
-    /// The options and the mode in one JSON object, for `RunMeta::options`.
+    /// Returns the options and the mode as one JSON object, for `RunMeta::options`.
     pub fn to_record(&self, mode: RunMode) -> Value {
         let parts = [self.options_to_json(), json!(mode)];
         let fields = parts.iter().filter_map(Value::as_object).flatten();
@@ -72,10 +74,10 @@ impl OperationRequest {
         )
     }
 
-    /// What that run was asked to do, to resume it.
+    /// Reads the request and the mode from a run record, in order to resume the run.
     ///
     /// # Errors
-    /// It is no run of an operation that can be resumed, or its options can't be read.
+    /// The operation of the run cannot be resumed, or its options can't be read.
     pub fn from_record(meta: &RunMeta) -> Result<(Self, RunMode), StepFailure> {
         let request = Self::parse_record(meta).ok_or_else(|| {
             StepFailure::new(format!(
@@ -87,15 +89,17 @@ impl OperationRequest {
         Ok((request, mode.unwrap_or_default()))
     }
 
-    /// Runs the operation, or resumes it, and records its end. A refusal or a failure is a report too.
+    /// Runs or resumes the operation, and records its end. A refusal or a failure is also returned
+    /// as a report.
     ///
     /// # Errors
-    /// The record can't be written.
+    /// The run record can't be written.
     pub async fn run(&self, cx: &RunContext) -> std::io::Result<OperationReport> {
         let execute = async {
             overtaken::refuse_closed(&cx.run)?;
             let identify = async {
-                // This is the first contact, and `apply` is the first command that new machines get.
+                // Connect to all hosts at once, so that unknown host keys cause a single question.
+                // This is the first connection, and `apply` is the first command on new machines.
                 if let Self::Apply(options) = self {
                     options.connect_hosts(&cx.site).await;
                 }
@@ -104,9 +108,11 @@ impl OperationRequest {
             cx.read_before_steps(identify).await?;
             self.execute(cx).await
         };
+
         let span = tracing::debug_span!("operation", command = self.command());
         let ended = Box::pin(execute).instrument(span).await;
         let report = ended.or_else(OperationStop::into_report)?;
+
         cx.emit_synced(RunEvent::RunFinished {
             end: report.end,
             exit_code: report.exit_code,
@@ -115,7 +121,7 @@ impl OperationRequest {
         })?;
         match report.end {
             RunEnd::Done => copy_binary::clear(cx),
-            // Nothing was begun that could be resumed.
+            // A refused run has begun nothing to resume, so its cached binaries are not needed.
             RunEnd::Refused => drop(std::fs::remove_dir_all(copy_binary::binary_cache_dir(
                 &cx.run,
             ))),

@@ -1,4 +1,5 @@
-//! `kopsrun node unfence`: the machine is powered on, and its node loses the taint once its kubelet is back.
+//! `kopsrun node unfence`: powers the machine on, and removes the out-of-service taint from its
+//! node once the kubelet is back.
 
 use super::fence_node::read_node;
 use crate::engine::report::{OperationReport, OperationStop};
@@ -18,22 +19,31 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A server's firmware alone may take ten minutes.
+/// The time limit for the node to become Ready. A server's firmware alone may take ten minutes.
 const BOOT_LIMIT: Duration = Duration::from_mins(20);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What the person asked for.
+/// Options of `node unfence`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnfenceOptions {
     /// The host, as the inventory names it.
     pub node: String,
 }
 
-type PowerOn = (RunContext, HostPower);
+struct PowerOnContext {
+    cx: RunContext,
+    power: HostPower,
+}
+
+pub(crate) struct UnfenceFindings {
+    /// The power device, or `None` if the host has no `fence` variable and was powered on by hand.
+    power: Option<Arc<PowerOnContext>>,
+    /// The node of the host, or `None` if it has none.
+    node: Option<Arc<FencedNode>>,
+}
 
 impl Operation for UnfenceOptions {
-    /// A host without `fence` was powered on by hand.
-    type Facts = (Option<Arc<PowerOn>>, Option<Arc<FencedNode>>);
+    type Facts = UnfenceFindings;
 
     const CAN_RESUME: bool = false;
     const CHANGES_HOSTS: bool = false;
@@ -44,9 +54,12 @@ impl Operation for UnfenceOptions {
     }
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let (site, host) = (&cx.site, &self.node);
+        let site = &cx.site;
+        let host = &self.node;
         let found = read_node(cx, host).await?;
-        // A boot takes long, and meanwhile another node may have to be fenced. So the lock only shows that nobody removes this one now.
+
+        // Release the lock again before the boot, which takes long: another node may have to be
+        // fenced meanwhile. So the lock only shows that no run is removing this node right now.
         lock_cluster(cx).await?;
         let belongs = if groups::is_member(site, host) {
             let view = status::open(site)
@@ -64,6 +77,7 @@ impl Operation for UnfenceOptions {
             return Err(StepFailure::new(format!("{host} is no longer a part of the cluster, and would start with its old data"))
                 .hint(format!("reinstall its machine, then: kopsrun replace-node {host} --accept-new-host-key {host}")).into());
         }
+
         let power = HostPower::from_inventory(site, host, found.as_ref().map(|(_, node)| node))?;
         match &power {
             Some(power) => drop(power.compare_uuid().await?),
@@ -73,6 +87,7 @@ impl Operation for UnfenceOptions {
                 ))
             })?),
         }
+
         let node = found.map(|(kube, node)| {
             Arc::new(FencedNode {
                 cx: cx.clone(),
@@ -80,7 +95,13 @@ impl Operation for UnfenceOptions {
                 name: node::name(&node).to_owned(),
             })
         });
-        Ok((power.map(|power| Arc::new((cx.clone(), power))), node))
+        let power = power.map(|power| {
+            Arc::new(PowerOnContext {
+                cx: cx.clone(),
+                power,
+            })
+        });
+        Ok(UnfenceFindings { power, node })
     }
 
     fn lock_controller(
@@ -93,7 +114,7 @@ impl Operation for UnfenceOptions {
     fn plan(
         &self,
         _: &RunContext,
-        (power, node): &Self::Facts,
+        UnfenceFindings { power, node }: &Self::Facts,
     ) -> Result<OperationPlan, OperationStop> {
         let host = &self.node;
         let power_on = StepDefinition::once("power-on", power_on)
@@ -102,18 +123,19 @@ impl Operation for UnfenceOptions {
         let untaint = StepDefinition::new("in-service", check_in_service, return_to_service)
             .title(format!("Put {host} back into service"))
             .sentence("wait until its kubelet reports Ready, then remove the out-of-service taint");
-        let steps = PlanPart::from_steps(power.as_ref().map(|one| power_on.bind_context(one)))
-            .ends_with(node.as_ref().map(|one| untaint.bind_context(one)));
+        let steps =
+            PlanPart::from_steps(power.as_ref().map(|context| power_on.bind_context(context)))
+                .ends_with(node.as_ref().map(|context| untaint.bind_context(context)));
         Ok(OperationPlan::new(format!("Unfence {host}"), steps))
     }
 
     async fn report(
         &self,
         _: &RunContext,
-        (_, node): &Self::Facts,
+        facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let state = if node.is_some() {
+        let state = if facts.node.is_some() {
             "Ready, without the out-of-service taint"
         } else {
             "powered on"
@@ -123,7 +145,7 @@ impl Operation for UnfenceOptions {
     }
 }
 
-async fn power_on((cx, power): &PowerOn) -> Result<String, StepFailure> {
+async fn power_on(PowerOnContext { cx, power }: &PowerOnContext) -> Result<String, StepFailure> {
     switch_power(cx, power, true).await?;
     Ok(format!("{} reports on", power.device_name()))
 }
@@ -137,7 +159,8 @@ async fn check_in_service(node: &FencedNode) -> Result<StepCheck, StepFailure> {
 }
 
 async fn return_to_service(FencedNode { cx, kube, name }: &FencedNode) -> Result<(), StepFailure> {
-    // A node stays Ready for most of a minute after its end. Only a new heartbeat shows that it is back.
+    // A node stays Ready for most of a minute after its machine has stopped. Only a new heartbeat
+    // shows that it is back.
     let before = kube.heartbeat(name).await?;
     let look = async || {
         let is_back = kube.heartbeat(name).await.is_ok_and(|now| now != before)

@@ -1,4 +1,4 @@
-//! A part of `recover`: API servers that name other etcd members than there are get the right list.
+//! A part of `recover`: updates the API servers whose list of etcd members is out of date.
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepsEnd};
@@ -7,7 +7,7 @@ use crate::steps::update_apiservers::UpdateApiServers;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// It has no options.
+/// Options of `update etcd-servers`. There are none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EtcdServersOptions {}
 

@@ -1,5 +1,5 @@
-//! `certs check NODE`: whether the certificates of a node serve a member at its addresses, before it is replaced.
-//! `certs diff`: what has changed since a backup.
+//! `certs check NODE` checks that a node's certificates are valid for its addresses, before the
+//! node is replaced. `certs diff` shows which certificate files have changed since a backup.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -25,17 +25,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Names by which pods call the API server.
 const API_NAMES: &[&str] = &["kubernetes", "kubernetes.default", "kubernetes.default.svc"];
-/// Its certificate. On nodes of kubespray the second directory is a link to the first.
+/// The paths of the API server's certificate. On nodes of kubespray, the second directory is a link
+/// to the first.
 const API_SERVER: &[&str] = &[
     concat!(KUBESPRAY_PKI, "/apiserver.crt"),
     concat!(KUBEADM_PKI, "/apiserver.crt"),
 ];
 
-/// What was found for a node.
+/// The result of `certs check` for one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct NodeCertificateCheck {
     pub node: String,
-    /// `the node itself`, or the name of a set.
+    /// The source of the certificates: `the node itself`, or the name of a backup set.
     pub from: String,
     pub certificates: Vec<FileVerdict>,
 }
@@ -46,8 +47,8 @@ impl NodeCertificateCheck {
     }
 }
 
-/// Compare the certificates of a node with its addresses in the inventory and in its settings: those on its disk, or
-/// those of a set where it can't be reached or a set is named.
+/// Compares the certificates of a node with its addresses in the inventory and in its settings.
+/// Reads them from the node, or from a backup set if `set` is given or the node is unreachable.
 pub async fn check(
     site: &ClusterSite,
     node: &str,
@@ -66,12 +67,13 @@ pub async fn check(
             (Box::new(archived), set.manifest.set.clone())
         }
     };
+
     let failed = |error: std::io::Error| StepFailure::new(format!("{node}: {error}"));
     let settings = etcd_settings::settings(host_access.as_ref())
         .await
         .map_err(failed)?;
     let addresses = site.addresses(node).for_etcd();
-    // Without settings, a node of the group is set up as kubespray does it.
+    // If a host of the group `etcd` has no settings, assume kubespray's layout.
     let settings = settings.or_else(|| is_member(site, node).then(|| kubespray(node)));
     let mut certificates = Vec::new();
     if let Some(settings) = settings {
@@ -81,6 +83,7 @@ pub async fn check(
             etcd_member_certs::check_member_certificates(host_access, &settings, &addresses, &live)
                 .await?;
     }
+
     let names = API_NAMES.iter().map(|&name| name.to_owned());
     let names = names.chain(addresses).collect();
     for &path in API_SERVER {
@@ -95,6 +98,7 @@ pub async fn check(
             break;
         }
     }
+
     if certificates.is_empty() {
         return Err(StepFailure::new(format!(
             "nothing to check: {from} has no certificate for {node} in the kubespray or kubeadm directories"
@@ -107,6 +111,7 @@ pub async fn check(
     })
 }
 
+/// Returns the etcd settings with the certificate paths that kubespray uses for `node`.
 fn kubespray(node: &str) -> EtcdSettings {
     let ssl = KUBESPRAY_ETCD_PKI;
     let files = [
@@ -121,28 +126,29 @@ fn kubespray(node: &str) -> EtcdSettings {
     }
 }
 
-/// One file that isn't as in the backup.
+/// A file that differs from the backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct FileDifference {
     pub node: String,
     pub path: String,
-    /// What has changed, a sentence each.
+    /// The changes, one sentence each.
     pub what: Vec<String>,
 }
 
-/// What a comparison gives.
+/// The result of `certs diff`.
 #[derive(Debug, Clone, Serialize)]
 pub struct BackupComparison {
     pub set: String,
     pub differences: Vec<FileDifference>,
     /// Hosts that couldn't be read, and why.
     pub unread: Vec<(String, String)>,
-    /// Files that were compared.
+    /// The number of files that were compared.
     pub files: usize,
 }
 
-/// Compare the certificates and keys of these hosts with a set (none: the newest that has the first of them). Only hashes
-/// and what certificates say are compared, so an encrypted set needs no key.
+/// Compares the certificates and keys of `hosts` with a backup set, by default the newest one that
+/// has the first host. Only hashes and certificate fields are compared, so an encrypted set needs
+/// no key.
 pub async fn diff(
     site: &ClusterSite,
     hosts: &[String],
@@ -152,6 +158,7 @@ pub async fn diff(
         .first()
         .ok_or_else(|| StepFailure::new("no host is selected"))?;
     let set = newest(site, first, set).await?;
+
     let mut compared = BackupComparison {
         set: set.manifest.set.clone(),
         differences: Vec::new(),
@@ -180,12 +187,13 @@ async fn check_host(
         StepFailure::new(format!("{host} is not in the backup {}", set.manifest.set))
     })?;
     let remote = site.host(host).await?;
+
     let of_etcd = archive
         .etcd_files
         .certificates
         .iter()
         .map(|path| path.as_str());
-    let paths = Vec::from_iter(PATHS.iter().copied().chain(of_etcd));
+    let paths: Vec<_> = PATHS.iter().copied().chain(of_etcd).collect();
     let now: BTreeMap<String, CurrentFiles> = files(&remote, &paths)
         .await?
         .iter()
@@ -208,7 +216,7 @@ struct CurrentFiles {
     certificate: Option<CertificateInfo>,
 }
 
-/// Pure.
+/// Compares the current files with an archive. Returns the number of files and the differences.
 fn compare(
     node: &str,
     archive: &NodeArchive,
@@ -228,6 +236,7 @@ fn compare(
         .copied()
         .chain(now.keys().map(String::as_str))
         .collect();
+
     let mut found = Vec::new();
     for path in &paths {
         let mut what = Vec::new();
@@ -259,10 +268,12 @@ fn compare(
     (paths.len(), found)
 }
 
+/// Describes how a file with changed content differs, by certificate field if it is a certificate.
 fn certificates(then: Option<&CertificateInfo>, now: Option<&CertificateInfo>) -> Vec<String> {
     let (Some(then), Some(now)) = (then, now) else {
         return vec!["content changed".to_owned()];
     };
+
     let day = |at: Timestamp| at.strftime("%F").to_string();
     let fields = [
         ("subject", then.subject.clone(), now.subject.clone()),
@@ -275,6 +286,7 @@ fn certificates(then: Option<&CertificateInfo>, now: Option<&CertificateInfo>) -
         .filter(|(_, then, now)| then != now)
         .map(|(field, then, now)| format!("{field}: {then}, now {now}"))
         .collect();
+
     if then.spki_sha256 != now.spki_sha256 {
         what.push("public key changed".to_owned());
     }

@@ -41,6 +41,7 @@ fn differences_are_described_in_words() {
             entry("key.pem", "4", None),
         ],
     };
+
     let file = |sha256: &str, rights: &str, certificate| CurrentFiles {
         sha256: sha256.to_owned(),
         rights: rights.to_owned(),
@@ -60,6 +61,7 @@ fn differences_are_described_in_words() {
         .into_iter()
         .map(|(path, now)| (format!("/etc/ssl/etcd/ssl/{path}"), now))
         .collect();
+
     let (count, found) = compare("node3", &archive, &now);
     let differences: Vec<String> = found.iter().map(|d| d.what.join("; ")).collect();
     assert_eq!(count, 5);

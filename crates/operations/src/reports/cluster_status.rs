@@ -1,5 +1,5 @@
-//! The whole cluster at a glance: nodes, etcd, certificates, backups, and who works on it. What can't be seen is said, and
-//! hides nothing else.
+//! An overview of the whole cluster: nodes, etcd, certificates, backups and open runs. A part that
+//! can't be read is reported as a problem, and doesn't hide the other parts.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -29,7 +29,8 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// A dead worker must not hold up the overview. The state of its node says enough.
+/// The time limit for reading a worker. A dead worker must not delay the overview: the state of its
+/// node says enough.
 pub const WORKER_LIMIT: Duration = Duration::from_secs(5);
 /// A backup older than this is reported as old.
 const OLD: SignedDuration = SignedDuration::from_hours(26);
@@ -42,33 +43,35 @@ pub(super) const NO_CLUSTER_HINTS: [&str; 2] = [
 
 #[derive(Serialize, Deserialize)]
 pub struct ClusterOverview {
-    /// The machines are empty.
+    /// True if the machines are empty: no cluster has been created on them.
     #[serde(skip)]
     pub(super) has_no_cluster: bool,
     pub kubernetes: Option<KubernetesOverview>,
     pub etcd: Option<EtcdStatus>,
-    /// The certificate that ends first.
+    /// The certificate that expires first.
     pub certificate: Option<ExpiringCertificate>,
-    /// How many end within 30 days, or have ended.
+    /// The number of certificates that expire within 30 days, or have expired.
     pub certificates_soon: usize,
-    /// How many workers have not shown their certificates: they did not answer, or were not asked because there are many.
+    /// The number of workers whose certificates were not read, because they did not answer or
+    /// because the cluster has too many workers.
     #[serde(default)]
     pub workers_not_read: usize,
-    /// A rotation of the CAs has begun, and is neither committed nor taken back.
+    /// True if a rotation of the CAs has begun, and is neither committed nor rolled back.
     #[serde(default)]
     pub is_rotating: bool,
-    /// etcd doesn't say which cluster this is, and this controller hasn't seen it before. So `backup` is unknown, not none.
+    /// True if etcd doesn't say which cluster this is, and this controller hasn't seen it before.
+    /// Then `None` in `backup` means that the backups are unknown, not that there are none.
     #[serde(default)]
     pub is_unidentified: bool,
     pub backup: Option<BackupOverview>,
     /// This user's scheduled backups of the cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub jobs: Vec<JobOverview>,
-    /// Runs of this controller that work now, or were killed or got stuck and wait for somebody.
+    /// The runs of this controller that are running, or wait for `resume` after a kill or failure.
     pub runs: Vec<RunningOperation>,
-    /// What is wrong, or can't be seen.
+    /// Faults, and parts of the cluster that can't be read, one sentence each.
     pub problems: Vec<String>,
-    /// What to do about the problems.
+    /// Hints for solving the problems.
     #[serde(default)]
     pub advice: Vec<String>,
 }
@@ -78,22 +81,23 @@ pub struct KubernetesOverview {
     pub version: String,
     pub through: Option<String>,
     pub nodes: Vec<NodeLine>,
-    /// The scheduler or the controller manager, if nobody renews its Lease.
+    /// The scheduler and the controller manager, each if its Lease is no longer renewed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalled: Vec<String>,
-    /// Why their Leases can't be read. `stalled` says nothing then.
+    /// The reason why their Leases can't be read. If it is set, `stalled` has no meaning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leases_unread: Option<String>,
-    /// For pages that read more: a new connection would wait for every control-plane node that is down.
+    /// The open client, for pages that read more. A new connection would wait for every
+    /// control-plane node that is down.
     #[serde(skip)]
     pub client: Option<KubeClient>,
 }
 
-/// One node.
+/// One node in the overview.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct NodeLine {
     pub name: String,
-    /// `True`, `False`, or `Unknown`: its kubelet is silent.
+    /// The Ready condition: `True`, `False`, or `Unknown` if the kubelet has stopped reporting.
     pub ready: String,
     pub roles: Vec<String>,
     pub version: String,
@@ -109,17 +113,17 @@ pub struct ExpiringCertificate {
     pub days: i64,
 }
 
-/// The newest set, and the newest from which an etcd was started.
+/// The newest backup set, and the newest verified one.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BackupOverview {
     pub newest: String,
     pub taken: Timestamp,
     pub verified: Option<String>,
     pub verified_taken: Option<Timestamp>,
-    /// No API server has read the Kubernetes objects of the verified set.
+    /// True if no API server has read the Kubernetes objects of the verified set.
     #[serde(default)]
     pub etcd_only: bool,
-    /// Of the last full drill, which may have been of an older set.
+    /// The recovery time of the last full drill, which may have used an older set.
     #[serde(default)]
     pub recovery: Option<kopsrun_backup::RecoveryTime>,
 }
@@ -129,11 +133,12 @@ pub struct RunningOperation {
     pub id: String,
     pub command: String,
     pub by: String,
-    /// Nobody works on it any more.
+    /// True if the run was killed or got stuck, and waits to be resumed.
     pub waits: bool,
 }
 
-/// Look at everything at once. Changes nothing and needs no lock. The workers of a big cluster are not asked.
+/// Reads all parts of the overview concurrently. Changes nothing and needs no lock. Skips the
+/// workers' certificates in a big cluster.
 pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
     let workers = groups::plain_workers(site);
     let asked = if workers.len() <= groups::FEW_WORKERS {
@@ -146,7 +151,8 @@ pub async fn read_cluster(site: &ClusterSite) -> ClusterOverview {
     overview
 }
 
-/// The same, and every certificate that was seen. Those of `workers` that take longer than `limit` are left out.
+/// Reads the overview like [`read_cluster`], and also returns every certificate that was read.
+/// Leaves out the `workers` that take longer than `limit`.
 pub async fn with_certificates(
     site: &ClusterSite,
     workers: &[String],
@@ -175,12 +181,14 @@ pub async fn with_certificates(
         list_certs::list(site, &control_plane_hosts, &[], limits),
         list_worker_certificates(site, workers, limit, limits)
     );
+
     let workers_not_read = workers.len() - of_workers.len();
     listing.certificates.extend(of_workers.concat());
     listing.sort();
     let mut problems = list_certs::describe_unread(&listing.unread);
     let mut advice = listing.advice.clone();
-    // If none of its hosts can be read, that is the whole reason why a part can't be seen.
+
+    // A part's error is left out if none of its hosts can be read: that is reported already.
     let is_unread = |host: &str| listing.unread.iter().any(|(name, _)| name == host);
     let mut report = |part: &str, hosts: &[String], why: StepFailure| {
         if hosts.is_empty() || !hosts.iter().all(|host| is_unread(host)) {
@@ -188,10 +196,14 @@ pub async fn with_certificates(
             advice.extend(why.hints);
         }
     };
-    let kubernetes = kubernetes.map_err(|why| report("Kubernetes", &api_hosts(site), why));
-    let etcd = etcd.map_err(|why| report("etcd", &etcd_hosts(site), why));
-    let (kubernetes, etcd) = (kubernetes.ok(), etcd.ok());
-    // The disks are asked only when nothing has answered.
+    let kubernetes = kubernetes
+        .map_err(|why| report("Kubernetes", &api_hosts(site), why))
+        .ok();
+    let etcd = etcd
+        .map_err(|why| report("etcd", &etcd_hosts(site), why))
+        .ok();
+
+    // The disks are checked only if neither etcd nor Kubernetes has answered.
     let has_no_cluster = etcd.is_none()
         && kubernetes.is_none()
         && listing.unread.is_empty()
@@ -203,67 +215,27 @@ pub async fn with_certificates(
         && !groups::control_plane_hosts(site).is_empty()
         && Box::pin(find_cluster(site)).await == Ok(ClusterPresence::Absent);
     if has_no_cluster {
-        // So far they are only about etcd and Kubernetes.
+        // The problems so far are only about etcd and Kubernetes, so they can be replaced.
         problems = vec![NO_CLUSTER.to_owned()];
         advice = NO_CLUSTER_HINTS.map(str::to_owned).into();
     }
-    problems.extend(kubernetes.iter().flat_map(|k| describe_unready(&k.nodes)));
-    for program in kubernetes.iter().flat_map(|k| &k.stalled) {
-        let failure = controllers::describe_stalled(program);
-        problems.push(failure.message);
-        advice.extend(failure.hints);
+
+    if let Some(kubernetes) = &kubernetes {
+        add_kubernetes_problems(kubernetes, &mut problems, &mut advice);
     }
-    if let Some(why) = kubernetes.as_ref().and_then(|k| k.leases_unread.as_ref()) {
-        problems.push(format!(
-            "it is unknown whether scheduler and controller manager work: {why}"
-        ));
-        advice.push("kopsrun needs the right to get Leases in kube-system".to_owned());
-    }
-    for line in listing
-        .certificates
-        .iter()
-        .filter(|line| line.locks_kubelet_out())
-    {
-        problems.push(format!(
-            "the kubelet's client certificate on {} has expired",
-            line.node
-        ));
-        advice.push(renew_kubelet_hint(&line.node));
-    }
-    if is_rotating {
-        problems.push(format!(
-            "{}: old credentials may still work",
-            rotation::UNDER_WAY
-        ));
-        advice.push(rotation::FINISH_HINT.to_owned());
-    }
+    add_certificate_problems(&listing, is_rotating, &mut problems, &mut advice);
     problems.dedup();
-    problems.extend(etcd.iter().flat_map(ailing));
+    problems.extend(etcd.iter().flat_map(describe_etcd_problems));
     if etcd
         .as_ref()
         .is_some_and(|etcd| !etcd.view.voters().has_quorum())
     {
         advice.push("recover etcd with the least data loss: kopsrun recover".to_owned());
     }
-    let soon = |line: &&CertificateLine| line.is_relied_on() && line.state > CertificateState::Fine;
-    let sets = meant
-        .clone()
-        .and_then(|meant| recent_backup::sets(site, meant.as_ref()));
-    let backup = match sets.map(|sets| newest(&sets)) {
-        Ok(backup) => backup,
-        Err(why) => {
-            problems.push(format!("backups: the backup sets can't be read: {why}"));
-            None
-        }
-    };
-    let jobs = site.schedules.list_for_cluster(&site.cluster);
-    let jobs = jobs.unwrap_or_else(|why| {
-        problems.push(format!("backups: the scheduled jobs can't be read: {why}"));
-        Vec::new()
-    });
-    for job in jobs.iter().filter(|job| job.last_error.is_some()) {
-        problems.push(format!("schedule: the last run of {} failed", job.name));
-    }
+
+    let backup = read_newest_backup(site, &meant, &mut problems);
+    let jobs = read_scheduled_jobs(site, &mut problems);
+
     let is_unidentified = matches!(meant, Ok(None));
     let meant = meant.ok().flatten();
     let identity = meant
@@ -271,18 +243,12 @@ pub async fn with_certificates(
         .map(|meant| RunIdentity::from_fingerprint(&meant.fingerprint))
         .fold(hosts, RunIdentity::merge);
     let runs = cluster_identity::cluster_runs(site, meant.as_ref(), &identity);
+
+    let soon = |line: &&CertificateLine| line.is_relied_on() && line.state > CertificateState::Fine;
     let overview = ClusterOverview {
         has_no_cluster,
         is_unidentified,
-        certificate: listing
-            .certificates
-            .iter()
-            .find(|line| line.is_relied_on())
-            .map(|line| ExpiringCertificate {
-                node: line.node.clone(),
-                place: line.found.place.clone(),
-                days: line.days,
-            }),
+        certificate: find_first_expiring(&listing),
         certificates_soon: listing.certificates.iter().filter(soon).count(),
         workers_not_read,
         is_rotating,
@@ -297,7 +263,101 @@ pub async fn with_certificates(
     (overview, listing)
 }
 
-/// Which cluster it is, and its status. Both come from one look, so that a dead member is waited for once.
+/// Adds the nodes that are not Ready, and a scheduler or controller manager that has stalled.
+fn add_kubernetes_problems(
+    kubernetes: &KubernetesOverview,
+    problems: &mut Vec<String>,
+    advice: &mut Vec<String>,
+) {
+    problems.extend(describe_unready(&kubernetes.nodes));
+    for program in &kubernetes.stalled {
+        let failure = controllers::describe_stalled(program);
+        problems.push(failure.message);
+        advice.extend(failure.hints);
+    }
+    if let Some(why) = &kubernetes.leases_unread {
+        problems.push(format!(
+            "it is unknown whether scheduler and controller manager work: {why}"
+        ));
+        advice.push("kopsrun needs the right to get Leases in kube-system".to_owned());
+    }
+}
+
+/// Adds the expired client certificates of kubelets, and an unfinished rotation of the CAs.
+fn add_certificate_problems(
+    listing: &CertificateListing,
+    is_rotating: bool,
+    problems: &mut Vec<String>,
+    advice: &mut Vec<String>,
+) {
+    for line in listing
+        .certificates
+        .iter()
+        .filter(|line| line.locks_kubelet_out())
+    {
+        problems.push(format!(
+            "the kubelet's client certificate on {} has expired",
+            line.node
+        ));
+        advice.push(renew_kubelet_hint(&line.node));
+    }
+
+    if is_rotating {
+        problems.push(format!(
+            "{}: old credentials may still work",
+            rotation::UNDER_WAY
+        ));
+        advice.push(rotation::FINISH_HINT.to_owned());
+    }
+}
+
+/// Returns the newest backups of the cluster. Returns `None` if there are none, or if they can't be
+/// read, which is added to `problems`.
+fn read_newest_backup(
+    site: &ClusterSite,
+    cluster: &Result<Option<KnownCluster>, StepFailure>,
+    problems: &mut Vec<String>,
+) -> Option<BackupOverview> {
+    let sets = cluster
+        .clone()
+        .and_then(|cluster| recent_backup::sets(site, cluster.as_ref()));
+    match sets {
+        Ok(sets) => newest(&sets),
+        Err(why) => {
+            problems.push(format!("backups: the backup sets can't be read: {why}"));
+            None
+        }
+    }
+}
+
+/// Returns the cluster's scheduled backups. A read error and failed jobs are added to `problems`.
+fn read_scheduled_jobs(site: &ClusterSite, problems: &mut Vec<String>) -> Vec<JobOverview> {
+    let jobs = site.schedules.list_for_cluster(&site.cluster);
+    let jobs = jobs.unwrap_or_else(|why| {
+        problems.push(format!("backups: the scheduled jobs can't be read: {why}"));
+        Vec::new()
+    });
+    for job in jobs.iter().filter(|job| job.last_error.is_some()) {
+        problems.push(format!("schedule: the last run of {} failed", job.name));
+    }
+    jobs
+}
+
+/// Returns the certificate in use that expires first, if any. `listing` must be sorted.
+fn find_first_expiring(listing: &CertificateListing) -> Option<ExpiringCertificate> {
+    let line = listing
+        .certificates
+        .iter()
+        .find(|line| line.is_relied_on())?;
+    Some(ExpiringCertificate {
+        node: line.node.clone(),
+        place: line.found.place.clone(),
+        days: line.days,
+    })
+}
+
+/// Returns the identity of the cluster and the status of etcd. Both come from one query, so that a
+/// dead member is waited for only once.
 async fn read_etcd(
     site: &ClusterSite,
 ) -> (
@@ -316,28 +376,33 @@ async fn read_etcd(
     (meant, opened.map(|(_, status)| status))
 }
 
-/// A list for each worker that could be read.
+/// Returns a list of certificates for each worker that could be read within `limit`.
 async fn list_worker_certificates(
     site: &ClusterSite,
     workers: &[String],
     limit: Duration,
     limits: ExpiryLimits,
 ) -> Vec<Vec<CertificateLine>> {
-    let each = Vec::from_iter(workers.iter().map(|host| {
-        let list = list_certs::list(site, std::slice::from_ref(host), &[], limits);
-        tokio::time::timeout(limit, list)
-    }));
-    let listings = join_all(each).await.into_iter().flatten();
-    let read = listings.filter(|one| one.unread.is_empty() || !one.certificates.is_empty());
+    let reads: Vec<_> = workers
+        .iter()
+        .map(|host| {
+            let list = list_certs::list(site, std::slice::from_ref(host), &[], limits);
+            tokio::time::timeout(limit, list)
+        })
+        .collect();
+    let listings = join_all(reads).await.into_iter().flatten();
+    let read =
+        listings.filter(|listing| listing.unread.is_empty() || !listing.certificates.is_empty());
     read.map(|listing| listing.certificates).collect()
 }
 
-/// `--within 0` leaves the certificates that are valid, so no control plane is restarted for it.
+/// Returns the hint for renewing a kubelet's expired certificate. `--within 0` skips certificates
+/// that are still valid, so no control-plane component is restarted.
 pub(super) fn renew_kubelet_hint(host: &str) -> String {
     format!("renew it: kopsrun certs renew --within 0 --limit {host}")
 }
 
-/// Hosts through which the API server is reached: none with a kubeconfig.
+/// Returns the hosts through which the API server is reached. Empty if a kubeconfig is used.
 pub(super) fn api_hosts(site: &ClusterSite) -> Vec<String> {
     match site.kubeconfig {
         Some(_) => Vec::new(),
@@ -345,7 +410,8 @@ pub(super) fn api_hosts(site: &ClusterSite) -> Vec<String> {
     }
 }
 
-/// Without etcd, API servers take requests and never answer. Trying each of them would hold the bad news back for most of a minute.
+/// Reads Kubernetes, but gives up soon after `etcd_down` is notified. Without etcd, API servers
+/// accept requests and never answer, and trying each would delay the report for most of a minute.
 async fn read_kubernetes_until(
     site: &ClusterSite,
     etcd_down: &Notify,
@@ -370,9 +436,10 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
     );
     let version = version?;
     let all = all?;
-    // The rest of the overview is of use without the Leases.
+    // The rest of the overview is useful even without the Leases.
     let leases_unread = stalled.as_ref().err().map(|why| why.message.clone());
     let stalled = stalled.unwrap_or_default();
+
     let control_plane_hosts = groups::control_plane_hosts(site);
     let members = etcd_hosts(site);
     let is = |node: &Node, host: &str| node::find(site, std::slice::from_ref(node), host).is_some();
@@ -383,7 +450,7 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
             roles.push("control-plane".to_owned());
         }
         let is_member = members.iter().any(|host| is(node, host));
-        // Alone, `etcd` would read as a node that takes no pods.
+        // The role `etcd` alone would suggest a node that takes no pods.
         if is_member && roles.is_empty() && groups::workers(site).iter().any(|host| is(node, host))
         {
             roles.push("worker".to_owned());
@@ -391,6 +458,7 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
         if is_member && !roles.iter().any(|r| r == "etcd") {
             roles.push("etcd".to_owned());
         }
+
         NodeLine {
             name: node::name(node).to_owned(),
             ready: ready(node).to_owned(),
@@ -405,6 +473,7 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
             taints: taints(node),
         }
     };
+
     Ok(KubernetesOverview {
         version,
         through: kube.host(),
@@ -415,7 +484,7 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
     })
 }
 
-/// What labels say: `node-role.kubernetes.io/control-plane`.
+/// Returns the roles from the node's labels, such as `node-role.kubernetes.io/control-plane`.
 fn roles(node: &Node) -> Vec<String> {
     labels(node)
         .take_to_show()
@@ -425,30 +494,33 @@ fn roles(node: &Node) -> Vec<String> {
         .collect()
 }
 
-/// A line for each node, or one for many with the same problem.
+/// Returns a line for each node that is not Ready, or one line for many with the same problem.
 fn describe_unready(nodes: &[NodeLine]) -> Vec<String> {
     let unready = nodes.iter().filter(|node| node.ready != "True");
-    let (sick, silent): (Vec<&NodeLine>, Vec<&NodeLine>) =
+    let (not_ready, unknown): (Vec<&NodeLine>, Vec<&NodeLine>) =
         unready.partition(|node| node.ready == "False");
-    let describe = |nodes: Vec<&NodeLine>, reason: &str, one: fn(&str) -> String| {
-        if nodes.len() <= NAMED {
-            return Vec::from_iter(nodes.iter().map(|node| one(&node.name)));
-        }
-        let hosts = Vec::from_iter(nodes.iter().map(|node| node.name.clone()));
-        let reason = reason.to_owned();
-        vec![CommonCause { hosts, reason }.to_string()]
-    };
-    let sick = describe(sick, "NotReady", |name| format!("{name} is NotReady"));
-    let silent = describe(silent, "the kubelet has stopped reporting", |name| {
+    let describe =
+        |nodes: Vec<&NodeLine>, reason: &str, describe_one: fn(&str) -> String| -> Vec<String> {
+            if nodes.len() <= NAMED {
+                return nodes.iter().map(|node| describe_one(&node.name)).collect();
+            }
+            let hosts: Vec<_> = nodes.iter().map(|node| node.name.clone()).collect();
+            let reason = reason.to_owned();
+            vec![CommonCause { hosts, reason }.to_string()]
+        };
+
+    let not_ready = describe(not_ready, "NotReady", |name| format!("{name} is NotReady"));
+    let unknown = describe(unknown, "the kubelet has stopped reporting", |name| {
         format!("the kubelet on {name} has stopped reporting")
     });
-    [sick, silent].concat()
+    [not_ready, unknown].concat()
 }
 
-fn ailing(status: &EtcdStatus) -> Vec<String> {
+fn describe_etcd_problems(status: &EtcdStatus) -> Vec<String> {
     let has_quorum = status.view.voters().has_quorum();
-    let sick = status.view.failed_members();
-    let sick = sick.map(|seen| format!("etcd member {} is unhealthy", seen.member.label()));
+    let unhealthy = status.view.failed_members();
+    let unhealthy =
+        unhealthy.map(|seen| format!("etcd member {} is unhealthy", seen.member.label()));
     let lost = (!has_quorum).then(|| "etcd has lost its quorum: no writes are possible".to_owned());
     let alarms = status
         .view
@@ -456,31 +528,35 @@ fn ailing(status: &EtcdStatus) -> Vec<String> {
         .iter()
         .map(|a| format!("etcd alarm: {a}"));
     let split = status.split.clone().into_iter();
-    split.chain(lost).chain(sick).chain(alarms).collect()
+    split.chain(lost).chain(unhealthy).chain(alarms).collect()
 }
 
-/// Of sets in their order, the oldest first.
+/// Summarises `sets`, which are ordered from oldest to newest. Returns `None` if there are none.
 fn newest(sets: &[BackupSet]) -> Option<BackupOverview> {
     let newest = sets.last()?;
-    let proven = sets.iter().rev().find(|set| set.mark().is_some());
+    let verified = sets.iter().rev().find(|set| set.mark().is_some());
     Some(BackupOverview {
         newest: newest.manifest.set.clone(),
         taken: newest.manifest.taken,
-        verified: proven.map(|set| set.manifest.set.clone()),
-        verified_taken: proven.map(|set| set.manifest.taken),
-        etcd_only: proven.is_some_and(|set| set.mark().is_some_and(|m| set.lacks_api_check(&m))),
-        recovery: (sets.iter().filter_map(|set| set.mark()?.recovery)).max_by_key(|time| time.at),
+        verified: verified.map(|set| set.manifest.set.clone()),
+        verified_taken: verified.map(|set| set.manifest.taken),
+        etcd_only: verified.is_some_and(|set| set.mark().is_some_and(|m| set.lacks_api_check(&m))),
+        recovery: sets
+            .iter()
+            .filter_map(|set| set.mark()?.recovery)
+            .max_by_key(|time| time.at),
     })
 }
 
 impl BackupOverview {
-    /// Whether a night went by without one.
+    /// Returns true if the newest backup is so old that a nightly backup was missed.
     pub fn is_old(&self, now: Timestamp) -> bool {
         now.duration_since(self.taken) > OLD
     }
 }
 
-/// Of runs that set out to do the same, the last one tells how that stands: what it finished, no other waits for.
+/// Keeps only the last of the runs with the same command and options. That run shows the state of
+/// the work: if it finished, the earlier runs need no `resume`.
 fn latest(runs: &[RunSummary]) -> impl Iterator<Item = &RunSummary> {
     let request = |run: &RunSummary| {
         let mut options = run.meta.options.as_object().cloned().unwrap_or_default();
@@ -497,13 +573,14 @@ fn latest(runs: &[RunSummary]) -> impl Iterator<Item = &RunSummary> {
         .map(|(_, run)| run)
 }
 
+/// Returns the run for the overview, or `None` if it needs no attention.
 fn open(run: &RunSummary) -> Option<RunningOperation> {
     let waits = match run.state {
         RunState::Running => false,
         RunState::Killed | RunState::Ended(RunEnd::Stuck) => true,
         RunState::Ended(_) => return None,
     };
-    // Nobody has to do anything about a play or a mere plan that was killed.
+    // A killed play or a run that only plans needs no action.
     // A child run is shown and resumed as its parent.
     if waits && (run.meta.is_repeated() || run.meta.only_plans()) || run.meta.parent.is_some() {
         return None;
@@ -521,7 +598,7 @@ mod tests {
     use super::*;
     use kopsrun_journal::RunMeta;
 
-    /// Whether a run that was killed with `--yes` is still listed after one without it.
+    /// Returns true if a run that was killed with `--yes` is still listed after a run without it.
     fn is_listed_after(end: RunEnd) -> bool {
         let run = |yes: bool, state| RunSummary {
             meta: RunMeta {

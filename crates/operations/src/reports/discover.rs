@@ -1,4 +1,4 @@
-//! What machines a cluster has, as one host of its control plane knows it.
+//! Discovers the machines of a cluster through one of its control-plane nodes.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -11,7 +11,7 @@ use kopsrun_cluster::kube::{KubeClient, Node, machine_id};
 use kopsrun_language::inventory::import::{ImportedInventory, ImportedMachine};
 use std::collections::BTreeSet;
 
-/// kubeadm keeps its settings there, and needs them for `join` and `upgrade`.
+/// The API path of the ConfigMap with kubeadm's settings, which `join` and `upgrade` need.
 const KUBEADM_CONFIG: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
 
 /// Reads the nodes from `kube`, and the etcd members through the hosts that `site` has in the group `etcd`.
@@ -38,9 +38,11 @@ pub async fn discover(
             Vec::new()
         }
     };
+
     let claims = list_claims(&all, &members);
     let confirmed = confirm_claims(&claims, &all, site_of).await;
     draft.machines = assign_members(&all, &members, &confirmed);
+
     for (node, at) in claims.iter().filter(|claim| !confirmed.contains(claim)) {
         draft.notes.push(format!(
             "The worker {node} has the name or address of the etcd member at {at}. A login there did not confirm that, so they are two hosts here. If they are one machine, merge them."
@@ -54,6 +56,7 @@ pub async fn discover(
             "Several nodes report the address {address}, so none of them has it here: check their ansible_host."
         ));
     }
+
     match kube.object(KUBEADM_CONFIG).await {
         Ok(Some(_)) => draft.vars.push(("provisioner", "kubeadm".to_owned())),
         _ => draft.notes.push(
@@ -67,7 +70,8 @@ pub async fn discover(
 /// A worker's name, and the address of the etcd member that it seems to be.
 type MemberClaim<'a> = (&'a str, &'a str);
 
-/// A kubelet can register with any taint, but not with this label (NodeRestriction). So taints count only where no node has the label.
+/// Returns the test for control-plane nodes. A kubelet can register with any taint, but not with
+/// the control-plane label (NodeRestriction), so taints count only if no node has the label.
 fn plane_test(all: &[Node]) -> fn(&Node) -> bool {
     if all.iter().any(node::has_plane_label) {
         node::has_plane_label
@@ -76,6 +80,7 @@ fn plane_test(all: &[Node]) -> fn(&Node) -> bool {
     }
 }
 
+/// Returns the workers that have the name or an address of an etcd member.
 fn list_claims<'a>(all: &'a [Node], members: &'a [EtcdMember]) -> Vec<MemberClaim<'a>> {
     let is_plane = plane_test(all);
     let mut claims = Vec::new();
@@ -96,7 +101,8 @@ fn list_claims<'a>(all: &'a [Node], members: &'a [EtcdMember]) -> Vec<MemberClai
     claims
 }
 
-/// Asks the machine at each member's address, which is etcd's word and not the worker's, which node it is.
+/// Returns the claims that the machine at the member's address confirms by its machine ID. That
+/// address comes from etcd, not from the worker.
 async fn confirm_claims<'a>(
     claims: &[MemberClaim<'a>],
     all: &[Node],
@@ -105,12 +111,14 @@ async fn confirm_claims<'a>(
     if claims.is_empty() {
         return Vec::new();
     }
-    let machines = claims
+    let machines: Vec<_> = claims
         .iter()
-        .map(|(name, at)| ImportedMachine::new(name, at, None));
-    let Some(site) = &site_of(&Vec::from_iter(machines)) else {
+        .map(|(name, at)| ImportedMachine::new(name, at, None))
+        .collect();
+    let Some(site) = &site_of(&machines) else {
         return Vec::new();
     };
+
     let asked = claims.iter().map(|&(name, at)| async move {
         let id = node::read_kubelet_machine_id(&site.host(name).await.ok()?)
             .await
@@ -124,7 +132,7 @@ async fn confirm_claims<'a>(
     join_all(asked).await.into_iter().flatten().collect()
 }
 
-/// Every node, and the etcd members that are no control-plane nodes.
+/// Returns a machine for every node, and for each etcd member that is not on a control-plane node.
 pub fn machines(all: &[Node], members: &[EtcdMember]) -> Vec<ImportedMachine> {
     assign_members(all, members, &[])
 }
@@ -136,9 +144,12 @@ fn assign_members(
 ) -> Vec<ImportedMachine> {
     let mut machines = Vec::new();
     let mut left: Vec<&EtcdMember> = members.iter().collect();
-    let (contested, is_plane) = (contested_addresses(all), plane_test(all));
+    let contested = contested_addresses(all);
+    let is_plane = plane_test(all);
+
     for node in all {
-        let (name, plane) = (node::name(node), is_plane(node));
+        let name = node::name(node);
+        let plane = is_plane(node);
         let is_of_other_member = |at: &str| {
             !plane
                 && !confirmed.contains(&(name, at))
@@ -149,6 +160,7 @@ fn assign_members(
             .take_to_confirm()
             .filter(is_own)
             .collect();
+
         let before = left.len();
         left.retain(|member| {
             let at = address(member).unwrap_or_default();
@@ -162,6 +174,7 @@ fn assign_members(
             ..ImportedMachine::new(name, addresses.first().copied().unwrap_or(name), None)
         });
     }
+
     machines.extend(left.into_iter().filter_map(|member| {
         let at = address(member).filter(|at| is_plain(at))?;
         let is_free =
@@ -172,29 +185,34 @@ fn assign_members(
             ..ImportedMachine::new(name.unwrap_or(at), at, None)
         })
     }));
-    // No real API server accepts other names.
+
+    // This drops no real node: an API server accepts only plain names.
     machines.retain(|machine| is_plain(&machine.name));
     machines
 }
 
-/// A node writes its addresses itself, so one that two nodes report belongs to neither.
+/// Returns the addresses that several nodes report. A node writes its addresses itself, so such an
+/// address is trusted for none of them.
 fn contested_addresses(all: &[Node]) -> BTreeSet<&str> {
     let mut seen = BTreeSet::new();
-    let reported = all
-        .iter()
-        .flat_map(|node| BTreeSet::from_iter(node::addresses(node).take_to_confirm()));
+    let reported = all.iter().flat_map(|node| {
+        node::addresses(node)
+            .take_to_confirm()
+            .collect::<BTreeSet<_>>()
+    });
     reported
         .filter(|at| is_plain(at) && !seen.insert(*at))
         .collect()
 }
 
-/// A host name or an IP address. A node writes its addresses itself, and in an inventory `{{ … }}` would run on the controller.
+/// Returns true if the text has the form of a host name or an IP address. A node writes its
+/// addresses itself, and in an inventory `{{ … }}` would run on the controller.
 fn is_plain(text: &str) -> bool {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_' | ':');
     !text.is_empty() && !text.starts_with('-') && text.chars().all(allowed)
 }
 
-/// Where the others find it: the host of its peer URL.
+/// Returns the host of the member's first peer URL, at which the other members reach it.
 fn address(member: &EtcdMember) -> Option<&str> {
     member.peer_urls.first().map(|url| host_of(url))
 }
@@ -221,6 +239,7 @@ mod tests {
             client_urls: Vec::new(),
             learner: false,
         };
+
         let nodes = [
             node(
                 "cp",
@@ -243,11 +262,13 @@ mod tests {
                 ("b", false, true, false)
             ]
         );
+
         let claiming = |addresses: &[&str]| -> Node {
-            let addresses = addresses
+            let addresses: Vec<_> = addresses
                 .iter()
-                .map(|at| json!({ "type": "InternalIP", "address": at }));
-            let status = json!({ "addresses": Vec::from_iter(addresses) });
+                .map(|at| json!({ "type": "InternalIP", "address": at }))
+                .collect();
+            let status = json!({ "addresses": addresses });
             serde_json::from_value(json!({ "metadata": { "name": "aa" }, "status": status }))
                 .expect("a node")
         };
@@ -258,13 +279,19 @@ mod tests {
             &["10.0.0.3", "10.0.0.9"],
         ] {
             let found = machines(&[claiming(claimed), nodes[0].clone()], &members);
-            let in_group = Vec::from_iter(found.iter().filter(|m| m.etcd).map(|m| m.name.as_str()));
+            let in_group: Vec<_> = found
+                .iter()
+                .filter(|m| m.etcd)
+                .map(|m| m.name.as_str())
+                .collect();
             assert!(
                 in_group.len() == 2 && !in_group.contains(&"aa"),
                 "{claimed:?}: {in_group:?}"
             );
         }
-        // A member's name and the control plane's taint give a worker nothing, until the member's machine confirms it.
+
+        // A worker gains no role from a member's name or the control-plane taint, unless the
+        // member's machine confirms the claim.
         let mut namesake = node("b", "10.0.0.3", json!({}));
         let taint =
             json!({ "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" });
@@ -277,6 +304,7 @@ mod tests {
         );
         let found = assign_members(&nodes, &members, &list_claims(&nodes, &members));
         assert!(found[0].etcd && found.len() == 2, "{found:?}");
+
         for hostile in ["{{ lookup('pipe', 'id') }}", "-oProxyCommand=id"] {
             let found = machines(&[node("w", hostile, json!({}))], &[]);
             assert_eq!(

@@ -1,4 +1,4 @@
-//! What is shown to people: `status`, `doctor`, `certs check`. Nothing here changes a host.
+//! Reports for operators, such as `status`, `doctor` and `certs check`. They change no host.
 
 pub mod check_certs;
 pub mod cluster_status;

@@ -1,4 +1,4 @@
-//! `secrets status`: with which keys the values in etcd are encrypted, and which keys each API server has.
+//! `secrets status`: the keys that encrypt the values in etcd, and the keys of each API server.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -24,7 +24,7 @@ pub struct StoredValues {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct ApiServerKeys {
     pub host: String,
-    /// Those of its file. The first one writes.
+    /// The keys in its encryption configuration. The first one encrypts new values.
     pub keys: Vec<String>,
 }
 
@@ -32,11 +32,12 @@ pub struct ApiServerKeys {
 pub struct SecretsStatus {
     pub stored: Vec<StoredValues>,
     pub api_servers: Vec<ApiServerKeys>,
-    /// Each says what to do. Empty: all Secrets have the one key with which all API servers write.
+    /// Problems, each with its remedy. Empty if all Secrets are encrypted with the one key with
+    /// which all API servers write.
     pub problems: Vec<String>,
 }
 
-/// Reads all values of etcd, and keeps none.
+/// Counts the values in etcd by resource and key. Reads all values, but keeps none of them.
 ///
 /// # Errors
 /// etcd or a control-plane node can't be read.
@@ -44,10 +45,12 @@ pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, StepFailur
     let (nodes, (etcd, _)) = tokio::try_join!(NodeEncryption::read_all(site), status::open(site))?;
     let files = nodes.iter().flat_map(|node| &node.file);
     let entries = files.flat_map(|file| file.content.meant_entries());
-    let meant = Vec::from_iter(entries.flat_map(|entry| &entry.resources));
+    let meant: Vec<_> = entries.flat_map(|entry| &entry.resources).collect();
+
     let mut counts = BTreeMap::<_, u64>::new();
     let count = |key: &[u8], value: &[u8]| {
-        let (resource, key) = (resource(key), key_of_value(value));
+        let resource = resource(key);
+        let key = key_of_value(value);
         if key.is_some() || resource == SECRETS || meant.contains(&&resource) {
             *counts
                 .entry((resource, describe_key(key.as_ref())))
@@ -55,16 +58,16 @@ pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, StepFailur
         }
     };
     etcd.scan(REGISTRY, count).await?;
+
     let list_keys = |node: &NodeEncryption| {
         let entries = node
             .file
             .iter()
             .flat_map(|file| file.content.meant_entries());
-        let mut keys = IndexSet::<String>::from_iter(
-            entries
-                .flat_map(|entry| &entry.keys)
-                .map(|key| describe_key(Some(&key.id()))),
-        );
+        let mut keys: IndexSet<String> = entries
+            .flat_map(|entry| &entry.keys)
+            .map(|key| describe_key(Some(&key.id())))
+            .collect();
         if keys.is_empty() {
             keys.insert(describe_key(None));
         }
@@ -85,6 +88,7 @@ pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, StepFailur
         api_servers: nodes.iter().map(list_keys).collect(),
         problems: Vec::new(),
     };
+
     let disagreement = encryption_faults::check_nodes(&nodes).err();
     found.problems.extend(disagreement.map(|why| why.to_line()));
     let faults = encryption_faults::list_file_faults(&nodes);
@@ -116,8 +120,12 @@ impl SecretsStatus {
                 ));
             }
         }
-        let writers =
-            IndexSet::<&String>::from_iter(self.api_servers.iter().map(|server| &server.keys[0]));
+
+        let writers: IndexSet<&String> = self
+            .api_servers
+            .iter()
+            .map(|server| &server.keys[0])
+            .collect();
         let plain = describe_key(None);
         let is_stale = |one: &StoredValues| one.resource == SECRETS && !writers.contains(&one.key);
         if is_unfinished || writers.len() > 1 {

@@ -1,4 +1,5 @@
-//! Whether a firewall stands between machines. <https://kubernetes.io/docs/reference/networking/ports-and-protocols/>
+//! Finds ports that a firewall closes between machines.
+//! <https://kubernetes.io/docs/reference/networking/ports-and-protocols/>
 
 use crate::engine::StepFailure;
 use crate::facts::configuration::group_by_text;
@@ -31,7 +32,8 @@ pub(crate) async fn can_connect(from: &RemoteHost, address: &str, port: u16) -> 
     )
 }
 
-/// Runs `probe` while each machine listens on its ports. Without a listener, a firewall that rejects can't be told from an open port.
+/// Runs `probe` while each machine listens on its ports. Without a listener, an open port can't be
+/// distinguished from one that a firewall rejects.
 ///
 /// # Errors
 /// A machine can't listen, or the probe takes longer than a minute.
@@ -39,7 +41,8 @@ pub(crate) async fn while_listening<T>(
     machines: &[(&RemoteHost, Vec<u16>)],
     probe: impl Future<Output = T>,
 ) -> Result<T, StepFailure> {
-    let (mut readers, mut listeners) = (Vec::new(), Vec::new());
+    let mut readers = Vec::new();
+    let mut listeners = Vec::new();
     for (remote, ports) in machines {
         let (mut writer, reader) = tokio::io::duplex(1);
         readers.push(reader);
@@ -56,6 +59,7 @@ pub(crate) async fn while_listening<T>(
     if listeners.is_empty() {
         return Ok(probe.await);
     }
+
     let probe = async {
         for reader in &mut readers {
             reader.read_u8().await.ok();
@@ -68,12 +72,15 @@ pub(crate) async fn while_listening<T>(
     }
 }
 
+/// Refuses to continue if `closed` is not empty.
+///
 /// # Errors
 /// There are closed ports. The hints have the commands that open them, where a machine has firewalld or ufw.
 pub(crate) async fn refuse_closed(closed: &[ClosedPort]) -> Result<(), StepFailure> {
     if closed.is_empty() {
         return Ok(());
     }
+
     let mut by_host: BTreeMap<&str, (&RemoteHost, BTreeSet<u16>)> = BTreeMap::new();
     for one in closed {
         let (_, ports) = by_host
@@ -81,50 +88,59 @@ pub(crate) async fn refuse_closed(closed: &[ClosedPort]) -> Result<(), StepFailu
             .or_insert_with(|| (&one.to, BTreeSet::new()));
         ports.insert(one.port);
     }
-    let firewalls = Vec::from_iter(
-        by_host
-            .values()
-            .map(|(remote, _)| remote.script(FIND_FIREWALL)),
-    );
-    let advice =
-        (by_host.iter().zip(join_all(firewalls).await)).map(|((host, (_, ports)), firewall)| {
+
+    let scripts: Vec<_> = by_host
+        .values()
+        .map(|(remote, _)| remote.script(FIND_FIREWALL))
+        .collect();
+    let firewalls = join_all(scripts).await;
+    let advice: Vec<_> = by_host
+        .iter()
+        .zip(firewalls)
+        .map(|((host, (_, ports)), firewall)| {
             (*host, advise_opening(&firewall.unwrap_or_default(), ports))
-        });
+        })
+        .collect();
+
     let all = closed
         .iter()
         .map(|one| format!("{} from {} to {}", one.port, one.from, one.to.name));
     Err(StepFailure {
         message: format!("these TCP ports are closed: {}", list_some(all)),
-        hints: group_by_text(Vec::from_iter(advice)),
+        hints: group_by_text(advice),
     })
 }
 
-/// A note for machines with firewalld or ufw. Both also drop what pods send to other nodes, which can't be tried before there are pods.
+/// Returns notes for the machines with firewalld or ufw. Both also drop what pods send to other
+/// nodes, which can't be tested before there are pods.
 pub(crate) async fn warn_of_firewalls(machines: &[&RemoteHost], pods: &str) -> Vec<String> {
-    let firewalls = join_all(Vec::from_iter(
-        machines.iter().map(|remote| remote.script(FIND_FIREWALL)),
-    ))
-    .await;
+    let scripts: Vec<_> = machines
+        .iter()
+        .map(|remote| remote.script(FIND_FIREWALL))
+        .collect();
+    let firewalls = join_all(scripts).await;
+
     let notes = machines.iter().zip(firewalls).filter_map(|(remote, firewall)| {
         let firewall = firewall.ok()?;
-        let each = pods.split(',').map(|range| match firewall.as_str() {
+        let commands = pods.split(',').map(|range| match firewall.as_str() {
             "firewalld" => Some(run_firewall_cmd(&format!("--zone=trusted --add-source={range}"))),
             "ufw" => Some(format!("ufw allow from {range} && ufw route allow from {range}")),
             _ => None,
         });
-        let command = each.collect::<Option<Vec<_>>>()?.join(" && ");
+        let command = commands.collect::<Option<Vec<_>>>()?.join(" && ");
         Some((&*remote.name, format!("{firewall} is on; open the ports of the network add-on, and let pods pass: {command}")))
     });
-    group_by_text(Vec::from_iter(notes))
+    group_by_text(notes)
 }
 
-/// Twice, because a reload would drop the rules that are not permanent.
+/// Returns a command that changes both the running and the permanent rules. A reload instead would
+/// drop the rules that are not permanent.
 fn run_firewall_cmd(options: &str) -> String {
     format!("firewall-cmd {options} && firewall-cmd --permanent {options}")
 }
 
 fn advise_opening(firewall: &str, ports: &BTreeSet<u16>) -> String {
-    let list = |format: fn(&u16) -> String| Vec::from_iter(ports.iter().map(format));
+    let list = |format: fn(&u16) -> String| ports.iter().map(format).collect::<Vec<_>>();
     match firewall {
         "firewalld" => format!(
             "firewalld is on; open them there: {}",

@@ -1,5 +1,5 @@
-//! Puts the shares of a new node on its machine: files as the plan has them, certificates made for it there. Private keys are made on
-//! the machine and never leave it.
+//! Puts the files of a new node on its machine: plain files as the plan has them, and certificates
+//! that are issued for the node. Their private keys are generated on the machine and never leave it.
 
 use crate::engine::RunContext;
 use crate::engine::StepFailure;
@@ -18,12 +18,13 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const STEP_FILE: &str = "certificates.yml";
-/// Clocks of nodes may be apart: certificates are good from a little earlier.
+/// Certificates are valid from this much earlier, because the clocks of nodes may differ.
 pub(crate) const SKEW: SignedDuration = SignedDuration::from_mins(5);
-/// One that ends sooner is made anew at once.
+/// The shortest remaining validity. A certificate that expires sooner is issued again.
 const LEAST: SignedDuration = SignedDuration::from_hours(24);
 
-/// Put them in place. `signer` is the peer, whose authorities sign.
+/// Puts the missing files and certificates on `remote`. `signer` is the peer whose CAs sign the
+/// certificates.
 pub(crate) async fn place(
     cx: &RunContext,
     shares: &[NodeFile],
@@ -32,13 +33,14 @@ pub(crate) async fn place(
     adoption: &HostSubstitution,
 ) -> Result<(), StepFailure> {
     let missing = missing_files(shares, remote, adoption).await?;
-    let directories = missing
+    let directories: BTreeSet<_> = missing
         .iter()
-        .filter_map(|share| Some(share.path().rsplit_once('/')?.0));
-    let directories = BTreeSet::from_iter(directories.filter(|path| !path.is_empty()));
-    remote
-        .make_directories(&Vec::from_iter(directories), "755")
-        .await?;
+        .filter_map(|share| Some(share.path().rsplit_once('/')?.0))
+        .filter(|path| !path.is_empty())
+        .collect();
+    let directories: Vec<_> = directories.into_iter().collect();
+    remote.make_directories(&directories, "755").await?;
+
     for share in &missing {
         match share {
             NodeFile::File {
@@ -53,7 +55,7 @@ pub(crate) async fn place(
                     }
                     _ => None,
                 });
-                make(
+                issue_certificate(
                     cx,
                     sibling,
                     is_first == Some(false),
@@ -68,27 +70,27 @@ pub(crate) async fn place(
     Ok(())
 }
 
-/// What isn't in place yet.
+/// Returns the files that are missing or differ, and the certificates that are missing or invalid.
 pub(crate) async fn missing_files<'a>(
     shares: &'a [NodeFile],
     remote: &RemoteHost,
     adoption: &HostSubstitution,
 ) -> Result<Vec<&'a NodeFile>, StepFailure> {
-    let there = read_existing(shares, remote).await?;
+    let existing = read_existing(shares, remote).await?;
     let lacks = |share: &&NodeFile| match share {
         NodeFile::File {
             path,
             content,
             rights,
-        } => !there
+        } => !existing
             .get(path)
             .is_some_and(|now| same_file(now, content.expose(), rights)),
-        NodeFile::Sibling(sibling) => !is_valid_certificate(sibling, &there, adoption),
+        NodeFile::Sibling(sibling) => !is_valid_certificate(sibling, &existing, adoption),
     };
     Ok(shares.iter().filter(lacks).collect())
 }
 
-/// The files of the machine at these paths, in one request.
+/// Reads the files that the machine already has at these paths, in one request.
 async fn read_existing(
     shares: &[NodeFile],
     remote: &RemoteHost,
@@ -105,19 +107,23 @@ fn same_file(now: &HostFile, content: &[u8], rights: &FileRights) -> bool {
     now.bytes.expose() == content && now.rights() == *rights
 }
 
-/// It is made out to the new node, by the authority of now, with its key beside it: from a backup, or by an earlier try.
+/// Returns true if the machine has a certificate that is issued for the new node by the current
+/// CA, and its key. They may come from a backup or from an earlier attempt.
 fn is_valid_certificate(
     sibling: &SiblingCertificate,
-    there: &BTreeMap<String, HostFile>,
+    existing: &BTreeMap<String, HostFile>,
     adoption: &HostSubstitution,
 ) -> bool {
-    let (Some(certificate), Some(key)) = (there.get(&sibling.path), there.get(&sibling.key)) else {
+    let (Some(certificate), Some(key)) = (existing.get(&sibling.path), existing.get(&sibling.key))
+    else {
         return false;
     };
-    let (certificate, key) = (certificate.bytes.expose(), key.bytes.expose());
+    let certificate = certificate.bytes.expose();
+    let key = key.bytes.expose();
     let Some(issued) = IssuedCertificate::read(certificate) else {
         return false;
     };
+
     let covers =
         |der, address| CertificateInfo::der(der).is_some_and(|info| info.covers_host(address));
     // The machine may have had another address.
@@ -130,8 +136,9 @@ fn is_valid_certificate(
         && key_of(certificate, key) == KeyState::Match
 }
 
-/// `shares_key`: an earlier certificate has the same key file, so that key stays.
-async fn make(
+/// Generates a key on `remote`, lets `signer` sign a certificate for it, and installs both. If
+/// `shares_key` is true, an earlier certificate uses the same key file, so that key is kept.
+async fn issue_certificate(
     cx: &RunContext,
     sibling: &SiblingCertificate,
     shares_key: bool,
@@ -151,11 +158,15 @@ async fn make(
         .run(&remote.name, "key", key.clone())
         .await
         .map_err(|why| why.hint("that host needs openssl"))?;
+
     let new_key = format!("{}.new", sibling.key);
     let public = remote
         .command(&["openssl", "pkey", "-pubout", "-in", &new_key])
         .await?;
-    let public = String::from_iter(public.lines().filter(|line| !line.starts_with("-----")));
+    let public: String = public
+        .lines()
+        .filter(|line| !line.starts_with("-----"))
+        .collect();
     let public = base64::engine::general_purpose::STANDARD
         .decode(public)
         .map_err(|_| {
@@ -164,10 +175,11 @@ async fn make(
                 remote.name
             ))
         })?;
+
     let rename = |text: &str| adoption.name(text);
     let now = Timestamp::now();
     let lasts = sibling.of.not_after.duration_since(sibling.of.not_before);
-    // No certificate outlives its authority.
+    // A certificate must not expire later than its CA.
     let end = (now + lasts).min(sibling.authority.not_after);
     let renewal = sibling
         .of
@@ -181,7 +193,9 @@ async fn make(
         .map_err(StepFailure::new)?;
     let signed =
         sign_certs::sign(signer, &sibling.authority_key, &renewal, &sibling.authority).await?;
-    // Its key first: who is stopped in between finds no certificate, and makes it anew.
+
+    // Install the key first: after an interruption here, the next attempt finds no valid
+    // certificate and issues it again.
     step_file.run(&remote.name, "install-key", key).await?;
     let chain = [&signed].into_iter().chain(&sibling.chain);
     let certificate: String = chain.map(IssuedCertificate::pem).collect();

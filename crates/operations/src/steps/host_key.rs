@@ -1,4 +1,5 @@
-//! The host key of a machine that is new at its address. It is stored once an option, the inventory or the operator confirms it.
+//! Confirms the host key of a machine that is new at its address. The key is stored once an
+//! option, the inventory or the operator confirms it.
 
 use crate::engine::cluster_site::LinkFailure;
 use crate::engine::variables::KOPSRUN_HOST_KEY;
@@ -16,34 +17,34 @@ const COMPARE: &str =
 /// The file of a plan's run record that holds its [`UnconfirmedKey`].
 const FILE: &str = "host-key.json";
 
-/// Which new host key the command line confirms.
+/// The new host key that the command line confirms.
 #[derive(Debug, Clone, Default)]
 pub(crate) enum KeyConsent {
     #[default]
     None,
-    /// `--accept-new-host-key`
+    /// Any key, with `--accept-new-host-key`.
     AnyKey,
-    /// `--host-key`
+    /// The key with this fingerprint, with `--host-key`.
     Fingerprint(String),
 }
 
-/// A key that nobody has confirmed. Only a run that shows a plan gets this far with one.
+/// A host key that nobody has confirmed. Only a run that just shows a plan continues with one.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct UnconfirmedKey {
     host: String,
-    /// Fingerprint and algorithm.
+    /// The fingerprint and algorithm of the key that the machine presents.
     presented: String,
-    /// The same for the keys in `known_hosts`.
+    /// The fingerprint and algorithm of each of the host's keys in `known_hosts`.
     known: Vec<String>,
 }
 
 impl UnconfirmedKey {
-    /// The key that the plan recorded in this directory has shown.
+    /// Reads the key from the run record of a plan. Returns `None` if the record has no such key.
     pub fn from_record(dir: &Path) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(dir.join(FILE)).ok()?).ok()
     }
 
-    /// One below the other, so that they can be compared.
+    /// Returns one line for each known key and for the new key, aligned for comparison.
     fn fingerprints(&self) -> Vec<String> {
         let known = self
             .known
@@ -57,13 +58,14 @@ impl UnconfirmedKey {
         lines
     }
 
-    /// The first step of a plan. A real run has asked before it plans.
+    /// Returns the first step of a plan that is only shown. A real run asks before it plans.
     pub(crate) fn plan_part(&self) -> PlanPart {
         let host = &self.host;
         let mut notes = self.fingerprints();
         notes.push(format!(
             "{host} is not inspected yet: the plan assumes a new, empty machine"
         ));
+
         let title = format!("Confirm the host key of {host}");
         let step = PlannedStep {
             id: "confirm-host-key".to_owned(),
@@ -85,7 +87,8 @@ impl UnconfirmedKey {
     fn refusal(&self) -> StepFailure {
         let host = &self.host;
         let failure = StepFailure::new(format!("{host}: its host key is not confirmed"));
-        (self.fingerprints().into_iter())
+        self.fingerprints()
+            .into_iter()
             .fold(failure, StepFailure::hint)
             .hint(COMPARE)
             .hint(format!(
@@ -94,10 +97,11 @@ impl UnconfirmedKey {
     }
 }
 
-/// Connects to the new machine of `host`, and learns its address in the cluster.
+/// Connects to the new machine of `host`, and learns its address in the cluster. Also returns the
+/// host key if it is unconfirmed, which happens only when a plan is shown.
 ///
 /// # Errors
-/// Its key is revoked, isn't the one that `consent` names, or the operator doesn't confirm it.
+/// The host key is revoked, isn't the one that `consent` names, or the operator doesn't confirm it.
 pub(crate) async fn enter(
     cx: &RunContext,
     host: &str,
@@ -111,12 +115,15 @@ pub(crate) async fn enter(
         (KeyConsent::None, Some(listed)) => listed,
         _ => consent,
     };
-    // Neither a key that is known nor a lax policy may let another machine in, now or when a connection is made again.
+
+    // Pin the key: neither a known key nor a lax policy may admit another machine, now or on a
+    // reconnect.
     if let KeyConsent::Fingerprint(fingerprint) = consent {
         confirm(cx, host, consent).await?;
         let target = (cx.site.target)(host)?;
         cx.site.pool.pin_host_key(&target, fingerprint).await;
     }
+
     let mut entered = cx.site.host(host).await;
     let is_about_key = |error: &LinkError| {
         matches!(
@@ -136,6 +143,8 @@ pub(crate) async fn enter(
     Ok((entered, unconfirmed))
 }
 
+/// Scans the host key, and stores it if it is new and confirmed. Returns the key if it stays
+/// unconfirmed because only a plan is shown, and `None` if it is known or was stored.
 async fn confirm(
     cx: &RunContext,
     host: &str,
@@ -153,6 +162,7 @@ async fn confirm(
         .hint(format!("presented host key: {}", scanned.fingerprint))
         .hint(COMPARE));
     }
+
     let known = match &scanned.verdict {
         HostKeyVerdict::Known => return Ok(None),
         HostKeyVerdict::Revoked => {
@@ -163,7 +173,8 @@ async fn confirm(
             .hint("don't connect: generate new host keys on the machine's console"));
         }
         HostKeyVerdict::Unknown => Vec::new(),
-        HostKeyVerdict::Changed(known) => (known.iter())
+        HostKeyVerdict::Changed(known) => known
+            .iter()
             .map(|key| format!("{} {}", key.fingerprint, key.algorithm))
             .collect(),
     };
@@ -172,6 +183,7 @@ async fn confirm(
         presented: format!("{} {}", scanned.fingerprint, scanned.algorithm),
         known,
     };
+
     let by = if cx.site.variable(host, KOPSRUN_HOST_KEY)?.as_ref() == Some(&scanned.fingerprint) {
         "the inventory (kopsrun_host_key)"
     } else if let KeyConsent::Fingerprint(_) = consent {
@@ -182,7 +194,7 @@ async fn confirm(
         if cx.is_preview() {
             return Ok(Some(key));
         }
-        // For the web page, which must not pick a fingerprint out of sentences.
+        // The web page reads this file, so that it needn't parse the fingerprint out of messages.
         let text = serde_json::to_vec(&key).unwrap_or_default();
         cx.run.write_file(FILE, &text).map_err(|error| {
             StepFailure::new(format!("cannot write {FILE} to the run record: {error}"))
@@ -196,10 +208,13 @@ async fn confirm(
         }
         "the operator"
     };
+
     kopsrun_connection::replace_known_host(&target, &scanned)?;
     let confirmed = format!("new host key {} confirmed by {by}", key.presented);
-    let replaced =
-        (key.known.iter()).map(|old| (MessageLevel::Debug, format!("previous key: {old}")));
+    let replaced = key
+        .known
+        .iter()
+        .map(|old| (MessageLevel::Debug, format!("previous key: {old}")));
     for (level, text) in std::iter::once((MessageLevel::Info, confirmed)).chain(replaced) {
         let host = Some(host.to_owned());
         cx.emit(RunEvent::Note { level, text, host });

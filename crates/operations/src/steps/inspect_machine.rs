@@ -1,4 +1,4 @@
-//! Whether a machine is fit to become a node, before anything is changed on it.
+//! Checks that a machine can become a node, before anything is changed on it.
 
 use crate::engine::StepFailure;
 use crate::facts::machine::FIND_SWAP_AT_BOOT;
@@ -13,40 +13,43 @@ use kopsrun_cluster::{ReleaseVersion, RemoteHost};
 use kopsrun_health::{clock, disk};
 use std::time::Duration;
 
-/// Free space for images and logs, in MiB.
+/// The free space that images and logs need, in MiB.
 const ROOM: u64 = 1024;
 const CONNECT: Duration = Duration::from_secs(10);
 
-/// What one look at a machine gives.
+/// The result of one inspection of a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[allow(
     clippy::struct_excessive_bools,
     reason = "findings that have nothing to do with each other"
 )]
 pub(crate) struct NewMachineInspection {
+    /// The machine ID.
     pub(crate) id: String,
-    /// How many seconds its clock is away from ours.
+    /// The difference between its clock and the controller's, in seconds.
     pub(crate) skew: i64,
-    /// MiB below /var.
+    /// The free space below `/var`, in MiB.
     pub(crate) free: u64,
     pub(crate) swap: bool,
-    /// A reboot would turn swap on.
+    /// True if a reboot would turn swap on.
     pub(crate) swaps_at_boot: bool,
     pub(crate) systemd: bool,
-    /// The authority of the cluster that a kubelet there has access to, in base64.
+    /// The CA in the kubeconfig of the machine's kubelet, in base64. Empty if there is none.
     pub(crate) authority: String,
     pub(crate) kernel: Option<ReleaseVersion>,
     pub(crate) has_cgroup_v1: bool,
-    /// Of those that every node needs.
+    /// The kernel modules that every node needs and this machine lacks.
     pub(crate) missing_modules: Vec<&'static str>,
-    /// Those of [`PROGRAM_DIRECTORIES`] that are mounted `noexec`.
+    /// The entries of [`PROGRAM_DIRECTORIES`] that are mounted `noexec`.
     pub(crate) noexec_directories: Vec<&'static str>,
 }
 
-/// The cloud images of Red Hat's family have `br_netfilter` in a package of its own, which must fit the kernel that runs.
+/// The hint for missing kernel modules. The cloud images of Red Hat's family have `br_netfilter`
+/// in a separate package, which must match the running kernel.
 pub(crate) const INSTALL_MODULES: &str = "install the modules of the running kernel: dnf install kernel-modules-extra-$(uname -r), or apt-get install linux-modules-extra-$(uname -r)";
 
-/// dpkg runs the scripts of packages there, and the container runtime its network plugins.
+/// Directories that must allow programs to run: dpkg runs the scripts of packages in the first,
+/// and the container runtime its network plugins in the second.
 const PROGRAM_DIRECTORIES: [&str; 2] = ["/var/lib/dpkg/info", "/opt/cni/bin"];
 
 const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
@@ -77,6 +80,7 @@ impl NewMachineInspection {
             FIND_SWAP_AT_BOOT,
         ]
         .join("\n");
+
         let (text, kernel, authority) = tokio::join!(
             remote.script(&script),
             remote.read_kernel(),
@@ -91,38 +95,40 @@ impl NewMachineInspection {
     }
 
     fn read(text: &str, asked: [Timestamp; 2]) -> Self {
-        let mut look = Self {
+        let mut inspection = Self {
             skew: clock::offset(text, asked).as_secs().abs(),
             free: disk::read(text)
                 .get("/var")
                 .map_or(u64::MAX, |disk| disk.free_mib),
             ..Self::default()
         };
+
         for line in text.lines() {
             let (word, value) = line.split_once(' ').unwrap_or((line, ""));
             match word {
-                "id" => look.id = value.to_owned(),
-                "swap" => look.swaps_at_boot = true,
-                "systemd" => look.systemd = true,
-                "kernel" => look.kernel = ReleaseVersion::parse(value),
-                "cgroup-v1" => look.has_cgroup_v1 = true,
-                "noexec" => look
+                "id" => inspection.id = value.to_owned(),
+                "swap" => inspection.swaps_at_boot = true,
+                "systemd" => inspection.systemd = true,
+                "kernel" => inspection.kernel = ReleaseVersion::parse(value),
+                "cgroup-v1" => inspection.has_cgroup_v1 = true,
+                "noexec" => inspection
                     .noexec_directories
                     .extend(PROGRAM_DIRECTORIES.iter().find(|name| **name == value)),
-                "lacks" => look
+                "lacks" => inspection
                     .missing_modules
                     .extend(USUAL_MODULES.iter().find(|name| **name == value)),
                 _ => {}
             }
         }
-        look
+        inspection
     }
 
-    /// The machine as it will be with this kubelet and containerd.
+    /// Describes the machine as it will be with these versions of the kubelet and containerd.
     pub(crate) fn for_rules(
         &self,
         host: &str,
-        (kubelet, containerd): (ReleaseVersion, Option<ReleaseVersion>),
+        kubelet: ReleaseVersion,
+        containerd: Option<ReleaseVersion>,
         allows_cgroup_v1: bool,
     ) -> KubeletMachine {
         KubeletMachine {
@@ -135,14 +141,15 @@ impl NewMachineInspection {
         }
     }
 
-    /// The machine works for a cluster that isn't that of this kubeconfig.
+    /// Returns true if the machine belongs to a cluster other than that of this kubeconfig.
     pub(crate) fn is_of_another(&self, kubeconfig: &str) -> bool {
         kubeconfig.contains("certificate-authority-data:")
             && !self.authority.is_empty()
             && !kubeconfig.contains(&self.authority)
     }
 
-    /// Why it can't become a node; each with what helps. `peer_swaps`: the other nodes live with swap.
+    /// Returns the reasons why the machine can't become a node, each with its remedy. `peer_swaps`
+    /// is true if the other nodes run with swap.
     pub(crate) fn problems(&self, node: &str, all: &[Node], peer_swaps: bool) -> Vec<String> {
         let mut problems = Vec::new();
         let twin = all.iter().find(|other| {
@@ -154,6 +161,7 @@ impl NewMachineInspection {
                 node::name(twin)
             ));
         }
+
         if !self.systemd {
             problems.push("systemd is not running, but the kubelet needs it".to_owned());
         }
@@ -166,6 +174,7 @@ impl NewMachineInspection {
         problems.extend(self.noexec_directories.iter().map(|directory| {
             format!("programs must run in {directory}, but its file system is mounted noexec: remount it with exec, and change /etc/fstab")
         }));
+
         if self.skew > clock::LIMIT.as_secs() {
             problems.push(format!(
                 "its clock differs from the controller's by {} s: turn on time synchronisation",
@@ -178,6 +187,7 @@ impl NewMachineInspection {
                 self.free
             ));
         }
+
         if self.swap && !peer_swaps {
             problems.push("swap is on, so the kubelet won't start: run swapoff -a and remove swap from /etc/fstab".to_owned());
         } else if self.swaps_at_boot && !peer_swaps {
@@ -187,14 +197,15 @@ impl NewMachineInspection {
     }
 }
 
-/// Whether the machine gets to the API server, as it will have to.
+/// Checks that the machine can connect to the API server, as its kubelet will have to.
 pub(crate) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(), String> {
     let (host, port) =
         urls::host_and_port(server).ok_or_else(|| format!("'{server}' is not a URL"))?;
-    // A balancer of the node's own, which isn't there yet.
+    // A local address is the node's own load balancer, which doesn't run yet.
     if urls::is_local(server) {
         return Ok(());
     }
+
     let dialled = remote.connect_port(&host, port);
     match tokio::time::timeout(CONNECT, dialled).await {
         Ok(Ok(_)) => Ok(()),
@@ -212,17 +223,19 @@ mod tests {
     #[test]
     fn rules_of_a_version_hold_for_a_new_machine() {
         let text = "systemd\ncgroup-v1\nkernel 6.12.0-55.el10.x86_64\nlacks br_netfilter\nlacks $(reboot)\n";
-        let look = NewMachineInspection::read(text, [Timestamp::now(); 2]);
-        let problems = look.problems("node7", &[], false).join("\n");
+        let inspection = NewMachineInspection::read(text, [Timestamp::now(); 2]);
+        let problems = inspection.problems("node7", &[], false).join("\n");
         assert!(
             problems.contains("lacks br_netfilter; install"),
             "{problems}"
         );
+
         let version = ReleaseVersion::parse("1.37.2").expect("a version");
         let apply = |allows_cgroup_v1| {
-            let machine = look.for_rules(
+            let machine = inspection.for_rules(
                 "node7",
-                (version, ReleaseVersion::parse("1.6.20~ds1")),
+                version,
+                ReleaseVersion::parse("1.6.20~ds1"),
                 allows_cgroup_v1,
             );
             crate::steps::machine_rules::apply(&[machine], version)
@@ -234,10 +247,11 @@ mod tests {
     #[test]
     fn unfit_machine_is_reported_before_any_change() {
         let text = "id ab12\ntime 1000\ndisk /var 1 900000 102400 - -\nsystemd\n";
-        let mut look =
+        let mut inspection =
             NewMachineInspection::read(text, [Timestamp::from_second(1100).expect("a time"); 2]);
-        look.swap = true;
-        assert_eq!((look.skew, look.free), (99, 100));
+        inspection.swap = true;
+        assert_eq!((inspection.skew, inspection.free), (99, 100));
+
         let twin: Node = serde_json::from_value(serde_json::json!({
             "metadata": { "name": "node4" },
             "status": { "nodeInfo": {
@@ -247,9 +261,9 @@ mod tests {
             } },
         }))
         .expect("a node");
-        let messages = look.problems("node7", std::slice::from_ref(&twin), false);
+        let messages = inspection.problems("node7", std::slice::from_ref(&twin), false);
         assert_eq!(messages.len(), 4, "{messages:?}");
         assert!(messages[0].contains("same machine ID as node4"));
-        assert_eq!(look.problems("node4", &[twin], true).len(), 2);
+        assert_eq!(inspection.problems("node4", &[twin], true).len(), 2);
     }
 }

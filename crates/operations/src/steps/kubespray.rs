@@ -1,4 +1,4 @@
-//! The operator's checkout of kubespray (`kubespray_dir`), unmodified, run by our engine.
+//! Runs the operator's unmodified checkout of kubespray (`kubespray_dir`) with kopsrun's engine.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Its playbooks, in the places where versions keep them, the newer first.
+/// The paths of a playbook in different versions of kubespray, the newer first.
 pub(crate) const FACTS: &[&str] = &["playbooks/facts.yml", "facts.yml"];
 pub(crate) const WORKERS: &[&str] = &["playbooks/scale.yml", "scale.yml"];
 pub(crate) const PLANES: &[&str] = &["playbooks/cluster.yml", "cluster.yml"];
 pub(crate) const UPGRADE: &[&str] = &["playbooks/upgrade_cluster.yml", "upgrade-cluster.yml"];
 
-/// The files with the checksum of each program that it can download, the newer first.
+/// The paths of the file with the checksums of kubespray's downloads, the newer first.
 const CHECKSUMS: &[&str] = &[
     "roles/kubespray_defaults/vars/main/checksums.yml",
     "roles/kubespray-defaults/defaults/main/checksums.yml",
@@ -29,7 +29,7 @@ const CHECKSUMS: &[&str] = &[
 pub(crate) struct KubesprayCheckout(PathBuf);
 
 impl KubesprayCheckout {
-    /// The checkout that the inventory names for this host.
+    /// Returns the checkout that the inventory names for this host.
     pub(crate) fn for_host(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
         let dir = PathBuf::from(
             site.variable(host, variables::KUBESPRAY_DIR)?
@@ -46,8 +46,8 @@ impl KubesprayCheckout {
         }
     }
 
-    /// Returns the versions of Kubernetes that it can install: it downloads none without a checksum. `None`: it keeps them in an
-    /// unknown place or form.
+    /// Returns the versions of Kubernetes that this checkout can install: it downloads none without
+    /// a checksum. Returns `None` if the checksums are in an unknown place or form.
     pub(crate) fn list_versions(&self) -> Option<BTreeSet<ReleaseVersion>> {
         let checksums = parse_document(&std::fs::read(find_file(&self.0, CHECKSUMS)?).ok()?)?;
         let versions = checksums["kubelet_checksums"]["amd64"].as_object()?.keys();
@@ -58,7 +58,8 @@ impl KubesprayCheckout {
         )
     }
 
-    /// Run the playbook on `hosts` (none: on all of them), as its own documentation says. One that this version hasn't is skipped.
+    /// Runs the playbook as kubespray's documentation says, on `hosts` or, with `None`, on all
+    /// hosts. A playbook that this version doesn't have is skipped.
     pub(crate) async fn run(
         &self,
         names: &[&str],
@@ -82,7 +83,8 @@ impl KubesprayCheckout {
         .await
     }
 
-    /// Finds what a run of the playbook would refuse before its first task, such as a missing module. No host is asked.
+    /// Finds the faults that would stop the playbook before its first task, such as a missing
+    /// module. No host is contacted.
     pub(crate) fn check(&self, site: &ClusterSite, names: &[&str]) -> Result<(), StepFailure> {
         let Some(request) = self.prepare_request(site, names, None, IndexMap::new()) else {
             return Ok(());
@@ -110,7 +112,7 @@ impl KubesprayCheckout {
         let file = find_file(&self.0, names)?;
         let mut request = tagged_playbook::request(site, file, hosts.unwrap_or("all"), vars);
         request.limit = hosts.map(str::to_owned);
-        // What its ansible.cfg says.
+        // These are the settings of kubespray's ansible.cfg.
         request.roles_path.insert(0, self.0.join("roles"));
         request.library.insert(0, self.0.join("library"));
         request.escalate.enabled = true;
@@ -119,11 +121,12 @@ impl KubesprayCheckout {
     }
 }
 
-/// kubespray takes the first host of a group for the one that has the cluster's keys. On an empty one it makes new CAs, and so
-/// destroys the cluster. Its docs/operations/nodes.md asks for this change by hand.
+/// Returns the site with `host` at the end of the control-plane and etcd groups. kubespray expects
+/// the cluster's keys on the first host of a group. On an empty machine it would create new CAs and
+/// destroy the cluster. Its docs/operations/nodes.md tells operators to make this change manually.
 pub(crate) fn with_host_last(site: &ClusterSite, host: &str) -> Result<ClusterSite, StepFailure> {
     let mut inventory = (*site.request.inventory).clone();
-    // Without this variable, a member is named after its place in the group.
+    // Without this variable, kubespray names a member after its position in the group.
     for (place, member) in (1..).zip(inventory.group_hosts("etcd").unwrap_or_default()) {
         if site.addresses(&member).etcd_member_name.is_none() {
             let name = tagged_playbook::vars([("etcd_member_name", format!("etcd{place}").into())]);
@@ -132,6 +135,7 @@ pub(crate) fn with_host_last(site: &ClusterSite, host: &str) -> Result<ClusterSi
                 .map_err(|why| StepFailure::new(why.to_string()))?;
         }
     }
+
     for group in crate::engine::groups::PLANES.into_iter().chain(["etcd"]) {
         inventory.move_to_end(group, host);
     }

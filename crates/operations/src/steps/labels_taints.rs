@@ -1,4 +1,4 @@
-//! What people have put on a node, and what a new one in its place gets again.
+//! The labels and taints that people have put on a node, and that its replacement gets again.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -11,13 +11,14 @@ use kopsrun_cluster::kube::{KubeClient, Node, NodeTaint, labels, taints};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Labels that each kubelet sets by itself, and taints that controllers set and take away.
+/// Prefixes of the labels that each kubelet sets by itself.
 const OWN_LABELS: &[&str] = &[
     "kubernetes.io/hostname",
     "kubernetes.io/os",
     "kubernetes.io/arch",
     "beta.kubernetes.io/",
 ];
+/// Prefixes of the taints that Kubernetes controllers set and remove.
 const OWN_TAINTS: &[&str] = &[
     "node.kubernetes.io/",
     "node.cloudprovider.kubernetes.io/",
@@ -25,14 +26,14 @@ const OWN_TAINTS: &[&str] = &[
     "ToBeDeletedByClusterAutoscaler",
     "DeletionCandidateOfClusterAutoscaler",
 ];
-/// Labels that say what a node is for.
+/// The prefix of the labels that name a node's role.
 const ROLE: &str = "node-role.kubernetes.io/";
 /// The role of the control plane, and its name before Kubernetes 1.24.
 const PLANE: [&str; 2] = [
     "node-role.kubernetes.io/control-plane",
     "node-role.kubernetes.io/master",
 ];
-/// What installers call the role of any worker.
+/// The names that installers give to the role of an ordinary worker.
 const WORKER: [&str; 2] = ["worker", "node"];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,11 +51,13 @@ pub(crate) fn is_plane_taint(taint: &NodeTaint) -> bool {
 }
 
 impl NodeMarks {
+    /// Returns the node's labels and taints, without those of the kubelet and of maintenance, and
+    /// without temporary taints.
     pub(crate) fn from_node(node: &Node) -> Self {
         let labels = labels(node).take_for_own_node().iter();
         let own = |(key, value): (&str, &str)| {
             OWN_LABELS.iter().any(|own| key.starts_with(own))
-                || maintenance_cordon::is_maintenance_label((key, value))
+                || maintenance_cordon::is_maintenance_label(key, value)
         };
         let mut taints = taints(node);
         taints.retain(|taint| !is_temporary(taint));
@@ -67,8 +70,8 @@ impl NodeMarks {
         }
     }
 
-    /// What a new node of the same kind gets: the role, and what keeps pods off a control plane. A special role, such as `ingress`, is
-    /// for the inventory to give.
+    /// Returns what a new node of the same role gets: the role labels, and the taint that keeps
+    /// pods off control-plane nodes. A special role, such as `ingress`, must come from the inventory.
     pub(crate) fn role_of(node: &Node) -> Self {
         let mut marks = Self::from_node(node);
         let is_general = |key: &str| {
@@ -84,8 +87,9 @@ impl NodeMarks {
         marks
     }
 
-    /// The same for a node that is of the control plane or not, and that works or not: its own groups say that, not those of the
-    /// node that it is made after.
+    /// Adapts the marks to the new node's own groups, which may differ from the template's. `plane`
+    /// is true for a control-plane node, `works` for a worker, and `peer_works` if the template is
+    /// a worker.
     pub(crate) fn for_role(mut self, plane: bool, works: bool, peer_works: bool) -> Self {
         let is_of_plane = |key: &str| PLANE.contains(&key);
         if !plane {
@@ -94,7 +98,7 @@ impl NodeMarks {
         if !plane || works {
             self.taints.retain(|taint| !is_of_plane(&taint.key));
         } else if peer_works && !self.taints.iter().any(|taint| is_of_plane(&taint.key)) {
-            // As kubespray does it: what isn't in kube_node takes no pods.
+            // As with kubespray, a node that isn't in kube_node takes no pods.
             self.taints.push(NodeTaint {
                 key: PLANE[0].to_owned(),
                 value: String::new(),
@@ -104,7 +108,7 @@ impl NodeMarks {
         self
     }
 
-    /// With those that the inventory gives the host, as kubespray's do: `node_labels`, `node_taints`.
+    /// Adds the host's `node_labels` and `node_taints` from the inventory, as kubespray does.
     pub(crate) fn with_inventory(
         mut self,
         site: &ClusterSite,
@@ -126,6 +130,7 @@ impl NodeMarks {
                 .filter_map(|taint| taint.as_str().map(str::to_owned));
             self.taints = parse_labels::taints(&self.taints, &more.collect::<Vec<_>>())?;
         }
+
         let taints = self.taints.iter().map(|taint| (&taint.key, &taint.value));
         let mut all = self.labels.iter().chain(taints);
         if let Some((key, value)) = all.find(|(key, value)| !parse_labels::is_valid(key, value)) {
@@ -136,22 +141,23 @@ impl NodeMarks {
         Ok(self)
     }
 
-    /// What the node lacks of them; none: nothing.
+    /// Returns the labels and taints that the node lacks, or `None` if it has them all.
     fn missing_on(&self, node: &Node) -> Option<Self> {
-        let there = Self::from_node(node);
+        let present = Self::from_node(node);
         let mut lacks = self.clone();
-        // A controller would write its own value again and again.
+        // Skip a label that a controller writes: it would restore its own value again and again.
         lacks.labels.retain(|key, value| {
-            there.labels.get(key) != Some(value)
+            present.labels.get(key) != Some(value)
                 && find_writer(node, "labels", key) != FieldWriter::Controller
         });
         // The inventory may list a taint that a controller removes.
-        let is_missing = |taint: &NodeTaint| !is_temporary(taint) && !there.taints.contains(taint);
+        let is_missing =
+            |taint: &NodeTaint| !is_temporary(taint) && !present.taints.contains(taint);
         lacks.taints.retain(is_missing);
         (!lacks.labels.is_empty() || !lacks.taints.is_empty()).then_some(lacks)
     }
 
-    /// The labels and taints that the node lacks, for a message. None: it has them all.
+    /// Lists the labels and taints that the node lacks. Returns `None` if it has them all.
     pub(crate) fn describe_missing(&self, node: &Node) -> Option<String> {
         let lacks = self.missing_on(node)?;
         let labels = lacks
@@ -174,7 +180,8 @@ impl NodeMarks {
         let Some(lacks) = self.missing_on(&node) else {
             return Ok(());
         };
-        // Taints first: nothing is to be scheduled there meanwhile.
+
+        // Set the taints first, so that no pod is scheduled on the node meanwhile.
         if !lacks.taints.is_empty() {
             let change = |now: &[NodeTaint]| {
                 let same =
@@ -186,6 +193,7 @@ impl NodeMarks {
             };
             retaint(kube, name, change).await?;
         }
+
         let labels = lacks
             .labels
             .into_iter()
@@ -215,6 +223,7 @@ mod tests {
             ] },
         }))
         .expect("a node");
+
         let marks = NodeMarks::from_node(&node);
         assert_eq!(marks.labels.len(), 3);
         assert_eq!(marks.taints.len(), 3);
@@ -224,9 +233,11 @@ mod tests {
             ..NodeMarks::default()
         };
         assert!(listed.are_on(&node));
+
         let role = NodeMarks::role_of(&node);
         assert_eq!((role.labels.len(), role.taints.len()), (1, 1));
-        // A first worker, and a control plane that works too.
+
+        // A first worker, and a control-plane node that is also a worker.
         assert_eq!(
             role.clone().for_role(false, true, false),
             NodeMarks::default()
@@ -234,6 +245,7 @@ mod tests {
         let both = role.clone().for_role(true, true, false);
         assert_eq!((both.labels.len(), both.taints.len()), (1, 0));
         assert_eq!(both.for_role(true, false, true), role);
+
         let bare: Node =
             serde_json::from_value(json!({ "metadata": { "name": "b" } })).expect("a node");
         assert!(!role.are_on(&bare) && NodeMarks::default().are_on(&bare));

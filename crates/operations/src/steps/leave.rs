@@ -1,4 +1,4 @@
-//! Stops Kubernetes on a machine: for a removal, and to undo a join.
+//! Stops Kubernetes on a machine, to remove a node or to undo a join.
 
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure};
@@ -12,10 +12,11 @@ use std::time::{Duration, Instant};
 pub(crate) const STEP_FILE: &str = "remove-node.yml";
 /// Kubernetes' default `terminationGracePeriodSeconds`.
 const GRACE: Duration = Duration::from_secs(30);
-/// Pause and limit of a wait for processes.
+/// The poll interval and the time limit when waiting for processes to exit.
 const ENDING: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(60));
 
-/// Stops these static pods, and then these services. A kubelet that is stopped too early would leave its pods running.
+/// Stops the static pods `pods`, and then the systemd units `services`. A kubelet that is stopped
+/// too early would leave its pods running.
 pub(crate) async fn stop_components(
     cx: &RunContext,
     remote: &RemoteHost,
@@ -27,6 +28,7 @@ pub(crate) async fn stop_components(
         ("node_leaves", json!(services)),
         ("node_leaves_pods", json!(pods)),
     ]);
+
     if !pods.is_empty() {
         file.run(&remote.name, "stop-pods", vars.clone()).await?;
         wait_for_exit(cx, remote, || list_static_pods(remote, pods)).await?;
@@ -34,29 +36,38 @@ pub(crate) async fn stop_components(
     file.run(&remote.name, "stop", vars).await
 }
 
-/// The processes of these static pods, whose manifests are gone. Without a kubelet none would end, so none is waited for.
+/// Returns the process ids of the static pods `pods`, whose manifests have been removed. Returns an
+/// empty list if the kubelet isn't running, because nothing would stop these processes then.
 async fn list_static_pods(remote: &RemoteHost, pods: &[&str]) -> Result<Vec<u32>, StepFailure> {
     let machine = read_machine(remote).await?;
     let kinds = ComponentKind::ALL.into_iter();
     let kinds = kinds.filter(|kind| machine.is_kubelet_running() && pods.contains(&kind.program()));
     let processes = kinds.flat_map(|kind| machine.system_pod_processes(kind));
     Ok(processes
-        .filter(|one| machine.unsupervised.contains(one))
-        .map(|one| one.pid)
+        .filter(|process| machine.unsupervised.contains(process))
+        .map(|process| process.pid)
         .collect())
 }
 
-/// Ends all pods. A stopped kubelet leaves their containers running.
+/// Terminates the processes of all pods, because a stopped kubelet leaves their containers running.
 pub(crate) async fn end_pods(cx: &RunContext, remote: &RemoteHost) -> Result<(), StepFailure> {
     let select = |signal| {
         remote.select_processes(ProcessSelector::ControlGroup("kubepods".to_owned()), signal)
     };
     select(Some(ProcessSignal::Term)).await?;
-    let list = || async { Ok(select(None).await?.iter().map(|one| one.pid).collect()) };
+    let list = || async {
+        Ok(select(None)
+            .await?
+            .iter()
+            .map(|process| process.pid)
+            .collect())
+    };
     wait_for_exit(cx, remote, list).await
 }
 
-/// Kills them after the grace period. A kubelet that has not reached an API server since its start doesn't (see the role `etcd_service`).
+/// Waits until `list` returns no process ids, and kills the processes after the grace period. A
+/// kubelet that has not reached an API server since its start doesn't stop pods itself (see the
+/// role `etcd_service`).
 async fn wait_for_exit<F: Future<Output = Result<Vec<u32>, StepFailure>>>(
     cx: &RunContext,
     remote: &RemoteHost,
@@ -77,13 +88,14 @@ async fn wait_for_exit<F: Future<Output = Result<Vec<u32>, StepFailure>>>(
             .first()
             .map_or(Ok(()), |pid| Err(format!("process {pid}"))))
     };
-    let late = |process| {
+    let on_timeout = |process| {
         StepFailure::new(format!("{}: {process} of a pod is still running after SIGKILL", remote.name))
             .hint("it may wait for a disk or a network mount: reboot the machine, then run this command again")
     };
+
     // This is also how a join is undone, so Ctrl-C doesn't end the wait.
     cx.wait()
         .uninterruptible()
-        .until("the pods to end", ENDING, have_ended, late)
+        .until("the pods to end", ENDING, have_ended, on_timeout)
         .await
 }

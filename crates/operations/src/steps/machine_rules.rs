@@ -1,15 +1,16 @@
-//! What versions of Kubernetes need of a machine: rules as data with their sources. Pure.
-//! They hold for the machines of a new cluster, for those that join, and for an upgrade.
+//! The requirements of each Kubernetes version on a machine, as a table of rules with their
+//! sources. They apply to the machines of a new cluster, to joining nodes and to upgrades. This
+//! module does no I/O.
 
 use crate::engine::StepFailure;
 use kopsrun_cluster::ReleaseVersion;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-/// A line of a script. It prints `cgroup-v1` on such a machine.
+/// A shell command that prints `cgroup-v1` if the machine uses cgroup v1.
 pub(crate) const READ_CGROUPS: &str = "[ -e /sys/fs/cgroup/cgroup.controllers ] || echo cgroup-v1";
 
-/// What the rules ask about.
+/// The facts about a machine that the rules check.
 #[derive(Debug, Clone, Default)]
 #[allow(
     clippy::struct_excessive_bools,
@@ -19,15 +20,15 @@ pub(crate) struct KubeletMachine {
     pub(crate) host: String,
     pub(crate) kubelet: ReleaseVersion,
     pub(crate) kernel: Option<ReleaseVersion>,
-    /// None with another container runtime.
+    /// The version of containerd, or `None` with another container runtime.
     pub(crate) containerd: Option<ReleaseVersion>,
-    /// Of the new kubelet, without dashes in front and without values.
+    /// The flags of the new kubelet, without leading dashes and without values.
     pub(crate) flags: BTreeSet<String>,
-    /// It has cgroup v1, and the new kubelet isn't configured to accept that.
+    /// True if the machine has cgroup v1 and the new kubelet isn't configured to accept that.
     pub(crate) refuses_cgroups: bool,
-    /// Its kubeadm would leave a minor version out.
+    /// True if the machine's kubeadm would skip a minor version.
     pub(crate) skips_kubeadm: bool,
-    /// dnf wouldn't install the new packages.
+    /// True if dnf's versionlock would prevent the installation of the new packages.
     pub(crate) has_version_lock: bool,
     pub(crate) has_selinux: bool,
     pub(crate) has_containerd_format_1: bool,
@@ -36,21 +37,23 @@ pub(crate) struct KubeletMachine {
 
 impl KubeletMachine {
     fn has_containerd_before(&self, [major, minor, patch]: [u32; 3]) -> bool {
-        self.containerd.is_some_and(|own| {
-            own < ReleaseVersion {
-                major,
-                minor,
-                patch,
-            }
+        self.containerd.is_some_and(|installed| {
+            installed
+                < ReleaseVersion {
+                    major,
+                    minor,
+                    patch,
+                }
         })
     }
 }
 
 struct MachineRule {
-    /// Minor versions of Kubernetes for which it counts.
+    /// The minor versions of Kubernetes for which the rule is checked.
     minors: std::ops::RangeInclusive<u32>,
     applies: fn(&KubeletMachine) -> bool,
-    /// The kubelet can't be installed or wouldn't start; else it is a note in the plan.
+    /// True if the kubelet can't be installed or wouldn't start. Otherwise the rule only adds a
+    /// note to the plan.
     refuses: bool,
     /// The problem, and what to do.
     text: &'static str,
@@ -59,7 +62,8 @@ struct MachineRule {
 const LATER: u32 = u32::MAX;
 
 const RULES: [MachineRule; 11] = [
-    // apt's holds are lifted and set again. A lock names its version, so dnf would later go back to that.
+    // apt's holds need no rule: they are lifted and set again. A dnf lock names its version, so dnf
+    // would later go back to that version.
     MachineRule {
         minors: 0..=LATER,
         applies: |machine| machine.has_version_lock,
@@ -86,7 +90,7 @@ const RULES: [MachineRule; 11] = [
         applies: |machine| {
             machine
                 .kernel
-                .is_some_and(|own| (own.major, own.minor) < (5, 4))
+                .is_some_and(|kernel| (kernel.major, kernel.minor) < (5, 4))
         },
         refuses: false,
         text: "has a kernel older than 5.4, which Kubernetes isn't tested with; 5.10 or newer is recommended",
@@ -143,8 +147,9 @@ const RULES: [MachineRule; 11] = [
     },
 ];
 
-/// Flags with which the kubelet doesn't start, from which minor version on. From `cmd/kubelet/app/options` of each version; those of
-/// 1.37 were cAdvisor's.
+/// The flags that the kubelet has removed and refuses to start with, by the minor version that
+/// removed them. The source is `cmd/kubelet/app/options` of each version. The flags removed in 1.37
+/// belonged to cAdvisor.
 const REMOVED_FLAGS: [(u32, &str); 3] = [
     (34, "cloud-config register-schedulable"),
     (35, "pod-infra-container-image"),
@@ -157,7 +162,8 @@ const REMOVED_FLAGS: [(u32, &str); 3] = [
     ),
 ];
 
-/// Notes for the plan, one for all hosts that have the same cause.
+/// Checks the machines against the rules for version `to`. Returns notes for the plan, one for all
+/// hosts that have the same cause.
 ///
 /// # Errors
 /// A kubelet of version `to` wouldn't start; the hints say where and why.
@@ -170,7 +176,9 @@ pub(crate) fn apply(
         let hosts: Vec<&str> = hosts.map(|machine| machine.host.as_str()).collect();
         (!hosts.is_empty()).then(|| format!("{}: {text}", hosts.join(", ")))
     };
-    let (mut notes, mut problems) = (Vec::new(), Vec::new());
+
+    let mut notes = Vec::new();
+    let mut problems = Vec::new();
     for rule in RULES.iter().filter(|rule| rule.minors.contains(&to.minor)) {
         let lines = if rule.refuses {
             &mut problems
@@ -179,12 +187,14 @@ pub(crate) fn apply(
         };
         lines.extend(line(&rule.applies, rule.text));
     }
+
     for (minor, flags) in REMOVED_FLAGS.iter().filter(|(minor, _)| *minor <= to.minor) {
         problems.extend(flags.split(' ').filter_map(|flag| {
             let text = format!("starts its kubelet with --{flag}, which 1.{minor} has removed; remove it and restart the kubelet");
             line(&|machine| machine.flags.contains(flag), &text)
         }));
     }
+
     if problems.is_empty() {
         Ok(notes)
     } else {
@@ -195,14 +205,18 @@ pub(crate) fn apply(
     }
 }
 
-/// Whether kubeadm passes over its preflight check `check`. `ignored`: the text of `kubeadm_ignore_preflight_errors`.
+/// Returns true if kubeadm ignores errors of its preflight check `check`. `ignored` is the text of
+/// `kubeadm_ignore_preflight_errors`.
 pub(crate) fn ignores_check(ignored: &str, check: &str) -> bool {
     let mut names = ignored.split(|c: char| !c.is_ascii_alphanumeric() && c != '-');
     names.any(|name| name.eq_ignore_ascii_case("all") || name.eq_ignore_ascii_case(check))
 }
 
-/// Whether a node starts with cgroup v1. `settings`: the kubelet's, as YAML, JSON or flags.
-/// `ignored`: as for [`ignores_check`], where kubeadm checks the machine; it refuses cgroup v1 whatever the kubelet accepts.
+/// Returns true if a node can start with cgroup v1. `settings` are the kubelet's settings, as YAML,
+/// JSON or flags.
+///
+/// `ignored` is as for [`ignores_check`], or `None` if kubeadm doesn't check the machine. That
+/// check refuses cgroup v1 even if the kubelet accepts it.
 pub(crate) fn allows_cgroup_v1(settings: &str, ignored: Option<&str>) -> bool {
     let is_setting = |line: &str| {
         let line = line.split('#').next().unwrap_or_default();
@@ -213,7 +227,8 @@ pub(crate) fn allows_cgroup_v1(settings: &str, ignored: Option<&str>) -> bool {
         && ignored.is_none_or(|ignored| ignores_check(ignored, "SystemVerification"))
 }
 
-/// A note for a `KubeProxyConfiguration` with the mode ipvs. <https://kep.k8s.io/5495>
+/// Returns a deprecation note if the `KubeProxyConfiguration` has the mode ipvs, otherwise `None`.
+/// See <https://kep.k8s.io/5495>.
 pub(crate) fn warn_of_ipvs(proxy: &Json) -> Option<String> {
     (proxy["mode"] == "ipvs").then(|| {
         "kube-proxy's mode ipvs is deprecated: it is off by default in Kubernetes 1.40, and gone in 1.43; change it to nftables".to_owned()
@@ -243,7 +258,7 @@ mod tests {
         }
     }
 
-    /// How many notes, or how many problems, for 1.34 to 1.38.
+    /// Returns the number of notes (`Ok`) or of problems (`Err`) for each of 1.34 to 1.38.
     fn counts(change: fn(&mut KubeletMachine)) -> [Result<usize, usize>; 5] {
         let mut machine = KubeletMachine::default();
         change(&mut machine);

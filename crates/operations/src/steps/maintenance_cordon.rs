@@ -1,4 +1,5 @@
-//! A node out of service for a while: no traffic from outside, no new pods. What others have done to it stays theirs.
+//! Takes a node out of service for a while: it gets no traffic from external load balancers and no
+//! new pods. Cordons and labels that others have set are left unchanged.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -12,30 +13,31 @@ const BALANCERS: &str = "node.kubernetes.io/exclude-from-external-load-balancers
 const OURS: &str = "kopsrun";
 const JOINING: &str = " while it joins, run ";
 
-/// What is noted on a node while this run keeps pods off it.
+/// Returns the text that is recorded on a node while `run` keeps it cordoned.
 pub fn mark(run: &RecordedRun) -> String {
     let meta = run.meta();
     format!("{}@{}, run {}", meta.user, meta.host, run.id())
 }
 
-/// The same for a node that has never been in service. It is in the cluster, so that every controller knows.
+/// Returns the variant of [`mark`] for a node that has never been in service. It is stored in the
+/// cluster, so that every controller can recognize such a node.
 pub(crate) fn join_mark(run: &RecordedRun) -> String {
     mark(run).replacen(", run ", JOINING, 1)
 }
 
-/// A run keeps pods off the node since it has appeared.
+/// Returns true if a run has kept the node cordoned ever since the node appeared.
 pub(crate) fn is_joining(node: &Node) -> bool {
     cordoned_by(node).is_some_and(|cordon| cordon.ours && cordon.by.contains(JOINING))
 }
 
-/// A run did it, not a person: whichever run goes on takes it back.
+/// Returns true if a run set the cordon, not a person. Any later run may remove such a cordon.
 pub fn by_a_run(cordon: &NodeCordon) -> bool {
     cordon.ours && cordon.by.contains(", run ")
 }
 
-/// A run has put this label on a node, for as long as it works there.
-pub fn is_maintenance_label((key, value): (&str, &str)) -> bool {
-    (key, value) == (BALANCERS, OURS)
+/// Returns true for the label that a run puts on a node while it works on that node.
+pub fn is_maintenance_label(key: &str, value: &str) -> bool {
+    key == BALANCERS && value == OURS
 }
 
 fn balancer_label(node: &Node) -> Option<&str> {
@@ -45,14 +47,16 @@ fn balancer_label(node: &Node) -> Option<&str> {
         .map(String::as_str)
 }
 
-/// A run holds the node. Its kubelet can fake that, so it skips no check: see [`has_half_done_node`].
+/// Returns true if a run has cordoned or labelled the node. The node's kubelet can fake both, so
+/// the result is no reason to skip a check: use [`has_half_done_node`] for that.
 pub fn is_held(node: &Node) -> bool {
     balancer_label(node) == Some(OURS) || cordoned_by(node).as_ref().is_some_and(by_a_run)
 }
 
-/// Whether a run has left one of the nodes out of service, for callers that then skip a check.
+/// Returns true if a run has left one of the nodes out of service. Callers may then skip a check.
 ///
-/// A worker's mark counts only if this controller has the record of that run, and the run has not succeeded.
+/// A worker node counts only if this controller has the record of the run that cordoned it, and
+/// that run has not succeeded.
 pub(crate) fn has_half_done_node(site: &ClusterSite, nodes: &[Node]) -> bool {
     let has_open_run = |node: &Node| {
         let run = holder(node).and_then(|id| kopsrun_journal::summary(&site.runs, &id));
@@ -63,18 +67,21 @@ pub(crate) fn has_half_done_node(site: &ClusterSite, nodes: &[Node]) -> bool {
         .any(|one| is_held(one) && (node::is_plane(one) || has_open_run(one)))
 }
 
-/// The id of the run that keeps pods off the node.
+/// Returns the id of the run that has cordoned the node, or `None` if no run has.
 pub fn holder(node: &Node) -> Option<String> {
     let cordon = cordoned_by(node).filter(by_a_run)?;
     let (_, run) = cordon.by.rsplit_once(", run ")?;
     Some(run.to_owned())
 }
 
+/// Sets the label that excludes the node from load balancers, or removes it if `value` is `None`.
 async fn label(kube: &KubeClient, node: &str, value: Option<&str>) -> Result<(), StepFailure> {
     let label = BTreeMap::from([(BALANCERS.to_owned(), value.map(str::to_owned))]);
     Ok(kube.label(node, &label).await?)
 }
 
+/// Excludes the node from load balancers and cordons it with `mark`. A label or a cordon that
+/// somebody else has set stays as it is.
 pub async fn cordon_for_run(kube: &KubeClient, name: &str, mark: &str) -> Result<(), StepFailure> {
     let gone = || StepFailure::new(format!("the node {name} no longer exists"));
     let node = kube.node(name).await?.ok_or_else(gone)?;
@@ -87,7 +94,8 @@ pub async fn cordon_for_run(kube: &KubeClient, name: &str, mark: &str) -> Result
     Ok(())
 }
 
-/// What this run keeps out of service stays so when it has ended, as its person's wish. Returns whether the node is cordoned.
+/// Transfers the cordon of `run` to the user who started the run, so that the node stays cordoned
+/// after the run has ended. Returns true if the node is cordoned.
 pub async fn keep_cordon(
     kube: &KubeClient,
     name: &str,
@@ -103,7 +111,8 @@ pub async fn keep_cordon(
     Ok(cordon.is_some())
 }
 
-/// Says what is true then.
+/// Removes the label and the cordon that a run has set. Returns a sentence that describes the
+/// node's state afterwards.
 pub async fn release(kube: &KubeClient, name: &str) -> Result<String, StepFailure> {
     let Some(node) = kube.node(name).await? else {
         return Ok(format!("the node {name} no longer exists"));
@@ -147,7 +156,7 @@ mod tests {
         assert!(is_begun("control-plane", "of-another-controller"));
     }
 
-    /// k0sctl, after a failure: all workers take pods again, also those that a person keeps off.
+    /// After a failure, k0sctl uncordons all worker nodes, even those that a person has cordoned.
     #[test]
     fn k0sctl_uncordons_what_others_have_cordoned() {
         let ours_to_take_back = |by: &str, ours| {

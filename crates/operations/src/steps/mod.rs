@@ -1,4 +1,4 @@
-//! Steps that several operations share, with what they read for themselves.
+//! Steps that several operations share, with the code that reads the facts that they need.
 
 pub(crate) mod change_settings;
 pub(crate) mod closed_ports;
@@ -39,7 +39,8 @@ use crate::facts::etcd::status::open;
 use kopsrun_journal::EventSink;
 use std::sync::Arc;
 
-/// As [`lock_cluster`], but also a plan connects to etcd, which may have the intent of an earlier run.
+/// Takes the cluster lock like [`lock_cluster`]. Connects to etcd even if only a plan is shown,
+/// because etcd may hold the intent of an earlier run.
 pub(crate) async fn lock_cluster_for_intents(cx: &RunContext) -> Result<(), OperationStop> {
     if cx.mode.plan_only
         && let Ok((etcd, _)) = open(&cx.site).await
@@ -49,7 +50,8 @@ pub(crate) async fn lock_cluster_for_intents(cx: &RunContext) -> Result<(), Oper
     lock_cluster(cx).await
 }
 
-/// Takes the cluster lock, where the inventory says how etcd is reached. Elsewhere the run goes on with a warning.
+/// Takes the cluster lock, if etcd can be reached through the inventory's hosts. Otherwise the run
+/// continues with a warning.
 pub(crate) async fn lock_cluster(cx: &RunContext) -> Result<(), OperationStop> {
     if cx.mode.plan_only {
         return Ok(());

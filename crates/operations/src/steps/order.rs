@@ -1,11 +1,12 @@
-//! The order of the steps of `add-node` and `replace-node`. To add a node is to replace none.
+//! The order of the steps of `add-node` and `replace-node`. Adding a node is treated as a
+//! replacement without an old node.
 
 use crate::engine::PlanPart;
 
-/// Where the new node is, seen from the old one.
+/// The location of the new node relative to the old one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum NodePlacement {
-    /// Both can be in the cluster at once. Also where there is no old node.
+    /// Another host, so both nodes can be in the cluster at once. Also used without an old node.
     #[default]
     OtherHost,
     /// Another machine under the same name.
@@ -19,34 +20,34 @@ pub(crate) enum NodePlacement {
 pub(crate) struct NodeParts {
     pub(crate) placement: NodePlacement,
     pub(crate) before_hook: PlanPart,
-    /// Clients leave the old API server.
+    /// Moves clients away from the old API server.
     pub(crate) move_clients: PlanPart,
-    /// The machine gets its software. The cluster notices nothing.
+    /// Installs the software on the machine, without affecting the cluster.
     pub(crate) prepare: PlanPart,
-    /// Only where the etcd member is a static pod, which needs a kubelet.
+    /// Starts the kubelet early. Empty unless the etcd member is a static pod, which needs it.
     pub(crate) start_kubelet: PlanPart,
-    /// The node joins, shows that it works, and takes pods.
+    /// Joins the node, checks that it works, and lets it take pods.
     pub(crate) admit: PlanPart,
-    /// The old node is drained, stopped and deleted.
+    /// Drains, stops and deletes the old node.
     pub(crate) leave: PlanPart,
-    /// The nodes' load balancers learn the new API server.
+    /// Adds the new API server to the nodes' load balancers.
     pub(crate) balancers: PlanPart,
     pub(crate) keepalived: PlanPart,
     pub(crate) after_hook: PlanPart,
 }
 
-/// The steps for the host's etcd member. A worker has at most the host key.
+/// The steps for the host's etcd member. For a worker node, at most the host key is confirmed.
 #[derive(Default)]
 pub(crate) struct MemberParts {
     /// The notes about etcd, and the confirmation of a new host key.
     pub(crate) opening: PlanPart,
-    /// In the order that the quorum rules give (`membership::plan`).
+    /// The steps that change the member, in the order that `membership::plan` has chosen.
     pub(crate) change: PlanPart,
-    /// An earlier run has made the new member a voter.
+    /// True if an earlier run has made the new member a voter.
     pub(crate) is_voter: bool,
-    /// The same in the etcd for events.
+    /// The steps that change the member of the etcd cluster for events.
     pub(crate) events: PlanPart,
-    /// The API servers learn the new member.
+    /// Configures the API servers to use the new member.
     pub(crate) api_servers: PlanPart,
 }
 
@@ -65,21 +66,23 @@ pub(crate) fn order_steps(node: &NodeParts, member: &MemberParts) -> PlanPart {
         NodePlacement::NewMachine if start_kubelet.steps.is_empty() => {
             (vec![prepare], vec![leave, admit, balancers])
         }
-        // The new kubelet has the name of the old one, and the member needs it.
+        // The member needs the new kubelet, which has the old node's name, so that leaves first.
         NodePlacement::NewMachine => (vec![prepare, leave, start_kubelet], vec![admit, balancers]),
-        // To leave is to wipe what was prepared.
+        // Leaving wipes the machine, so it must come before the preparation.
         NodePlacement::SameMachine => (
             vec![],
             vec![leave, prepare, start_kubelet, admit, balancers],
         ),
     };
+
     let mut until_voter = PlanPart::concat([&node.before_hook, &node.move_clients])
         .followed_by(PlanPart::concat(before_member))
         .followed_by(member.change.clone());
-    // The quorum counts on the new member by now: its kubelet must stay, whatever fails.
+    // The quorum already depends on the new member, so its kubelet must stay whatever fails.
     if member.is_voter {
         until_voter = until_voter.without_undo();
     }
+
     PlanPart::concat([&member.opening, &until_voter, &member.events])
         .followed_by(PlanPart::concat(after_member))
         .followed_by(PlanPart::concat([
@@ -97,14 +100,14 @@ mod tests {
     use std::sync::Arc;
 
     fn part(id: &str) -> PlanPart {
-        async fn do_nothing((): &()) -> Result<String, StepFailure> {
+        async fn do_nothing(_: &()) -> Result<String, StepFailure> {
             Ok(String::new())
         }
         let step = StepDefinition::once(id, do_nothing).undo(do_nothing);
         PlanPart::from_steps([step.bind_context(&Arc::new(()))])
     }
 
-    /// Steps that can't be undone end in `!`.
+    /// Returns the ids of the steps in order. Steps that can't be undone end in `!`.
     fn list_steps(placement: NodePlacement, has_etcd_pod: bool, is_voter: bool) -> String {
         let node = NodeParts {
             placement,
@@ -127,6 +130,7 @@ mod tests {
             api_servers: part("servers"),
             ..MemberParts::default()
         };
+
         let steps = order_steps(&node, &member).steps;
         let names = steps.iter().map(|step| {
             format!(
@@ -135,7 +139,7 @@ mod tests {
                 if step.undo().is_some() { "" } else { "!" }
             )
         });
-        Vec::from_iter(names).join(" ")
+        names.collect::<Vec<_>>().join(" ")
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! What the driver asks of the cluster itself, whatever the steps have said: before the first change, and after the last.
+//! Checks the cluster's health before the first change and after the last one. The driver does this
+//! itself, whatever the steps have reported.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::try_join_hosts;
@@ -26,17 +27,18 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::timeout;
 
-/// The file of a run with its [`WorkloadBaseline`].
+/// The name of the file in which a run stores its [`WorkloadBaseline`].
 const BASELINE: &str = "workloads.json";
-/// After so long, what an earlier try saw says nothing any more.
+/// The age at which the baseline of an earlier attempt is ignored.
 const STALE: SignedDuration = SignedDuration::from_hours(24);
-/// How long the cluster may take after the last step to be as it was.
+/// The time that the cluster may take after the last step to be as healthy as before.
 const SETTLE: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_secs(1);
-/// The operation has connected to the hosts that it needs, so one that takes longer is down.
+/// The time limit for a connection. The operation has already connected to the hosts that it needs,
+/// so a host that takes longer is down.
 const CONNECT: Duration = Duration::from_millis(500);
 const OPEN: Duration = Duration::from_secs(20);
-/// For the plan of a run that begins while Kubernetes is down.
+/// The note in the plan of a run that begins while Kubernetes is down.
 pub(crate) const NOT_WATCHED: &str =
     "no API server is ready, so nodes and workloads are not checked";
 const STOPPED_EARLIER: &str =
@@ -46,38 +48,39 @@ const NOT_COMPARED: &str = "nodes and workloads were not checked; to do that: ko
 
 #[derive(Serialize, Deserialize)]
 struct WorkloadBaseline {
-    /// When the first try began.
+    /// The time at which the first attempt began.
     since: Timestamp,
     workloads: WorkloadSet,
-    /// Host and program of those that ran.
+    /// The host and the program of each component that was running.
     components: BTreeSet<(String, String)>,
     #[serde(default)]
     stopped_earlier: BTreeSet<(String, String)>,
 }
 
-/// This run is resumed, and has set out to change the cluster before.
+/// Returns true if this run has recorded a baseline, so it is resumed after it began its changes.
 pub(crate) fn has_baseline(cx: &RunContext) -> bool {
     cx.run.dir().join(BASELINE).exists()
 }
 
-/// What works in a cluster, at one moment.
+/// The health of a cluster at one moment.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterHealth {
-    /// By name: whether it is Ready.
+    /// For each node name, true if the node is Ready.
     pub(crate) nodes: BTreeMap<String, bool>,
     /// The nodes that the inventory has. An autoscaler may delete the others at any time.
     pub(crate) listed_nodes: BTreeSet<String>,
-    /// Host and program, of etcd and the control plane.
+    /// The host and the program of each running etcd member and control-plane component.
     pub(crate) components: BTreeSet<(String, String)>,
-    /// Those that ran before an earlier try of the same command, and didn't when this one began. Somebody may have stopped them on purpose.
+    /// The components that ran before an earlier attempt of the same command, but not when this
+    /// attempt began. Somebody may have stopped them on purpose.
     pub(crate) stopped_earlier: BTreeSet<(String, String)>,
-    /// Of scheduler and controller manager, those without a leader.
+    /// The programs, among the scheduler and the controller manager, that have no leader.
     pub(crate) stalled: Vec<&'static str>,
     pub(crate) workloads: WorkloadSet,
 }
 
 impl ClusterHealth {
-    /// A sentence for each thing that is worse than `before`, and that the plan has not announced.
+    /// Returns a sentence for each regression since `before` that the plan has not announced.
     pub(crate) fn find_regressions(&self, before: &Self, effects: &PlanEffects) -> Vec<String> {
         let mut found = Vec::new();
         for (name, was_ready) in &before.nodes {
@@ -92,23 +95,26 @@ impl ClusterHealth {
                 _ => {}
             }
         }
+
         let stopped = before.components.difference(&self.components);
         let stopped = stopped.filter(|(host, _)| !effects.retired_hosts.contains(host));
         found.extend(stopped.map(|(host, program)| {
             format!("{program} on {host} has stopped, or its host is unreachable")
         }));
+
         let stalled = self
             .stalled
             .iter()
-            .filter(|one| !before.stalled.contains(one));
+            .filter(|program| !before.stalled.contains(program));
         found.extend(stalled.map(|program| controllers::describe_stalled(program).message));
+
         let mut workloads = self.workloads.find_regressions(&before.workloads);
         workloads.retain(|name, _| !effects.stranded_workloads.contains(name));
         found.extend(workloads.into_values());
         found
     }
 
-    /// A sentence for each thing that isn't well, and for which this run is not to blame.
+    /// Returns a sentence for each problem that this run has not caused.
     fn find_old_faults(&self, before: &Self, effects: &PlanEffects) -> Vec<String> {
         let stopped = before.stopped_earlier.difference(&self.components);
         let stopped = stopped.filter(|(host, _)| !effects.retired_hosts.contains(host));
@@ -125,7 +131,8 @@ pub(crate) struct ClusterWatch<'a> {
     kube: KubeClient,
 }
 
-/// Through the first of these hosts that answer. None: no host has a kubeconfig.
+/// Connects to Kubernetes through those of `hosts` that answer first. Returns `None` if no host has
+/// a kubeconfig.
 async fn open_kube(
     site: &ClusterSite,
     hosts: Vec<String>,
@@ -133,11 +140,13 @@ async fn open_kube(
     if site.kubeconfig.is_some() {
         return node::open(site).await.map(Some);
     }
+
     let questions = hosts.into_iter().map(|host| {
         let site = site.clone();
         async move { Some(Arc::new(site.host(&host).await.ok()?) as Arc<dyn HostAccess>) }
     });
-    let accesses = collect_answers(Vec::from_iter(questions), CONNECT).await;
+    let questions: Vec<_> = questions.collect();
+    let accesses = collect_answers(questions, CONNECT).await;
     match timeout(OPEN, KubeClient::open(accesses)).await {
         Ok(Err(KubeError::NoWayIn { .. })) => Ok(None),
         Ok(opened) => Ok(Some(opened?)),
@@ -146,7 +155,7 @@ async fn open_kube(
 }
 
 impl<'a> ClusterWatch<'a> {
-    /// None: there is no Kubernetes.
+    /// Connects to the API server. Returns `None` if the cluster has no Kubernetes.
     ///
     /// # Errors
     /// No API server is ready.
@@ -158,10 +167,12 @@ impl<'a> ClusterWatch<'a> {
         Ok(Some(Self { cx, kube }))
     }
 
-    /// `hosts`: none for all of the inventory. Without `refuses_new`, a node that isn't Ready may have got a new machine.
+    /// Checks that each host's address leads to the machine of its node. If `hosts` is `None`, all
+    /// nodes of the inventory are checked. Unless `refuses_new` is true, a node that isn't Ready
+    /// may have a new machine.
     ///
     /// # Errors
-    /// The address of one of them leads to another machine than that of its node.
+    /// The address of a host leads to another machine than that of its node.
     pub(crate) async fn check_machines(
         &self,
         hosts: Option<Vec<String>>,
@@ -172,11 +183,12 @@ impl<'a> ClusterWatch<'a> {
         if hosts.is_empty() {
             return Ok(());
         }
+
         let named = addresses::read_nodes_of_hosts(site, &self.kube, &hosts).await?;
         let all = OnceCell::new();
         let connections = hosts.iter().map(async |host| {
             let own = node::find(site, &named, host)?;
-            // A node that is Ready has a machine, and that is worth waiting for.
+            // A Ready node has a running machine, so wait for the connection as long as usual.
             let remote = if is_ready(own) {
                 site.host(host).await
             } else {
@@ -185,21 +197,22 @@ impl<'a> ClusterWatch<'a> {
             Some((own, remote.ok()?))
         });
         let machines = join_all(connections).await.into_iter().flatten();
-        let each = machines.map(async |(own, remote)| {
+
+        let checks = machines.map(async |(own, remote)| {
             if own_machine::has_id_and_address(own, &remote).await {
                 return Ok(());
             }
             let nodes = all.get_or_try_init(|| self.kube.nodes()).await?;
             if refuses_new || is_ready(own) {
-                own_machine::check_machine(&self.kube, (own, nodes), &remote).await
+                own_machine::check_machine(&self.kube, own, nodes, &remote).await
             } else {
                 own_machine::refuse_other_node(own, nodes, &remote).await
             }
         });
-        try_join_hosts(each.collect()).await.map(drop)
+        try_join_hosts(checks.collect()).await.map(drop)
     }
 
-    /// Writes the workloads down, for the steps and for later tries of `command`.
+    /// Reads the cluster's health, and records it for the steps and later attempts of `command`.
     ///
     /// # Errors
     /// The cluster can't be read, or the record can't be written. Nothing was changed then.
@@ -211,10 +224,12 @@ impl<'a> ClusterWatch<'a> {
         let servers = groups::servers(&self.cx.site);
         let read = async { Ok(self.read_health(&self.kube, &servers, CONNECT).await?) };
         let mut health = self.cx.read_before_steps(Box::pin(read)).await?;
-        let is_recent = |one: &WorkloadBaseline| Timestamp::now().duration_since(one.since) < STALE;
+
+        let is_recent =
+            |baseline: &WorkloadBaseline| Timestamp::now().duration_since(baseline.since) < STALE;
         let earlier = self.cx.find_intent(&[command], BASELINE, |_| true)?;
         let mut since = Timestamp::now();
-        if let Some((run, mut earlier)) = earlier.filter(|(_, one)| is_recent(one)) {
+        if let Some((run, mut earlier)) = earlier.filter(|(_, baseline)| is_recent(baseline)) {
             health.workloads.keep_better(&earlier.workloads);
             since = earlier.since;
             // A host on which nothing runs may have left the cluster meanwhile.
@@ -227,7 +242,8 @@ impl<'a> ClusterWatch<'a> {
             health.stopped_earlier =
                 &(&earlier.components | &earlier.stopped_earlier) - &health.components;
         }
-        // A later try no longer sees the pods that the operator has given up.
+
+        // A later attempt must not expect the pods that the operator has given up.
         let mut workloads = health.workloads.clone();
         workloads.forget(&effects.stranded_workloads);
         let content = serde_json::json!(WorkloadBaseline {
@@ -254,11 +270,13 @@ impl<'a> ClusterWatch<'a> {
             let kinds = ComponentKind::CONTROL_PLANE
                 .into_iter()
                 .chain([ComponentKind::Etcd]);
-            let running =
-                kinds.filter(|kind| machine.instances(*kind).any(|one| one.process.is_some()));
-            Some(Vec::from_iter(
-                running.map(|kind| (host.clone(), kind.program().to_owned())),
-            ))
+            let running = kinds.filter(|kind| {
+                machine
+                    .instances(*kind)
+                    .any(|state| state.process.is_some())
+            });
+            let running = running.map(|kind| (host.clone(), kind.program().to_owned()));
+            Some(running.collect::<Vec<_>>())
         });
         let objects = async {
             let nodes = kube.nodes().await?;
@@ -266,8 +284,10 @@ impl<'a> ClusterWatch<'a> {
             Ok::<_, StepFailure>((nodes, workloads))
         };
         let stalled = controllers::find_stalled(kube, PAUSE * 3, self.cx.wait().uninterruptible());
+
         let (components, objects, stalled) = tokio::join!(join_all(components), objects, stalled);
         let (nodes, workloads) = objects?;
+
         let site = &self.cx.site;
         let listed = groups::planes_and_workers(site).into_iter();
         let listed = listed.filter_map(|host| node::find(site, &nodes, &host));
@@ -284,7 +304,7 @@ impl<'a> ClusterWatch<'a> {
         })
     }
 
-    /// What is worse than before, and what isn't well for other reasons.
+    /// Reads the cluster's health once. Returns the regressions, and then all other problems.
     async fn compare_once(
         &self,
         before: &ClusterHealth,
@@ -294,11 +314,15 @@ impl<'a> ClusterWatch<'a> {
             let mut planes = groups::control_plane_hosts(&self.cx.site);
             planes.retain(|host| !effects.retired_hosts.contains(host));
             planes.extend(effects.new_planes.iter().cloned());
-            // The first client may know only hosts that have left, and an old certificate.
+            // Connect again: the first client may know only removed hosts, and an old certificate.
             let kube = open_kube(&self.cx.site, planes).await?;
             let kube = kube.ok_or_else(|| StepFailure::new("no control-plane host answers"))?;
-            let mut servers =
-                Vec::from_iter(before.components.iter().map(|(host, _)| host.clone()));
+
+            let mut servers: Vec<_> = before
+                .components
+                .iter()
+                .map(|(host, _)| host.clone())
+                .collect();
             servers.dedup();
             servers.retain(|host| !effects.retired_hosts.contains(host));
             self.read_health(&kube, &servers, OPEN).await
@@ -312,7 +336,8 @@ impl<'a> ClusterWatch<'a> {
         }
     }
 
-    /// The report, corrected by what the cluster shows.
+    /// Compares the cluster's health with `before`, and corrects `report` accordingly. After a
+    /// successful run, waits for regressions to disappear.
     pub(crate) async fn compare(
         &self,
         before: &ClusterHealth,
@@ -323,7 +348,9 @@ impl<'a> ClusterWatch<'a> {
             if self.cx.stop.is_cancelled() {
                 return report;
             }
-            // None of the plan's effects is promised now, and those that came about are no damage.
+
+            // After a failure, the plan's effects aren't expected, but those that did happen are no
+            // regressions.
             let mut before = before.clone();
             before
                 .nodes
@@ -339,23 +366,25 @@ impl<'a> ClusterWatch<'a> {
             return report
                 .hints(shorten_list(worse).map(|line| format!("worse than before: {line}")));
         }
+
         let mut wait = self.cx.wait().begin("the cluster to be as it was");
         let (worse, short) = loop {
             let began = wait.duration();
-            let look = Box::pin(self.compare_once(before, effects));
-            let Ok((worse, short)) = self.cx.wait().unless_stopped(look).await else {
+            let comparison = Box::pin(self.compare_once(before, effects));
+            let Ok((worse, short)) = self.cx.wait().unless_stopped(comparison).await else {
                 let why =
                     StepFailure::new("all steps are done, but the check afterwards was stopped");
                 return OperationReport::from_interruption(why)
                     .hint(NOT_COMPARED)
                     .hints(report.next);
             };
-            let Some(first) = worse.first().filter(|_| wait.duration() < SETTLE) else {
+            if worse.is_empty() || wait.duration() >= SETTLE {
                 break (worse, short);
-            };
-            // Each look lists all pods. The API server gets as much time for others.
+            }
+
+            // Each comparison lists all pods, so leave the API server as much time for others.
             let pause = PAUSE.max(wait.duration().saturating_sub(began));
-            if wait.pause(pause, first).await.is_err() {
+            if wait.pause(pause, &worse[0]).await.is_err() {
                 break (worse, short);
             }
         };
@@ -363,7 +392,8 @@ impl<'a> ClusterWatch<'a> {
     }
 }
 
-/// `done`: the report of an operation whose steps are all done.
+/// Returns the final report of an operation whose steps are all done: a failure if `worse` has
+/// regressions, otherwise `done` with the problems in `short` as hints.
 pub(crate) fn report_outcome(
     done: OperationReport,
     worse: Vec<String>,
@@ -379,12 +409,15 @@ pub(crate) fn report_outcome(
         .hints(done.next)
 }
 
-/// The last hint of a run that began while Kubernetes was down.
+/// Returns the last hint of a run that began while Kubernetes was down.
 pub(crate) async fn describe_unwatched(cx: &RunContext) -> &'static str {
-    (ClusterWatch::connect(cx).await).map_or(STILL_DOWN, |_| NOT_COMPARED)
+    ClusterWatch::connect(cx)
+        .await
+        .map_or(STILL_DOWN, |_| NOT_COMPARED)
 }
 
-/// The last lines for hosts whose nodes have joined, or were there already: such a node keeps the cordon that a person gave it.
+/// Returns the report for hosts whose nodes have joined, or were already in the cluster. Such a
+/// node keeps a cordon that a person has set, so the report names the cordoned ones.
 pub(crate) async fn report_joined(
     site: &ClusterSite,
     hosts: &[String],
@@ -396,11 +429,13 @@ pub(crate) async fn report_joined(
             .ok(),
         _ => None,
     };
+
     let is_cordoned = |host: &&String| {
         let own = nodes.as_ref().and_then(|all| node::find(site, all, host));
         own.is_some_and(|own| cordoned_by(own).is_some())
     };
-    let cordoned = Vec::from_iter(hosts.iter().filter(is_cordoned));
+    let cordoned: Vec<_> = hosts.iter().filter(is_cordoned).collect();
+
     if nodes.is_some() && cordoned.is_empty() {
         return OperationReport::done(format!("{subject} Ready and schedulable"));
     }
@@ -409,17 +444,19 @@ pub(crate) async fn report_joined(
     OperationReport::done(format!("{subject} Ready")).hints(cordoned.into_iter().map(hint))
 }
 
-/// The hint is a line of the driver about the cluster's health, which a later operation makes obsolete.
+/// Returns true if `hint` is one of the driver's hints about the cluster's health, which a later
+/// operation makes obsolete.
 pub(crate) fn is_about_health(hint: &str) -> bool {
     [NOT_COMPARED, STILL_DOWN].contains(&hint)
         || hint.contains(" pods Ready: ")
         || hint.ends_with(STOPPED_EARLIER)
 }
 
-/// Waits until these workloads are as Ready as before the run's first change. `otherwise`: what follows if they aren't, as a clause.
+/// Waits until the workloads `names` are as Ready as before the run's first change. `otherwise` is
+/// a clause for the error message that says what follows if they aren't.
 ///
 /// # Errors
-/// One isn't after `limit`, or they are not known.
+/// A workload has not recovered after `limit`, or the run has no baseline.
 pub(crate) async fn wait_for_workloads(
     cx: &RunContext,
     kube: &KubeClient,
@@ -437,18 +474,21 @@ pub(crate) async fn wait_for_workloads(
         ))
         .hint("run this command again")
     })?;
+
     let find_worse = async |names: &BTreeSet<String>| {
         let now = WorkloadSet::read(kube, &kube.nodes().await?, Some(names)).await?;
         let mut worse = now.find_regressions(&baseline.workloads).into_iter();
         Ok::<_, StepFailure>(worse.find(|(name, _)| names.contains(name)))
     };
-    // While one is not back, the pods of other namespaces needn't be listed.
+    // While waiting for one workload, check it first, to avoid listing pods in other namespaces.
     let awaited = Mutex::new(None::<String>);
-    let look = async || {
+    let probe = async || {
         let read = async {
             let mut awaited = awaited.lock().await;
             let mut worse = None;
-            if let Some(name) = awaited.take().filter(|_| names.len() > 1) {
+            if let Some(name) = awaited.take()
+                && names.len() > 1
+            {
                 worse = find_worse(&[name].into()).await?;
             }
             if worse.is_none() {
@@ -464,7 +504,8 @@ pub(crate) async fn wait_for_workloads(
         let read = cx.wait().unless_stopped(Box::pin(read)).await?;
         Ok(read.map_err(|why| why.message))
     };
-    let late = |why| {
+
+    let on_timeout = |why| {
         StepFailure::new(format!(
             "{otherwise}, because after {} s {why}",
             limit.as_secs()
@@ -473,7 +514,7 @@ pub(crate) async fn wait_for_workloads(
         .hint(DOWNTIME_HINT)
     };
     cx.wait()
-        .until("the workloads", (PAUSE, limit), look, late)
+        .until("the workloads", (PAUSE, limit), probe, on_timeout)
         .await
 }
 
@@ -493,6 +534,7 @@ mod tests {
             components: [("a".to_owned(), "kube-scheduler".to_owned())].into(),
             ..ClusterHealth::default()
         };
+
         let mut now = before.clone();
         now.components.clear();
         now.nodes.insert("b".to_owned(), false);
@@ -503,6 +545,7 @@ mod tests {
                 "kube-scheduler on a has stopped, or its host is unreachable"
             ]
         );
+
         let removal = PlanEffects {
             removed_nodes: vec!["a".to_owned()],
             retired_hosts: vec!["a".to_owned()],
@@ -512,6 +555,7 @@ mod tests {
             before.find_regressions(&before, &removal),
             ["a is still a node"]
         );
+
         now.nodes = [("b".to_owned(), true)].into();
         assert!(now.find_regressions(&before, &removal).is_empty());
     }

@@ -1,7 +1,8 @@
-//! The proof that a node works: a pod starts there, resolves a name, and reaches a pod of another node.
+//! Verifies that a node works: a pod starts on it, resolves a name, and reaches a pod on another
+//! node.
 //!
-//! The pod runs the sandbox image, which every node has, so no registry is needed. That image has no tools: the host's are run in
-//! the pod's network.
+//! The pod runs the sandbox image, which every node has, so no registry is needed. That image has
+//! no tools, so the host's tools are run in the pod's network namespace.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::KOPSRUN_PROBE_IMAGE;
@@ -19,29 +20,34 @@ use kopsrun_journal::{MessageLevel, RunEvent};
 use serde_json::json;
 use std::time::Duration;
 
-/// Prints the image of the container runtime that runs.
+/// A script that prints the sandbox image of the running container runtime.
 const SANDBOX_IMAGE: &str = r#"{ systemctl cat 'cri-docker*.service' | sed -n 's/^[^#].*--pod-infra-container-image[= ]\([^ ]*\).*/sandbox = "\1"/p' | tail -n 1
 ! systemctl -q is-active crio || crio config; "/proc/$(systemctl show -p MainPID --value containerd)/exe" config dump || containerd config dump; echo 'sandbox = "registry.k8s.io/pause:3.10"'; } 2>/dev/null |
 sed -nE "s/^[ #]*(sandbox_image|sandbox|pause_image) = [\"']([^\"']+).*/\2/p" | head -n 1"#;
-/// After so long another node is tried: the cluster's policies may forbid the probe everywhere.
+/// The time after which a failing probe is tried on other nodes, because the cluster's policies may
+/// forbid it everywhere.
 const DOUBT: Duration = Duration::from_secs(30);
 /// The taint of a cordon, which lasts until the probe has passed.
 const CORDON: &str = "node.kubernetes.io/unschedulable";
-/// By this label a pod is found among those of its node.
+/// The label by which a test pod is found.
 const LABEL: &str = "kopsrun.io/probe";
 const UNSCHEDULED: &str = "a test pod is not scheduled there";
 const NO_SCHEDULER: &str = "no scheduler has looked at a test pod";
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Prints what fails. /etc is covered in a mount namespace that ends with the question. `ahosts` asks for both address families at once.
-/// `hosts` would first go through all search domains for IPv6, and wait for a DNS server outside of the cluster.
+/// A script that tests the pod's network and prints what fails. It mounts over /etc only in a mount
+/// namespace that ends with the DNS query.
+///
+/// `getent ahosts` asks for both address families at once. `getent hosts` would first try all
+/// search domains for IPv6, and wait for a DNS server outside the cluster.
 const ASK: &str = r#"[ -z "$other" ] || nsenter -n -t $pid timeout 3 bash -c ': </dev/tcp/$0/53' "$other" 2>/dev/null || { echo "doesn't reach the DNS pod $other on another node"; exit 0; }
 [ "$dns" = false ] || nsenter -n -t $pid unshare -m --propagation private sh -c 'mount -t tmpfs probe /etc && cat $0/etc/resolv.conf >/etc/resolv.conf &&
   timeout 4 getent -s dns ahosts kubernetes.default.svc' $root >/dev/null 2>&1 ||
   echo "doesn't resolve kubernetes.default.svc with the name server $(sed -n 's/^nameserver //p' $root/etc/resolv.conf | head -n 1)"
 exit 0"#;
 
-/// Each host is asked for its own: none chooses what another runs.
+/// Reads the name of the host's sandbox image. Each host is asked for its own, so that no host can
+/// choose what another one runs.
 pub(crate) async fn read_sandbox_image(remote: &RemoteHost) -> Result<String, StepFailure> {
     Ok(remote.script(SANDBOX_IMAGE).await?.trim().to_owned())
 }
@@ -52,13 +58,13 @@ pub(crate) struct PodProbe<'a> {
     pub(crate) kube: &'a KubeClient,
 }
 
-/// Where the pod is to run.
+/// The node on which the test pod runs.
 #[derive(Clone, Copy)]
 pub(crate) struct ProbeTarget<'a> {
     pub(crate) host: &'a str,
     pub(crate) node: &'a Node,
-    /// The taints that the node is meant to have: the scheduler has to place a pod that tolerates no others. None: the pod is bound to
-    /// the node, whatever its taints, and needs no scheduler.
+    /// The taints that the node is meant to have. The scheduler has to place a pod that tolerates
+    /// no others. If `None`, the pod is bound to the node without a scheduler, whatever its taints.
     pub(crate) taints: Option<&'a [NodeTaint]>,
 }
 
@@ -70,7 +76,7 @@ impl<'a> ProbeTarget<'a> {
 }
 
 impl PodProbe<'_> {
-    /// [`Self::verify_target`] for a node that was in service.
+    /// Runs [`Self::verify_target`], without the scheduler, for a node that was in service.
     pub(crate) async fn verify_node(
         &self,
         host: &str,
@@ -84,7 +90,8 @@ impl PodProbe<'_> {
         self.verify_target(target, limit, worked_before).await
     }
 
-    /// Where that is unknown, a warning says so. `worked_before`: what [`Self::works_on_other_nodes`] said before the cluster was changed.
+    /// Verifies that a test pod works on the node. Only warns if it fails on other nodes too.
+    /// `worked_before` is the result of [`Self::works_on_other_nodes`] before the cluster changed.
     ///
     /// # Errors
     /// After `limit` the probe still fails on this host, though it can work in this cluster.
@@ -97,9 +104,10 @@ impl PodProbe<'_> {
         if self.is_off(target.host)? {
             return Ok(());
         }
+
         let (level, text) = match self.probe(target, DOUBT.min(limit)).await {
-            Ok(shown) => (MessageLevel::Info, shown),
-            // That is no fault of this node.
+            Ok(summary) => (MessageLevel::Info, summary),
+            // A missing scheduler is no fault of this node, so try again with a bound pod.
             Err(why) if why.message.ends_with(NO_SCHEDULER) => {
                 self.wait.sink.warn(
                     Some(target.host),
@@ -125,6 +133,7 @@ impl PodProbe<'_> {
                 ),
             ),
         };
+
         self.wait.sink.emit(RunEvent::Note {
             level,
             text,
@@ -137,7 +146,7 @@ impl PodProbe<'_> {
         Ok(self.site.variable(host, KOPSRUN_PROBE_IMAGE)?.as_deref() == Some("none"))
     }
 
-    /// On one of two nodes that are in service.
+    /// Returns true if the probe passes on at least one of two nodes that are in service.
     pub(crate) async fn works_on_other_nodes(&self) -> bool {
         let nodes = self.kube.nodes().await.unwrap_or_default();
         let serving = nodes
@@ -157,7 +166,8 @@ impl PodProbe<'_> {
     }
 
     async fn probe(&self, target: ProbeTarget<'_>, limit: Duration) -> Result<String, StepFailure> {
-        let (host, name) = (target.host, node::name(target.node));
+        let host = target.host;
+        let name = node::name(target.node);
         let remote = self.site.host(host).await?;
         let mark = Timestamp::now().as_nanosecond().to_string();
         let image = match self.site.variable(host, KOPSRUN_PROBE_IMAGE)? {
@@ -166,19 +176,21 @@ impl PodProbe<'_> {
         };
         let pod =
             manifest(target, &image, &mark).map_err(|error| StepFailure::new(error.to_string()))?;
-        // A run that was killed may have left one.
+
+        // Delete a test pod that a killed run may have left behind.
         self.kube.forget(&pod).await?;
         self.kube.create_pod(&pod).await?;
-        let look = || async {
-            let shown = async {
+
+        let attempt = || async {
+            let result = async {
                 if target.taints.is_some() {
                     self.check_scheduled(name, &mark).await?;
                 }
                 self.probe_from_pod(&remote, name, &mark).await
             };
-            Ok(shown.await.map_err(|why| why.message))
+            Ok(result.await.map_err(|why| why.message))
         };
-        let late = |why: String| {
+        let on_timeout = |why: String| {
             let hint = if why.starts_with(UNSCHEDULED) {
                 "list the taints that it should have in `node_taints` in the inventory; check the kubelet's `registerWithTaints`"
             } else {
@@ -186,35 +198,41 @@ impl PodProbe<'_> {
             };
             StepFailure::new(format!("{host} is Ready, but {why}")).hint(hint)
         };
-        let shown = self
+        let result = self
             .wait
             .until(
                 &format!("the test pod on {host}"),
                 (PAUSE, limit),
-                look,
-                late,
+                attempt,
+                on_timeout,
             )
             .await;
+
         self.kube.forget(&pod).await?;
-        let Err(mut why) = shown else { return shown };
-        // A new node that fails is removed again, and its pods with it. One of them may have failed since the node was found fit.
+        let Err(mut why) = result else { return result };
+
+        // One of the node's pods may have failed since the node was found healthy. Name it now,
+        // because a new node that fails is removed again, together with its pods.
         let any_version = readiness::ReadinessConditions::default();
         let unmet = readiness::unmet_condition(self.kube, name, &any_version).await;
         why.hints.extend(unmet.unwrap_or_default());
         Err(why)
     }
 
-    /// The taints are named now: a node that fails is removed again.
+    /// Checks that the scheduler has placed the test pod on the node. The error lists the node's
+    /// taints, because a new node that fails is removed and can't be inspected later.
     async fn check_scheduled(&self, name: &str, mark: &str) -> Result<(), StepFailure> {
         let pods = self.kube.system_pods(&format!("{LABEL}={mark}")).await?;
         if pods.iter().any(|pod| node_of(pod) == Some(name)) {
             return Ok(());
         }
+
         // A scheduler that refuses a pod sets the condition `PodScheduled`.
         let mut statuses = pods.iter().filter_map(|pod| pod.status.as_ref());
         if statuses.all(|status| status.conditions.as_ref().is_none_or(Vec::is_empty)) {
             return Err(StepFailure::new(NO_SCHEDULER));
         }
+
         let node = self.kube.node(name).await?;
         let taints = node.iter().flat_map(taints);
         let taints = taints.filter(|taint| taint.key != CORDON);
@@ -226,7 +244,8 @@ impl PodProbe<'_> {
         }))
     }
 
-    /// DNS pods are the ones that network policies let everybody reach.
+    /// Tests DNS and the connection to another node from the test pod's network. A DNS pod is the
+    /// peer, because network policies allow every pod to reach it.
     async fn probe_from_pod(
         &self,
         remote: &RemoteHost,
@@ -247,11 +266,13 @@ impl PodProbe<'_> {
                 "no cluster DNS pod is Ready: {first}"
             )));
         }
+
         dns.retain(pod_is_ready);
         let other = dns
             .iter()
             .filter(|pod| node_of(pod) != Some(node))
             .find_map(|pod| pod.status.as_ref()?.pod_ip.as_deref());
+
         let marked = ProcessSelector::Variable(format!("KOPSRUN_PROBE={mark}"));
         let Some(process) = remote.select_processes(marked, None).await?.pop() else {
             return Err(StepFailure::new("a test pod doesn't start"));
@@ -267,25 +288,31 @@ impl PodProbe<'_> {
         if !failed.is_empty() {
             return Err(StepFailure::new(format!("a test pod {failed}")));
         }
-        let shown = match (dns.is_empty(), other) {
+
+        let details = match (dns.is_empty(), other) {
             (true, _) => "; the network was not tested, because no DNS pod is Ready",
             (false, None) => " and resolved a name",
             (false, Some(_)) => ", resolved a name and reached another node",
         };
-        Ok(format!("a test pod ran{shown}"))
+        Ok(format!("a test pod ran{details}"))
     }
 }
 
-/// It passes the Pod Security level `restricted`. The node owns it, so one that is left behind holds up no drain.
+/// Builds the test pod, which passes the Pod Security level `restricted`. The node owns the pod, so
+/// that one that is left behind blocks no drain.
 fn manifest(target: ProbeTarget<'_>, image: &str, mark: &str) -> serde_json::Result<Pod> {
-    let (node, name) = (target.node, node::name(target.node));
+    let node = target.node;
+    let name = node::name(node);
     let tolerations = match target.taints {
-        Some(taints) => (taints.iter().map(|taint| taint.key.as_str()))
+        Some(taints) => taints
+            .iter()
+            .map(|taint| taint.key.as_str())
             .chain([CORDON])
             .map(|key| json!({ "key": key, "operator": "Exists" }))
             .collect(),
         None => vec![json!({ "operator": "Exists" })],
     };
+
     serde_json::from_value(json!({
         "metadata": {
             "name": format!("kopsrun-probe-{name}"),
@@ -329,7 +356,9 @@ mod tests {
             };
             json!(manifest(target, "pause", "7").expect("a pod").spec)
         };
-        let (bound, placed) = (spec(None), spec(Some(&[])));
+
+        let bound = spec(None);
+        let placed = spec(Some(&[]));
         assert!(bound["nodeName"] == "a" && bound["affinity"].is_null());
         assert!(placed["nodeName"].is_null());
         assert!(placed["affinity"].to_string().contains(r#"["a"]"#));

@@ -1,4 +1,4 @@
-//! What installs the software of a node: the variable `provisioner` of its host.
+//! The tool that installs a node's software, as the host variable `provisioner` names it.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -7,18 +7,19 @@ use crate::steps::kubespray::KubesprayCheckout;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum NodeProvisioner {
-    /// Programs and settings that kopsrun brings itself.
+    /// kopsrun installs the binaries and the settings itself.
     Binaries,
-    /// Packages or programs, and what kubeadm does with them.
+    /// kubeadm sets up the node, from packages or binaries.
     Kubeadm,
-    /// The operator's checkout of kubespray, as it is.
+    /// The operator's checkout of kubespray, used unchanged.
     Kubespray(KubesprayCheckout),
-    /// A playbook of the operator's with the same parts as ours.
+    /// The path of the operator's own playbook, which has the same parts as kopsrun's.
     Own(String),
 }
 
 impl NodeProvisioner {
-    /// The one that the inventory names for this host, if any. `choices` tells a person what may stand there.
+    /// Returns the provisioner that the inventory names for this host, or `None` if it names none.
+    /// `choices` is the hint that lists the valid values.
     pub(crate) fn for_host(
         site: &ClusterSite,
         host: &str,

@@ -1,4 +1,5 @@
-//! The two ConfigMaps with CAs that Kubernetes doesn't keep true by itself: after a rotation, and after a restore of older data.
+//! Updates the two ConfigMaps with CAs that Kubernetes doesn't keep current by itself. This is
+//! needed after a CA rotation, and after a restore of older data.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, StepFailure};
@@ -7,15 +8,19 @@ use crate::facts::node;
 use kopsrun_cluster::kube::{KubeClient, WriteResult};
 use std::time::Duration;
 
-/// New nodes read the first. The controller manager, the scheduler and aggregated API servers accept clients by the second: API servers
-/// add their CAs to it, and never remove one (<https://github.com/kubernetes/kubernetes/issues/82429>).
+/// The namespace and the name of the ConfigMap from which new nodes read the CA.
 const CLUSTER_INFO: (&str, &str) = ("kube-public", "cluster-info");
+/// The namespace and the name of the ConfigMap by which the controller manager, the scheduler and
+/// aggregated API servers accept clients. API servers add their CAs to it, and never remove one
+/// (<https://github.com/kubernetes/kubernetes/issues/82429>).
 const CLIENT_AUTHORITIES: (&str, &str) = ("kube-system", "extension-apiserver-authentication");
 
-/// False: somebody else has written it meanwhile.
+/// Applies `edit` to each CA bundle in the ConfigMap, if that exists. Returns false if somebody
+/// else has written the ConfigMap meanwhile.
 async fn edit_bundles(
     kube: &KubeClient,
-    (namespace, name): (&str, &str),
+    namespace: &str,
+    name: &str,
     edit: impl Fn(&mut Vec<PemBlock>),
 ) -> Result<bool, StepFailure> {
     let Some(before) = kube.config_map(namespace, name).await? else {
@@ -33,7 +38,8 @@ async fn edit_bundles(
     Ok(map == before || matches!(kube.replace_config_map(&map).await?, WriteResult::Done(_)))
 }
 
-/// `cluster-info` gets the CAs of `admin.conf`, and the other loses those that are retired.
+/// Writes the CAs of `admin.conf` into `cluster-info`, and removes the retired CAs from
+/// `extension-apiserver-authentication`.
 pub(crate) async fn publish_authorities(
     cx: &RunContext,
     is_retired: impl Fn(&PemBlock) -> bool,
@@ -43,37 +49,42 @@ pub(crate) async fn publish_authorities(
         kubeconfig: None,
         ..cx.site.clone()
     };
+
     let write = async || {
         let kube = node::open(&site).await?;
-        let live = Vec::from_iter(
-            kube.authorities()
-                .iter()
-                .map(|der| PemBlock::new("CERTIFICATE", der.clone())),
-        );
+        let live: Vec<_> = kube
+            .authorities()
+            .iter()
+            .map(|der| PemBlock::new("CERTIFICATE", der.clone()))
+            .collect();
         let is_ours =
-            |one: &PemBlock| is_retired(one) || live.iter().any(|ca| ca.has_same_key(one));
+            |block: &PemBlock| is_retired(block) || live.iter().any(|ca| ca.has_same_key(block));
         let follow = |bundle: &mut Vec<PemBlock>| {
             if bundle.iter().any(is_ours) {
                 bundle.clone_from(&live);
             }
         };
-        let has_info = edit_bundles(&kube, CLUSTER_INFO, follow).await?;
-        let has_clients = edit_bundles(&kube, CLIENT_AUTHORITIES, |bundle| {
-            bundle.retain(|one| !is_retired(one));
+
+        let (namespace, name) = CLUSTER_INFO;
+        let has_info = edit_bundles(&kube, namespace, name, follow).await?;
+        let (namespace, name) = CLIENT_AUTHORITIES;
+        let has_clients = edit_bundles(&kube, namespace, name, |bundle| {
+            bundle.retain(|block| !is_retired(block));
         })
         .await?;
         (has_info && has_clients)
             .then_some(())
             .ok_or_else(|| StepFailure::new("somebody else changes them too"))
     };
-    let look = async || Ok(write().await.map_err(|why| why.message));
-    let late = |why| {
+
+    let attempt = async || Ok(write().await.map_err(|why| why.message));
+    let on_timeout = |why| {
         StepFailure::new(format!(
             "the ConfigMaps with the CAs can't be written: {why}"
         ))
     };
     let times = (Duration::from_secs(1), Duration::from_secs(60));
     cx.wait()
-        .until("the ConfigMaps with the CAs", times, look, late)
+        .until("the ConfigMaps with the CAs", times, attempt, on_timeout)
         .await
 }

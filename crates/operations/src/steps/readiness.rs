@@ -1,5 +1,5 @@
-//! Waits until a node is fit for work. "Ready" alone isn't: it flaps after a start, and the network and storage of the node come
-//! back later than its kubelet.
+//! Waits until a node is healthy. The Ready condition alone isn't enough: it flaps after a start,
+//! and the node's network and storage come back later than its kubelet.
 
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::workloads::describe_unready_pod;
@@ -7,14 +7,15 @@ use kopsrun_cluster::kube::{KubeClient, Pod, controller, is_ready, kubelet_versi
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// So many looks in a row have to find the node fit…
+/// The number of consecutive checks that must find the node healthy.
 const SAMPLES: u32 = 4;
-/// …with this long between them.
+/// The interval between those checks.
 const BETWEEN: Duration = Duration::from_millis(750);
-/// The class of pods without which a node can't do its work: network plugins, kube-proxy, storage drivers.
+/// The priority class of the pods that a node needs to work: network plugins, kube-proxy and
+/// storage drivers.
 const CRITICAL: &str = "system-node-critical";
 
-/// How long a node may take until it is fit: images of the network plugin are fetched.
+/// The time that a node may take to become healthy, including the pull of network plugin images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ReadyTimeout(pub Duration);
@@ -25,18 +26,19 @@ impl Default for ReadyTimeout {
     }
 }
 
-/// What has to be true of a node beyond that it is ready.
+/// The conditions that a node must meet in addition to being Ready.
 #[derive(Debug, Clone, Default)]
 pub struct ReadinessConditions {
-    /// Its kubelet's version, like `v1.34.2`; empty: any.
+    /// The required kubelet version, such as `v1.34.2`. Empty accepts any version.
     pub version: String,
-    /// Storage drivers that it had before.
+    /// The storage drivers that the node had before, and that must be registered again.
     pub drivers: Vec<String>,
-    /// Its kubelet's last sign of life from before it was stopped: without a newer one, nothing is known of the node.
+    /// The kubelet's last heartbeat before it was stopped. The node's status is outdated until
+    /// there is a newer one.
     pub heartbeat: Option<String>,
 }
 
-/// What keeps the node from being fit; none: it is.
+/// Returns the reason why the node isn't healthy, or `None` if it is.
 pub async fn unmet_condition(
     kube: &KubeClient,
     name: &str,
@@ -53,6 +55,7 @@ pub async fn unmet_condition(
     if !is_ready(&node) {
         return Ok(Some(format!("{name} is NotReady")));
     }
+
     let version = kubelet_version(&node).take_for_own_node();
     if !wanted.version.is_empty() && version != wanted.version {
         return Ok(Some(format!(
@@ -61,17 +64,19 @@ pub async fn unmet_condition(
         )));
     }
     if !wanted.drivers.is_empty() {
-        let there = kube.drivers(name).await?;
-        if let Some(driver) = wanted.drivers.iter().find(|d| !there.contains(d)) {
+        let registered = kube.drivers(name).await?;
+        if let Some(driver) = wanted.drivers.iter().find(|d| !registered.contains(d)) {
             return Ok(Some(format!(
                 "the storage driver {driver} is not registered again yet"
             )));
         }
     }
-    // Any tenant can give a DaemonSet that priority class, and would then hold up the work on every node.
+
+    // Check only system pods: any tenant can give a DaemonSet the critical priority class, and
+    // could then block the operation on every node.
     let pods = kube.pods_on(name, "").await?.keep_system_pods();
-    let waits = pods.iter().find(|pod| critical(pod) && !pod_is_ready(pod));
-    Ok(waits.map(describe_unready_pod))
+    let unready = pods.iter().find(|pod| critical(pod) && !pod_is_ready(pod));
+    Ok(unready.map(describe_unready_pod))
 }
 
 fn critical(pod: &Pod) -> bool {
@@ -82,7 +87,7 @@ fn critical(pod: &Pod) -> bool {
     class == Some(CRITICAL) && controller(pod).is_some_and(|(kind, _)| kind == "DaemonSet")
 }
 
-/// Returns when the node was found fit several times in a row.
+/// Waits until the node is healthy in several consecutive checks.
 pub(crate) async fn wait(
     kube: &KubeClient,
     name: &str,
@@ -90,9 +95,10 @@ pub(crate) async fn wait(
     limit: Duration,
     wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
-    let (mut wait, mut in_a_row) = (wait.begin(name), 0);
+    let mut wait = wait.begin(name);
+    let mut in_a_row = 0;
     loop {
-        // An API server may start anew meanwhile: that is no fault of the node.
+        // Retry after errors: an API server may restart meanwhile, which is no fault of the node.
         let unmet = unmet_condition(kube, name, wanted).await;
         match unmet.unwrap_or_else(|error| Some(error.message)) {
             None if in_a_row + 1 == SAMPLES => return Ok(()),

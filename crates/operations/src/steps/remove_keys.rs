@@ -1,6 +1,7 @@
-//! A machine that has left the cluster for good loses the cluster's keys.
+//! The step that deletes the cluster's keys from a machine that has left the cluster for good.
 //!
-//! This is the last step on that machine: until then the operation may need its keys, to sign or to reach etcd.
+//! It is the last step on that machine, because earlier steps may need the keys to sign
+//! certificates or to reach etcd.
 
 use super::leave::STEP_FILE;
 use crate::engine::cluster_site::ClusterSite;
@@ -26,24 +27,25 @@ use std::time::Duration;
 
 pub(crate) const TAG: &str = "remove-keys";
 const CONNECT: Duration = Duration::from_secs(10);
-/// How their names begin in the output of `stat -f`.
+/// Prefixes of the names of network file systems in the output of `stat -f`.
 const NETWORK_FILE_SYSTEMS: [&str; 5] = ["nfs", "cifs", "smb", "ceph", "fuse"];
 
 struct KeyRemoval {
     cx: RunContext,
     host: String,
-    /// The node is gone, and its machine may be hostile. So what is left after one try is a warning, and no failure.
+    /// True after the first attempt. The node is gone and its machine may be hostile, so keys that
+    /// are still there cause a warning, not a failure.
     has_tried: AtomicBool,
-    /// A step is checked several times, and the operator is told once what stays.
+    /// True once the warnings were shown. The step is checked several times, but warns only once.
     has_warned: AtomicBool,
 }
 
-/// The keys on the machine, now.
+/// The keys that are still on the machine.
 #[derive(Default)]
 struct LeftoverKeys {
-    /// For `rm -rf`.
+    /// The paths to pass to `rm -rf`.
     to_delete: Vec<String>,
-    /// A sentence for each reason.
+    /// The reasons why other keys stay, one sentence each.
     staying: Vec<String>,
 }
 
@@ -77,6 +79,7 @@ async fn check(removal: &KeyRemoval) -> Result<StepCheck, StepFailure> {
             removal.host
         ))
     });
+
     if !found.to_delete.is_empty() {
         if !removal.has_tried.load(Ordering::Relaxed) {
             return Ok(StepCheck::Needed);
@@ -116,7 +119,7 @@ async fn run(removal: &KeyRemoval) -> Result<(), StepFailure> {
     Ok(())
 }
 
-/// The files of this host with a key that the cluster needs, and that no other host has.
+/// Lists this host's files with a key that the cluster needs and that no other host has.
 ///
 /// # Errors
 /// The host can't be read.
@@ -129,13 +132,15 @@ pub(crate) async fn list_last_copies(
     let mut cluster = read_staying_hosts(site, &credentials)
         .await
         .unwrap_or_default();
-    // The hosts that answer may not know all CAs, as an etcd host doesn't.
+
+    // The reachable hosts may not know all CAs. For example, an etcd host doesn't.
     cluster.add_signers(&files);
     let mut fates = cluster.judge_files(&files);
     fates.retain(|path, fate| *fate == KeyFate::KeepLastCopy && !path.starts_with(LAST_COPIES));
     Ok(fates.into_keys().collect())
 }
 
+/// Decides which of the host's keys can be deleted, and why the others must stay.
 async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepFailure> {
     let credentials = HostCredentials::read(site, host).await?;
     let is_node = node::is_node(&credentials.remote).await?;
@@ -143,10 +148,11 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
         .machine
         .components
         .iter()
-        .filter(|one| is_node || one.kind != ComponentKind::Kubelet);
+        .filter(|component| is_node || component.kind != ComponentKind::Kubelet);
     let running = components
-        .find(|one| one.is_in_use())
-        .map(|one| one.kind.program());
+        .find(|component| component.is_in_use())
+        .map(|component| component.kind.program());
+
     let files = read_files(&credentials).await?;
     if !has_keys(&files) {
         return Ok(LeftoverKeys::default());
@@ -156,11 +162,13 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
             "{program} is still in use there"
         )));
     }
+
     let Some(cluster) = read_staying_hosts(site, &credentials).await else {
         return Ok(LeftoverKeys::keep_all(
             "no other control-plane or etcd host can be read",
         ));
     };
+
     let mut fates = cluster.judge_files(&files);
     for path in list_on_network(&credentials.remote, &fates).await? {
         fates
@@ -170,7 +178,8 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
     Ok(sort_fates(&fates))
 }
 
-/// The files on a network file system. The copy that another host shows of one is the same file.
+/// Lists the files that are on a network file system. What looks like a copy on another host may
+/// be the very same file.
 async fn list_on_network(
     remote: &RemoteHost,
     fates: &BTreeMap<String, KeyFate>,
@@ -191,7 +200,8 @@ async fn list_on_network(
     Ok(shared.map(|(_, path)| path.to_owned()).collect())
 }
 
-/// Also those that no component reads: of a rotation that is under way, a kubelet's earlier keys, and an editor's hidden copies.
+/// Reads the host's credential files, including those that no component uses: the files of an
+/// unfinished rotation, the kubelet's earlier keys, and hidden copies left by editors.
 async fn read_files(credentials: &HostCredentials) -> Result<CredentialFiles, StepFailure> {
     let find = [
         "find",
@@ -219,12 +229,13 @@ async fn read_files(credentials: &HostCredentials) -> Result<CredentialFiles, St
     Ok(files)
 }
 
-/// A host that can't be read counts as one without keys, so more stays. None: none can be read.
+/// Reads the keys of the other control-plane and etcd hosts. A host that can't be read counts as
+/// having no keys, so that fewer keys are deleted. Returns `None` if no host can be read.
 async fn read_staying_hosts(site: &ClusterSite, leaving: &HostCredentials) -> Option<ClusterKeys> {
     let mut servers = groups::servers(site);
     servers.retain(|host| *host != leaving.remote.name);
     let boot_id = &leaving.machine.kernel().boot_id;
-    let each = servers.iter().map(async |host| {
+    let reads = servers.iter().map(async |host| {
         site.host_within(host, CONNECT).await?.ok()?;
         let other = HostCredentials::read(site, host).await.ok()?;
         // An inventory may list one machine twice.
@@ -235,7 +246,7 @@ async fn read_staying_hosts(site: &ClusterSite, leaving: &HostCredentials) -> Op
     });
 
     let mut cluster = None;
-    for files in join_all(each).await.into_iter().flatten() {
+    for files in join_all(reads).await.into_iter().flatten() {
         cluster
             .get_or_insert_with(ClusterKeys::default)
             .add_host(&files);
@@ -243,6 +254,7 @@ async fn read_staying_hosts(site: &ClusterSite, leaving: &HostCredentials) -> Op
     cluster
 }
 
+/// Splits the files into paths to delete and warnings about those that stay.
 fn sort_fates(fates: &BTreeMap<String, KeyFate>) -> LeftoverKeys {
     let select = |wanted| -> Vec<String> {
         fates
@@ -261,12 +273,14 @@ fn sort_fates(fates: &BTreeMap<String, KeyFate>) -> LeftoverKeys {
     if found.to_delete.iter().any(is_of_rotation) && !last_copies.iter().any(is_of_rotation) {
         found.to_delete.push(rotation::DIRECTORY.to_owned());
     }
+
     if !last_copies.is_empty() {
         found.staying.push(format!(
             "no other host that answers has the keys in {}, so they stay: copy them before you wipe the disk",
             list_some(&last_copies)
         ));
     }
+
     let shared = select(KeyFate::KeepShared);
     if !shared.is_empty() {
         found.staying.push(format!(

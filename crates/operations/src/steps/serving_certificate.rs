@@ -1,4 +1,5 @@
-//! With `serverTLSBootstrap`, logs and exec work on a node only after somebody has approved its certificate.
+//! Approves the kubelet's serving certificate. With `serverTLSBootstrap`, logs and exec work on a
+//! node only after that approval.
 
 use crate::engine::{RunContext, StepFailure};
 use kopsrun_cluster::RemoteHost;
@@ -9,18 +10,22 @@ use std::time::Duration;
 const KUBELET_PORT: u16 = 10250;
 const WAIT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(90));
 
-/// Approves the requests of the node `name` that ask only for what the inventory knows of the host, until its kubelet shows a certificate.
+/// Approves certificate requests of the node `name` until its kubelet serves a certificate at
+/// `address`. A request may ask only for names and addresses that the inventory knows for the host.
 pub(crate) async fn approve(
     cx: &RunContext,
     kube: &KubeClient,
     remote: &RemoteHost,
-    (name, address): (&str, &str),
+    name: &str,
+    address: &str,
 ) -> Result<(), StepFailure> {
     let host = &remote.name;
     let addresses = cx.site.addresses(host);
     let known: Vec<String> = addresses.all().chain([name]).map(str::to_owned).collect();
+
     let look = async || {
-        // A refusal ends nothing: the request may be that of an earlier machine, and this kubelet's may follow.
+        // Keep trying after a refusal: the request may be from an earlier machine, and this
+        // kubelet's request may follow.
         let approved = kube.approve_serving_certificate(name, &known);
         let why = approved.await.err().map(|why| why.to_string());
         let shown = port_certificate::server_certificate(remote, address, KUBELET_PORT).await;

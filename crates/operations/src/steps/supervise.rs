@@ -1,4 +1,4 @@
-//! Starts and stops the control plane of a host, whoever runs it: systemd or the kubelet.
+//! Starts and stops a host's control-plane components, whether systemd or the kubelet runs them.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
@@ -12,15 +12,16 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// How long a part may take to be there again: a kubelet waits up to five minutes before it tries a pod once more.
+/// The maximum time that a component may take to start. A kubelet backs off for up to five minutes
+/// before it restarts a pod.
 pub(crate) const START_LIMIT: Duration = Duration::from_secs(360);
 
 const PAUSE: Duration = Duration::from_secs(1);
-/// A process that has lived so long has read its flags and files.
+/// The time after which a process is assumed to have read its flags and files.
 const STABLE: Duration = Duration::from_secs(3);
 pub(crate) const LOG_HINT: &str = "check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet";
 
-/// Starts what systemd should run. Static pods are the kubelet's.
+/// Starts the stopped components that systemd runs. Static pods are left to the kubelet.
 pub(crate) async fn start_units(remote: &RemoteHost) -> Result<(), StepFailure> {
     for component in list_stopped(&read_machine(remote).await?) {
         if let Some(unit) = component.supervisor.unit() {
@@ -30,29 +31,35 @@ pub(crate) async fn start_units(remote: &RemoteHost) -> Result<(), StepFailure> 
     Ok(())
 }
 
-/// Restarts components that read a file which was changed, and returns at once. `before` has them as they were before the change.
+/// Restarts components that read a changed file, without waiting for them. `before` has their state
+/// from before the change.
 pub(crate) async fn restart(
     cx: &RunContext,
     remote: &RemoteHost,
     before: &[ComponentState],
 ) -> Result<(), StepFailure> {
-    let (pods, services): (Vec<_>, Vec<_>) = before.iter().partition(|one| one.is_pod());
-    let units = Vec::from_iter(services.iter().filter_map(|one| one.supervisor.unit()));
+    let (pods, services): (Vec<_>, Vec<_>) = before.iter().partition(|state| state.is_pod());
+    let units: Vec<_> = services
+        .iter()
+        .filter_map(|state| state.supervisor.unit())
+        .collect();
     if !units.is_empty() {
         let units = vars([("restart_units", json!(units))]);
         cx.step_file("restart.yml")
             .run(&remote.name, "restart", units)
             .await?;
     }
+
     if pods.is_empty() {
         return Ok(());
     }
+
     // A kubelet restarts a pod by itself when its manifest has changed.
     let now = read_machine(remote).await?;
     let is_untouched = |pod: &&ComponentState| {
         now.components
             .iter()
-            .any(|one| (one.kind, &one.files) == (pod.kind, &pod.files))
+            .any(|state| (state.kind, &state.files) == (pod.kind, &pod.files))
     };
     for process in pods
         .into_iter()
@@ -66,8 +73,11 @@ pub(crate) async fn restart(
     Ok(())
 }
 
-/// Ends the static pods whose manifests were moved aside: their kubelet may be down, or may not stop pods (see the role `etcd_service`).
-/// An API server without etcd only exits on SIGKILL, which is safe for all but etcd: they are stateless.
+/// Stops the static pods whose manifests were moved aside, because their kubelet may be down or may
+/// not stop pods (see the role `etcd_service`).
+///
+/// An API server without etcd only exits on SIGKILL. That signal is safe for all components except
+/// etcd, because they are stateless.
 pub(crate) async fn stop_disabled_pods(
     remote: &RemoteHost,
     machine: &MachineModel,
@@ -76,26 +86,32 @@ pub(crate) async fn stop_disabled_pods(
         if !pod.is_pod() || pod.is_enabled {
             continue;
         }
+
         let signal = match pod.kind {
             ComponentKind::Etcd => ProcessSignal::Term,
             _ => ProcessSignal::Kill,
         };
-        let unsupervised = machine.unsupervised.iter().filter(|one| pod.may_own(one));
-        let pids = pod.process.iter().chain(unsupervised).map(|one| one.pid);
-        for pid in Vec::from_iter(pids) {
+        let unsupervised = machine
+            .unsupervised
+            .iter()
+            .filter(|process| pod.may_own(process));
+        let processes = pod.process.iter().chain(unsupervised);
+        let pids: Vec<_> = processes.map(|process| process.pid).collect();
+        for pid in pids {
             remote.signal_process(pid, signal).await?;
         }
     }
     Ok(())
 }
 
-/// Start what should run and doesn't, and wait until it is at work.
+/// Starts the stopped components, and waits until the control plane of the host is serving.
 pub(crate) async fn start_and_wait(
     remote: &RemoteHost,
     limit: Duration,
     wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
     start_units(remote).await?;
+
     let look = async || Ok(why_not_serving(remote).await?.map_or(Ok(()), Err));
     let late = |why| {
         StepFailure::new(format!(
@@ -114,7 +130,7 @@ pub(crate) async fn start_and_wait(
     .await
 }
 
-/// Returns when [`find_unstable`] finds nothing.
+/// Waits until the host's control plane is stable, or fails after `limit`. See [`find_unstable`].
 pub(crate) async fn wait_until_stable(
     site: &ClusterSite,
     host: &str,
@@ -131,8 +147,11 @@ pub(crate) async fn wait_until_stable(
     .hint(LOG_HINT))
 }
 
-/// Waits until every control-plane component of the host runs, and has done so for some seconds: one with a wrong flag runs for a
-/// moment after each start. Returns why that isn't so after `limit`, which is at least twice [`STABLE`].
+/// Waits until every control-plane component of the host has been running for some seconds, because
+/// one with a wrong flag runs for a moment after each start.
+///
+/// Returns `None` once that is true, or the reason why it isn't after `limit`. The limit is raised
+/// to at least twice [`STABLE`].
 ///
 /// # Errors
 /// The run was stopped.
@@ -147,10 +166,11 @@ pub(crate) async fn find_unstable(
     loop {
         let read = async {
             let mut remote = site.host(host).await?;
-            // A report's cache would show the same process at each look.
+            // With a report's cache, every check would see the same process.
             remote.model_cache = None;
             read_machine(&remote).await
         };
+
         let why = read.await.map_or_else(
             |why| Some(why.message),
             |machine| {
@@ -168,7 +188,7 @@ pub(crate) async fn find_unstable(
                 let young = young.fold(None, |first, (kind, _)| first.or(Some(kind)));
                 find_stopped(&machine).or(young.map(|kind| {
                     let starts = first_seen.keys().filter(|(seen, _)| *seen == kind).count();
-                    // The first of two may be the process from before a restart.
+                    // Of two processes, the first may be the one from before a planned restart.
                     if starts > 2 {
                         format!("{} keeps restarting", kind.program())
                     } else {
@@ -177,6 +197,7 @@ pub(crate) async fn find_unstable(
                 }))
             },
         );
+
         match why {
             Some(why) if wait.duration() <= limit.max(STABLE * 2) => {
                 wait.pause(PAUSE, &why).await?;
@@ -186,7 +207,7 @@ pub(crate) async fn find_unstable(
     }
 }
 
-/// Start the control planes of all hosts, and wait until they are at work.
+/// Starts the control-plane components of all hosts, and waits until they are serving.
 pub(crate) async fn start_control_planes(
     remotes: &[RemoteHost],
     wait: WaitControl<'_>,

@@ -1,18 +1,19 @@
-//! Changing a node's taints while others change them too.
+//! Changes a node's taints safely while others change them too.
 
 use crate::engine::{self, StepFailure};
 use kopsrun_cluster::kube::{KubeClient, NodeTaint, taints};
 use std::time::Duration;
 
-/// How long Kubernetes' controller may take to write the taints of a node that was cordoned.
+/// The time that the Kubernetes node controller may take to write the taints of a cordoned node.
 const SETTLED: Duration = Duration::from_secs(1);
-/// Kubelets write their nodes all the time, and every write in between makes ours void.
+/// The number of attempts. Kubelets update their nodes often, and each update can cause a conflict.
 const TRIES: usize = 8;
 
-/// Give the node the taints that `change` makes of those that it has, and return them.
+/// Applies `change` to the node's taints, and returns the new taints.
 ///
-/// Kubernetes has no way to change one taint alone, so all are written if nobody has changed the node since it was read. Its own
-/// controller isn't so careful: right after a cordon it writes them as it remembers them. So what was written is read once more.
+/// Kubernetes can't change a single taint, so all are written, provided that nobody has changed the
+/// node since it was read. The node controller has no such check: right after a cordon it writes
+/// the taints that it has cached. So the taints are read again after each write.
 pub async fn retaint(
     kube: &KubeClient,
     name: &str,

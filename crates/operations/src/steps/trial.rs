@@ -1,15 +1,22 @@
-//! The trial start as a step, before the first change or drain.
+//! The step that runs the trial start, before the first change or drain.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, RunContext, StepFailure};
 use crate::tools::backup::trial_start::{NOT_SHOWN, TrialChange, TrialStart};
 use std::sync::Arc;
 
-/// A step on the first of the hosts that can have it; otherwise a note that says why there is none. `subject`: what is tried.
+struct TrialContext {
+    cx: RunContext,
+    trial: TrialStart,
+}
+
+/// Plans a trial start on the first of `hosts` that can run one. If none can, returns only a note
+/// with the reason. `subject` names what is tried.
 pub(crate) async fn plan_trial(
     cx: &RunContext,
     hosts: &[String],
-    (id, subject): (&str, &str),
+    id: &str,
+    subject: &str,
     change: impl Fn(&str) -> TrialChange,
 ) -> PlanPart {
     let trial = match TrialStart::prepare(&cx.site, hosts, change).await {
@@ -20,16 +27,22 @@ pub(crate) async fn plan_trial(
             )]);
         }
     };
+
     let step = StepDefinition::once(id, run)
         .title(format!("Try {subject} on a copy of the data"))
         .sentence(format!(
             "start API server, controller manager and scheduler on {}, cut off from the network",
             trial.host()
         ));
-    PlanPart::from_steps([step.bind_context(&Arc::new((cx.clone(), trial)))])
+    let context = TrialContext {
+        cx: cx.clone(),
+        trial,
+    };
+    PlanPart::from_steps([step.bind_context(&Arc::new(context))])
 }
 
-async fn run((cx, trial): &(RunContext, TrialStart)) -> Result<String, StepFailure> {
+async fn run(context: &TrialContext) -> Result<String, StepFailure> {
+    let TrialContext { cx, trial } = context;
     match trial.run(&cx.site, cx.wait()).await {
         Ok(result) => Ok(format!("{result}; {NOT_SHOWN}")),
         Err(why) if cx.stop.is_cancelled() => Err(why),

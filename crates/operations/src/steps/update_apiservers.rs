@@ -1,5 +1,6 @@
-//! The members of etcd that API servers know: their flag `--etcd-servers` follows the member list, one API server at a time. All at once
-//! would be an outage (<https://github.com/kubernetes-sigs/kubespray/issues/9696>).
+//! Updates the API servers' flag `--etcd-servers` to the current etcd members, one API server at a
+//! time. Updating all at once would cause an outage
+//! (<https://github.com/kubernetes-sigs/kubespray/issues/9696>).
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
@@ -19,9 +20,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const FLAG: &str = "--etcd-servers=";
-/// In `--etcd-servers-overrides`, where semicolons part the servers of one resource.
+/// The prefix of the servers for events in `--etcd-servers-overrides`. Semicolons separate them.
 const EVENTS: &str = "/events#";
-/// On a host from the change of its list until its API server is ready. A later run must not pass over one that didn't come back.
+/// A marker file that exists from the change of a host's list until its API server is ready, so
+/// that a later run doesn't skip an API server that didn't come back.
 const RESTART_DUE: &str = "/run/kopsrun-etcd-servers";
 const SERVES: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(500);
@@ -30,35 +32,41 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct UpdateApiServers {
     pub(crate) cx: RunContext,
     pub(crate) etcd: Arc<EtcdCluster>,
-    /// Where its members change too.
+    /// The etcd cluster for events, if its members change too.
     pub(crate) events: Option<Arc<EtcdCluster>>,
-    /// A host that is none of the control plane when it is over, and one that has become one.
+    /// The host that is no longer a control-plane node afterwards.
     pub(crate) without: Option<String>,
+    /// The host that has become a control-plane node.
     pub(crate) with: Option<String>,
-    /// Otherwise a list that the operator has chosen on purpose stays as it is.
+    /// True if the members' addresses have changed. If false, a list that the operator has chosen
+    /// on purpose stays as it is.
     pub(crate) has_new_address: bool,
 }
 
-/// Client URLs of the voters. An empty list is left as the API servers have it.
+/// The client URLs of the voters. For an empty set, the API servers keep the list that they have.
 struct EtcdServers {
     main: BTreeSet<String>,
     events: BTreeSet<String>,
 }
 
-/// The text with the members that there are; none: it names them already, or only the member of its own host.
+/// Returns the text with the current members. Returns `None` if the text lists them already, or
+/// lists only the member on its own host.
 fn rewrite_etcd_servers(text: &str, members: &EtcdServers) -> Option<String> {
-    let main = rewrite_list(text, (FLAG, ','), &members.main);
+    let main = rewrite_list(text, FLAG, ',', &members.main);
     rewrite_list(
         main.as_deref().unwrap_or(text),
-        (EVENTS, ';'),
+        EVENTS,
+        ';',
         &members.events,
     )
     .or(main)
 }
 
+/// Replaces the list of URLs after `prefix` by `members`. Returns `None` if there is nothing to do.
 fn rewrite_list(
     text: &str,
-    (prefix, separator): (&str, char),
+    prefix: &str,
+    separator: char,
     members: &BTreeSet<String>,
 ) -> Option<String> {
     let at = text.find(prefix)? + prefix.len();
@@ -69,10 +77,12 @@ fn rewrite_list(
         .split(separator)
         .map(str::to_owned)
         .collect();
+
     let local = |url: &String| urls::is_local(url);
     if members.is_empty() || now == *members || now.iter().all(local) {
         return None;
     }
+
     let list: Vec<&str> = members.iter().map(String::as_str).collect();
     let list = list.join(",").replace(',', &separator.to_string());
     Some([&text[..at], &list, &text[at + length..]].concat())
@@ -89,7 +99,8 @@ fn client_urls_of(members: impl Iterator<Item = EtcdMember>) -> BTreeSet<String>
         .collect()
 }
 
-/// The list is meant to name all members, and doesn't. One with a load balancer or other names, or with only the host's own member, isn't.
+/// Returns true if `list` is meant to name all members, but differs from them. A list with a load
+/// balancer, with other names, or with only the host's own member is not meant to.
 fn misses_members(
     list: &BTreeSet<String>,
     members: &BTreeSet<String>,
@@ -110,21 +121,22 @@ fn is_outdated(
     misses_members(&control_plane::etcd_servers_of(machine), members, &own)
 }
 
-/// Those of `hosts` whose API server runs with other etcd members than these. One that can't be read is left out.
+/// Returns the hosts whose API server runs with other etcd members than those in `view`. A host
+/// that can't be read is left out.
 pub(crate) async fn find_outdated_hosts(
     site: &ClusterSite,
     view: &ClusterView,
     hosts: &[String],
 ) -> Vec<String> {
     let members = client_urls_of(view.members.iter().map(|seen| seen.member.clone()));
-    let each = hosts.iter().map(async |host| {
+    let checks = hosts.iter().map(async |host| {
         let machine = read_machine(&site.host(host).await.ok()?).await.ok()?;
         is_outdated(site, host, &machine, &members).then(|| host.clone())
     });
-    join_all(each).await.into_iter().flatten().collect()
+    join_all(checks).await.into_iter().flatten().collect()
 }
 
-/// A file of an API server as it should be.
+/// A configuration file of an API server, with the text that it should have.
 struct ApiServerEdit {
     remote: RemoteHost,
     path: String,
@@ -133,16 +145,16 @@ struct ApiServerEdit {
     server: ComponentState,
 }
 
-/// The arguments with which API servers run now, a line each.
+/// Returns the arguments of the running API servers, one line for each.
 fn list_arguments(machine: &MachineModel) -> String {
     let servers = machine.instances(ComponentKind::ApiServer);
-    let running = servers.filter_map(|one| one.process.as_ref());
+    let running = servers.filter_map(|server| server.process.as_ref());
     running
         .map(|process| process.argv.join(" ") + "\n")
         .collect()
 }
 
-/// An API server runs that was started when the members were others.
+/// Returns true if a running API server was started with an outdated member list.
 fn is_behind(running: &str, members: &EtcdServers) -> bool {
     running
         .lines()
@@ -176,7 +188,8 @@ impl UpdateApiServers {
         })
     }
 
-    /// The file of this host that names others, or with which its API server has yet to start.
+    /// Returns the edit for this host if its file lists other members, or if its API server has not
+    /// yet restarted with that file. Returns `None` otherwise.
     async fn outdated_file(
         &self,
         host: &str,
@@ -186,10 +199,11 @@ impl UpdateApiServers {
         let machine = read_machine(&remote).await?;
         let Some(server) = machine
             .component(ComponentKind::ApiServer)
-            .filter(|one| one.is_in_use())
+            .filter(|server| server.is_in_use())
         else {
             return Ok(None);
         };
+
         let is_due = remote.stat(RESTART_DUE).await?.is_some();
         let may_rewrite =
             self.has_new_address || is_outdated(&self.cx.site, host, &machine, &members.main);
@@ -197,11 +211,17 @@ impl UpdateApiServers {
         let Some((path, text)) = server.files.iter().rfind(|(_, text)| text.contains(FLAG)) else {
             return Ok(None);
         };
+
         let is_old = is_due || may_rewrite && is_behind(&list_arguments(&machine), members);
-        let rewritten = rewrite_etcd_servers(text, members).filter(|_| may_rewrite);
+        let rewritten = if may_rewrite {
+            rewrite_etcd_servers(text, members)
+        } else {
+            None
+        };
         let Some(text) = rewritten.or(is_old.then(|| text.clone())) else {
             return Ok(None);
         };
+
         let content = host_files::files(&remote, &[path]).await?.remove(path);
         Ok(content.map(|content| ApiServerEdit {
             remote,
@@ -239,6 +259,7 @@ impl UpdateApiServers {
             else {
                 continue;
             };
+
             let reconfigure = Reconfigure {
                 restarts: vec![ComponentKind::ApiServer],
                 gate: GateRule::Repair,
@@ -255,6 +276,7 @@ impl UpdateApiServers {
                     .await?;
                 Ok(vec![server])
             };
+
             reconfigure.run(change).await?;
             self.verify_server(&remote, &members).await?;
             remote.remove(RESTART_DUE).await?;
@@ -262,7 +284,7 @@ impl UpdateApiServers {
         Ok(())
     }
 
-    /// It has the new list and is ready, also if it wasn't before.
+    /// Waits until the API server runs with the new list and is ready, even if it wasn't before.
     async fn verify_server(
         &self,
         remote: &RemoteHost,
@@ -275,6 +297,7 @@ impl UpdateApiServers {
             }
             Ok(api::readiness(&self.cx.site, &remote.name).await)
         };
+
         let late = |why| {
             StepFailure::new(format!(
                 "the API server on {} isn't back after {} s: {why}",
@@ -301,8 +324,11 @@ mod tests {
 
     #[test]
     fn a_list_that_was_chosen_on_purpose_misses_no_member() {
-        let urls = |hosts: &str| {
-            BTreeSet::from_iter(hosts.split(' ').map(|host| format!("https://{host}:2379")))
+        let urls = |hosts: &str| -> BTreeSet<String> {
+            hosts
+                .split(' ')
+                .map(|host| format!("https://{host}:2379"))
+                .collect()
         };
         let misses = |list| misses_members(&urls(list), &urls("a b c"), &["a".to_owned()].into());
         assert_eq!(["a b", "b", "a b c d"].map(misses), [true; 3]);
@@ -323,15 +349,18 @@ mod tests {
             main: list(all, 2379),
             events: list(all, 2383),
         };
+
         let unit =
             "ExecStart=/x --etcd-servers=https://10.0.0.1:2379,https://10.0.0.2:2379 --v=2\n";
         let now = rewrite_etcd_servers(unit, &urls(&[1, 3])).expect("a change");
         assert_eq!(now, unit.replace("10.0.0.2", "10.0.0.3"));
         assert_eq!(rewrite_etcd_servers(unit, &urls(&[1, 2])), None);
+
         let overrides = "--etcd-servers-overrides=/events#https://10.0.0.1:2383;https://10.0.0.2:2383,/leases#https://10.0.0.7:2379";
         let both = format!("{unit}{overrides}");
         let now = rewrite_etcd_servers(&both, &urls(&[1, 3])).expect("a change");
         assert_eq!(now, both.replace("10.0.0.2", "10.0.0.3"));
+
         let manifest = "    - --etcd-servers=https://127.0.0.1:2379\n";
         assert_eq!(
             rewrite_etcd_servers(manifest, &urls(&[1, 2])),

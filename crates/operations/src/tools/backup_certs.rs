@@ -1,4 +1,4 @@
-//! `backup certs` and `restore certs`: which hosts, what is compared, what is asked.
+//! `backup certs` and `restore certs`: archives the certificates of hosts, and restores them.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
@@ -35,7 +35,7 @@ impl From<BackupError> for StepFailure {
     }
 }
 
-/// Archive the certificates of `hosts`; hosts that fail are named in the set, which then is partial.
+/// Archives the certificates of `hosts`. If a host fails, the backup set names it and is partial.
 pub async fn take(
     site: &ClusterSite,
     hosts: &[String],
@@ -44,14 +44,15 @@ pub async fn take(
     sink: &dyn EventSink,
 ) -> Result<BackupSet, StepFailure> {
     let connected = join_all(hosts.iter().map(|host| site.host(host))).await;
-    // Paths that the operator has chosen stand alone.
-    let remotes = Vec::from_iter(
-        connected
-            .iter()
-            .flatten()
-            .filter(|_| paths == kopsrun_backup::PATHS),
-    );
+
+    // etcd's files are added only to the default paths, not to paths that the operator has chosen.
+    let remotes: Vec<_> = if paths == kopsrun_backup::PATHS {
+        connected.iter().flatten().collect()
+    } else {
+        Vec::new()
+    };
     let etcd = etcd_files::list_for_backup(site, &remotes, false).await;
+
     let nodes = hosts
         .iter()
         .cloned()
@@ -74,37 +75,37 @@ pub async fn take(
     .await?)
 }
 
-/// What `restore certs` is asked to do.
+/// Options of `restore certs`.
 #[derive(Debug, Clone, Default)]
 pub struct RestoreCertsOptions {
     pub node: String,
-    /// Name of a set; none: the newest that has the node.
+    /// The name of a backup set. `None` selects the newest set that has the node.
     pub set: Option<String>,
     pub options: RestoreOptions,
     /// Don't ask before the first change.
     pub yes: bool,
 }
 
-/// What came of it.
+/// The result of `restore certs`.
 #[derive(Debug, Clone)]
 pub struct RestoredCerts {
     pub set: String,
     /// Paths that changed, or would change under `check`.
     pub changed: Vec<String>,
-    /// The person said no.
+    /// True if the operator declined the confirmation.
     pub declined: bool,
 }
 
-/// Why nothing, or not everything, was put back.
+/// The reason why nothing, or not everything, was restored.
 #[derive(Debug, Clone)]
 pub enum RestoreFailure {
-    /// Nothing was changed: it would do harm, or there is nothing to restore from.
+    /// Nothing was changed: the restore would do harm, or there is nothing to restore from.
     Refused(StepFailure),
     /// Nothing was changed: the node can't be reached.
     Unreachable(StepFailure),
     /// Nothing was changed: another run works on the cluster.
     Locked(StepFailure),
-    /// It failed while files were written.
+    /// The restore failed while files were being written.
     Failed(StepFailure),
 }
 
@@ -119,7 +120,8 @@ impl RestoreFailure {
     }
 }
 
-/// Put the certificates of a node back: compared first, shown, asked, written.
+/// Restores the certificates of a node. Compares them first, shows the changes and asks for
+/// confirmation before it writes.
 pub async fn restore(
     site: &ClusterSite,
     what: &RestoreCertsOptions,
@@ -135,18 +137,21 @@ pub async fn restore(
                 .map_err(|error| RestoreFailure::Locked(lock_failure(&error)))?,
         )
     };
+
     let refused = |failure: StepFailure| RestoreFailure::Refused(failure);
     let set = cluster_identity::newest(site, &what.node, what.set.as_deref())
         .await
         .map_err(refused)?;
     let name = set.manifest.set.clone();
-    // What is damaged is reported before anything is connected.
+    // Read the archive now, so that damage is reported before the node is contacted.
     let (_, archive) = set
         .read_verified_archive(&what.node, &site.backup_keys)
         .map_err(|error| refused(error.into()))?;
+
     let mut options = what.options.clone();
     options.keys = site.backup_keys.clone();
-    // A complete set holds settings too; they come back with the whole cluster, not with its certificates.
+    // A complete set also holds settings. They are restored with the whole cluster, not with its
+    // certificates.
     if options.only.is_empty() && set.manifest.cluster.is_some() {
         options.only = kopsrun_backup::PATHS
             .iter()
@@ -161,6 +166,7 @@ pub async fn restore(
             .collect();
     }
     warn_of_left_out_files(&set, &what.node, &options.only, sink);
+
     let live = if what.options.force_ca {
         BTreeMap::new()
     } else {
@@ -172,6 +178,7 @@ pub async fn restore(
         LinkFailure::Config(failure) => RestoreFailure::Refused(failure),
         LinkFailure::Link(error) => RestoreFailure::Unreachable(error.into()),
     })?;
+
     let look = RestoreOptions {
         check: true,
         ..options.clone()
@@ -188,6 +195,7 @@ pub async fn restore(
     if what.options.check || changed.is_empty() {
         return Ok(restored(false));
     }
+
     if !what.yes {
         let question = format!(
             "Write {} from {name} to {}?",
@@ -198,13 +206,15 @@ pub async fn restore(
             return Ok(restored(true));
         }
     }
+
     kopsrun_backup::restore(&set, &remote, &live, &options, sink)
         .await
         .map_err(|halfway| partial_restore_failure(halfway, changed.len()))?;
     Ok(restored(false))
 }
 
-/// An API server doesn't start from its manifest or unit without the files that it names.
+/// Warns if `only` selects the API server's manifest or unit, but not all files that it names. The
+/// API server doesn't start without them.
 fn warn_of_left_out_files(set: &BackupSet, node: &str, only: &[String], sink: &dyn EventSink) {
     let named = set
         .manifest
@@ -221,7 +231,7 @@ fn warn_of_left_out_files(set: &BackupSet, node: &str, only: &[String], sink: &d
             Some(node),
             format!(
                 "the API server also needs files that --only does not select: {}",
-                Vec::from_iter(paths).join(", ")
+                paths.into_iter().collect::<Vec<_>>().join(", ")
             ),
         );
     }
@@ -235,7 +245,7 @@ fn lock_failure(error: &LockError) -> StepFailure {
     }
 }
 
-/// A restore that failed while it wrote `all` files.
+/// Describes a restore that failed before it had written `all` files.
 fn partial_restore_failure(halfway: PartialRestore, all: usize) -> RestoreFailure {
     let mut failure: StepFailure = halfway.error.into();
     failure.message = format!(
@@ -248,7 +258,8 @@ fn partial_restore_failure(halfway: PartialRestore, all: usize) -> RestoreFailur
     ))
 }
 
-/// Public keys of the authorities in the archive, as other nodes have them now.
+/// Reads from other nodes the CA certificates that the archive of `node` also has. Returns the
+/// SHA-256 hashes of their public keys, by path.
 async fn live_authorities(
     site: &ClusterSite,
     set: &BackupSet,
@@ -258,6 +269,7 @@ async fn live_authorities(
         StepFailure::new(format!("{node} is not in the backup {}", set.manifest.set))
     })?;
     let wanted: Vec<&str> = archive.authorities().into_keys().collect();
+
     let mut live = BTreeMap::new();
     let others = set
         .manifest
@@ -281,6 +293,7 @@ async fn live_authorities(
             }
         }
     }
+
     if !wanted.is_empty() && live.is_empty() {
         return Err(StepFailure::new(format!(
             "the CA in the backup of {node} can't be compared with the cluster's CA: no other node could be read"

@@ -1,4 +1,4 @@
-//! The Kubernetes dashboard where it is installed: a way there, and a token for an hour.
+//! Access to an installed Kubernetes dashboard: a tunnel, and a token that is valid for an hour.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -6,19 +6,20 @@ use crate::facts::node;
 use kopsrun_cluster::failover_dialer::FailoverDialer;
 use kopsrun_cluster::kube::{KubeClient, Service, TemporaryAccount};
 
-/// An open way to the dashboard.
+/// An open tunnel to the dashboard, and the account with which to log in.
 pub struct DashboardTunnel {
     pub dialer: FailoverDialer,
     pub temporary_account: TemporaryAccount,
     kube: KubeClient,
 }
 
-/// What the dashboard's services are called; since its version 7 a proxy stands before several of them.
+/// The names of the dashboard's Service. Since version 7, a proxy is in front of several Services.
 const NAMES: [&str; 2] = ["kubernetes-dashboard-kong-proxy", "kubernetes-dashboard"];
-/// Where its manifest, its chart and kubespray put it. A tenant's service of that name would get the browser and the token.
+/// The namespaces that the dashboard's manifest, its chart and kubespray use. No other is searched:
+/// a tenant's Service of the same name would receive the browser's requests and the token.
 const NAMESPACES: [&str; 2] = ["kubernetes-dashboard", "kube-system"];
 
-/// Find the dashboard and let somebody in who may do what `role`, a ClusterRole, allows.
+/// Finds the dashboard, and creates a temporary account that has the ClusterRole `role`.
 pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, StepFailure> {
     let kube = node::open(site).await?;
     let services = kube.services().await?.keep_namespaces(&NAMESPACES);
@@ -29,11 +30,13 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ste
             NAMESPACES.join(", ")
         ))
     })?;
+
     let served = kube.endpoints(&namespace, &name).await?;
     let (address, port) = served.first().ok_or_else(|| {
         StepFailure::new(format!("the service {namespace}/{name} has no ready pods"))
             .hint(format!("check its pods: kubectl -n {namespace} get pods"))
     })?;
+
     let dialer = FailoverDialer::new(node::accesses(site).await?.0, address, *port);
     let tried = dialer.dial().await;
     tried.map_err(|why| {
@@ -41,6 +44,7 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ste
             "the dashboard at {address}:{port} is unreachable: {why}"
         ))
     })?;
+
     let temporary_account = kube.create_temporary_account(role).await?;
     Ok(DashboardTunnel {
         dialer,
@@ -49,7 +53,7 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ste
     })
 }
 
-/// Namespace and name.
+/// Returns the namespace and name of the dashboard's Service, or `None` if there is none.
 fn find(services: &[Service]) -> Option<(String, String)> {
     NAMES.iter().find_map(|wanted| {
         let named = |service: &&Service| service.metadata.name.as_deref() == Some(*wanted);
@@ -59,7 +63,7 @@ fn find(services: &[Service]) -> Option<(String, String)> {
 }
 
 impl DashboardTunnel {
-    /// The token opens nothing any more.
+    /// Deletes the temporary account, which invalidates its token.
     pub async fn close(self) -> Result<(), StepFailure> {
         Ok(self
             .kube

@@ -1,4 +1,4 @@
-//! What works without a plan: backups, bundles, tunnels.
+//! Commands that work without a plan: backups, bundles and tunnels.
 
 pub mod backup;
 pub mod backup_certs;

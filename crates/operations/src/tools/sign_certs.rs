@@ -1,4 +1,4 @@
-//! Certificates are signed where the key of their authority lies, by the openssl there: the key stays.
+//! Signs certificates with openssl on the host that has the CA's key, so the key never leaves it.
 
 use crate::engine::StepFailure;
 use base64::Engine as _;
@@ -7,7 +7,8 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::{IssuedCertificate, UnsignedCertificate};
 use kopsrun_cluster::quote;
 
-/// The signature of the SHA-256 of `bytes`, by the private key at `key` on `remote`. Empty: that key can't sign.
+/// Signs the SHA-256 hash of `bytes` with the private key at the path `key` on `remote`. Returns an
+/// empty signature if that key can't sign.
 pub(crate) async fn sign_bytes(
     remote: &RemoteHost,
     key: &str,
@@ -30,17 +31,15 @@ pub(crate) async fn sign_bytes(
     Ok(STANDARD.decode(answer.trim()).unwrap_or_default())
 }
 
-/// The certificate, signed on `remote` with the key of `authority` that lies there at `key`.
+/// Signs `renewal` on `remote`. `key` is the path of the CA's private key on that host.
 pub(crate) async fn sign(
     remote: &RemoteHost,
     key: &str,
     renewal: &UnsignedCertificate,
     authority: &IssuedCertificate,
 ) -> Result<IssuedCertificate, StepFailure> {
-    let (host, signature) = (
-        &remote.name,
-        sign_bytes(remote, key, &renewal.to_sign).await?,
-    );
+    let host = &remote.name;
+    let signature = sign_bytes(remote, key, &renewal.to_sign).await?;
     renewal.finish(&signature, authority).ok_or_else(|| {
         StepFailure::new(format!(
             "{key} on {host} can't sign for the CA '{}': the key is encrypted or belongs to another CA",

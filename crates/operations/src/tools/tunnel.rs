@@ -1,4 +1,4 @@
-//! Ports of this machine that lead into the cluster, through any host of it that lives.
+//! Forwards ports of the controller into the cluster, through any reachable host.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -14,12 +14,12 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-/// Where a tunnel leads.
+/// The destination of a tunnel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TunnelTarget {
     Api,
     Etcd,
-    /// An address as the control plane's hosts see it.
+    /// A host and port, as seen from the control-plane hosts.
     Address(String, u16),
 }
 
@@ -42,7 +42,7 @@ impl std::str::FromStr for TunnelTarget {
     }
 }
 
-/// The way there, tried once.
+/// Returns a dialer for the target, after one successful test connection.
 pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDialer, StepFailure> {
     let dialer = match end {
         TunnelTarget::Api => FailoverDialer::to_api_servers(control_plane_hosts(site).await?, PORT),
@@ -59,12 +59,13 @@ pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDial
             FailoverDialer::new(accesses.collect(), "127.0.0.1", 2379)
         }
         TunnelTarget::Address(host, port) => {
-            // A host of the inventory is meant by its address.
+            // If `host` names a host of the inventory, connect to that host's address.
             let addresses = site.addresses(host);
             let address = addresses.private().unwrap_or(addresses.for_ssh());
             FailoverDialer::new(control_plane_hosts(site).await?, address, *port)
         }
     };
+
     let tried = dialer.dial().await;
     tried.map_err(|why| StepFailure::new(format!("the tunnel target is unreachable: {why}")))?;
     Ok(dialer)
@@ -79,20 +80,21 @@ async fn control_plane_hosts(site: &ClusterSite) -> Result<Vec<Arc<dyn HostAcces
     }
 }
 
-/// The address of an API server that lives, as this machine reaches its host.
+/// Returns the URL of a running API server, with the address at which the controller reaches it.
 pub async fn server(site: &ClusterSite) -> Result<String, StepFailure> {
     let dialer = open(site, &TunnelTarget::Api).await?;
     let address = url_host(site.addresses(&dialer.host()).for_controller());
     Ok(format!("https://{address}:{}", dialer.port().await))
 }
 
-/// The administrator's kubeconfig, made out to this address of the API server.
+/// Returns the administrator's kubeconfig, with `server` as the address of the API server.
 pub async fn kubeconfig(site: &ClusterSite, server: &str) -> Result<Secret<String>, StepFailure> {
     let accesses = control_plane_hosts(site).await?;
     Ok(kube::first_admin(&accesses).await?.kubeconfig(server))
 }
 
-/// Carry connections until `stop`. Each finds its own way, so a host that dies costs the connections through it.
+/// Forwards connections until `stop` is cancelled. Each connection is dialed separately, so a host
+/// that fails breaks only the connections that pass through it.
 pub async fn forward_connections(
     listener: TcpListener,
     dialer: FailoverDialer,
@@ -103,14 +105,15 @@ pub async fn forward_connections(
             accepted = listener.accept() => accepted,
             () = stop.cancelled() => return,
         };
-        let Ok((mut here, _)) = accepted else {
+        let Ok((mut client, _)) = accepted else {
             continue;
         };
         let dialer = dialer.clone();
         tokio::spawn(async move {
-            // Who connected sees its connection end; there is nobody else to tell.
-            if let Ok(mut there) = dialer.dial().await {
-                drop(tokio::io::copy_bidirectional(&mut here, &mut there).await);
+            // Errors are not reported: the client sees its connection close, and nobody else is
+            // affected.
+            if let Ok(mut target) = dialer.dial().await {
+                drop(tokio::io::copy_bidirectional(&mut client, &mut target).await);
             }
         });
     }

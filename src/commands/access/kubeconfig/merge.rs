@@ -1,13 +1,14 @@
-//! One more cluster in a kubeconfig that the user already has.
+//! Adds a cluster to a kubeconfig that the user already has.
 
 use serde_json::{Value, json};
 
 const LISTS: [&str; 3] = ["clusters", "users", "contexts"];
 
-/// Adds the one cluster, user and context of `ours` to `theirs`, and returns their name. An entry is replaced only if its cluster has our
-/// CA and our user: it is an earlier export. The current context stays, if there is one.
+/// Adds the one cluster, user and context of `ours` to `theirs`, and returns their common name:
+/// `wanted`, or `wanted-N` if that is taken. An entry is replaced only if it is an earlier export,
+/// that is, if it has the same CA and user. The current context stays, if there is one.
 ///
-/// The error says why `theirs` is no kubeconfig.
+/// The error says why `theirs` is not a kubeconfig.
 pub(super) fn merge(theirs: &mut Value, ours: &Value, wanted: &str) -> Result<String, String> {
     if theirs.is_null() {
         *theirs = json!({ "apiVersion": "v1", "kind": "Config" });
@@ -16,6 +17,7 @@ pub(super) fn merge(theirs: &mut Value, ours: &Value, wanted: &str) -> Result<St
     if theirs["kind"] != "Config" && !theirs["clusters"].is_array() || !LISTS.iter().all(is_list) {
         return Err("it is not a kubeconfig".to_owned());
     }
+
     let entry = |list: &str, name: &str| {
         let mut entries = theirs[list].as_array().into_iter().flatten();
         entries.find(|entry| entry["name"] == name)
@@ -26,12 +28,13 @@ pub(super) fn merge(theirs: &mut Value, ours: &Value, wanted: &str) -> Result<St
     let is_usable = |name: &String| {
         let is_earlier = entry("clusters", name).map(identity)
             == Some(identity(&ours["clusters"][0]))
-            && entry("contexts", name).is_some_and(|one| one["context"]["user"] == **name);
+            && entry("contexts", name).is_some_and(|context| context["context"]["user"] == **name);
         is_earlier || LISTS.iter().all(|list| entry(list, name).is_none())
     };
     let numbered = (2..=u32::MAX).map(|number| format!("{wanted}-{number}"));
     let mut names = [wanted.to_owned()].into_iter().chain(numbered);
     let name = names.find(is_usable).unwrap_or_default();
+
     let mut context = entry("contexts", &name).cloned().unwrap_or_default();
     context["context"]["cluster"] = name.as_str().into();
     context["context"]["user"] = name.as_str().into();
@@ -47,6 +50,7 @@ pub(super) fn merge(theirs: &mut Value, ours: &Value, wanted: &str) -> Result<St
         entries.push(new);
         theirs[list] = entries.into();
     }
+
     if theirs["current-context"].as_str().is_none_or(str::is_empty) {
         theirs["current-context"] = name.as_str().into();
     }
@@ -74,11 +78,13 @@ mod tests {
             "users": [{ "name": "prod", "user": { "exec": { "command": "login" } } }],
             "contexts": [{ "name": "cloud", "context": { "cluster": "cloud", "user": "prod" } }],
         });
+
         let mut config = before.clone();
         let mut add = |ours: Value| merge(&mut config, &ours, "prod").expect("merged");
         assert_eq!(add(export("a", "old")), "prod-2");
         assert_eq!(add(export("b", "other")), "prod-3");
         assert_eq!(add(export("a", "new")), "prod-2");
+
         for key in ["preferences", "current-context"] {
             assert_eq!(config[key], before[key]);
         }

@@ -1,4 +1,4 @@
-//! `kopsrun access kubeconfig`: an administrator's access for other programs.
+//! `kopsrun access kubeconfig`: exports the admin kubeconfig for other programs.
 
 mod merge;
 
@@ -49,6 +49,7 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
         return Err(CliFailure::new(ExitKind::Refused, why)
             .hint("write it to a file: kopsrun access kubeconfig --to admin.conf"));
     }
+
     let site = args.operation.site(context)?;
     block_on(context, async {
         let server = match &args.server {
@@ -57,11 +58,12 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
         };
         let text =
             slow_hosts::with_notice(&site, context, tunnel::kubeconfig(&site, &server)).await??;
+
         let file = file.map(|file| context.path(file));
         let (text, name) = add_to_file(&text, &guess_name(&site), file.as_deref())?;
         match file {
             Some(file) => {
-                // Comments are lost, and so are changes to an earlier export.
+                // Keep a copy: rewriting loses comments, and changes to an earlier export.
                 output_file::keep_other_content(&file, text.expose().as_bytes(), context)?;
                 write(&file, &text, context)?;
                 let file = file.display();
@@ -75,7 +77,8 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
     })
 }
 
-/// What `file` holds, if anything, with the exported cluster. Also the name of its context.
+/// Returns the content of `file`, if any, merged with the exported cluster, and the name of that
+/// cluster's context. Writes nothing.
 fn add_to_file(
     exported: &Secret<String>,
     name: &str,
@@ -86,18 +89,21 @@ fn add_to_file(
         file_failure(path, &format!("{why}; nothing was written"))
             .hint("name another file with --to")
     };
-    // Not Ansible's YAML: there `12:30` is a number and `1e3` is text, and for kubectl it is the other way round.
+    // Don't use the Ansible YAML parser: it reads `12:30` as a number and `1e3` as text, and
+    // kubectl does the opposite.
     let parse = |text: &Secret<String>| {
         // The error would quote the line, which may hold a key.
         serde_saphyr::from_str::<serde_json::Value>(text.expose())
             .map_err(|_| refuse("it is not valid YAML"))
     };
+
     let existing = match file.filter(|file| file.is_file()) {
         Some(file) => std::fs::read_to_string(file).map_err(|error| refuse(&error.to_string()))?,
         None => String::new(),
     };
     let mut config = parse(&Secret::new(existing))?;
     let name = merge::merge(&mut config, &parse(exported)?, name).map_err(|why| refuse(&why))?;
+
     // Scripts expect a key on one line.
     let style = serde_saphyr::ser_options! { prefer_block_scalars: false };
     let text =
@@ -105,7 +111,7 @@ fn add_to_file(
     Ok((Secret::new(text), name))
 }
 
-/// For its owner alone, also where others could read what was there before.
+/// Writes a kubeconfig that only its owner can read, even if others could read the old file.
 pub(super) fn write(
     file: &Path,
     text: &Secret<String>,
@@ -137,6 +143,7 @@ mod tests {
                 .expose()
                 .contains(&format!("client-key-data: {key}\n"))
         );
+
         let file = tempfile::NamedTempFile::new().expect("a file");
         for word in [
             "1234e56", "y", "off", "0o17", "012", "0x1f", "1_000", "null",

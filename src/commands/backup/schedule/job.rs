@@ -1,4 +1,4 @@
-//! One run of a job: take a set, prove it, let old ones go, tell how it went.
+//! One run of a scheduled job: creates a backup set, verifies it, prunes old sets, and reports.
 
 use super::{RunScheduleArgs, find_job, job_key};
 use crate::backup::{self, BackupSet};
@@ -17,7 +17,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 pub(super) fn run(args: &RunScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let (name, installed) = (&args.name, context.schedules());
+    let name = &args.name;
+    let installed = context.schedules();
     let jobs = if args.trial {
         installed.trials()
     } else {
@@ -25,6 +26,7 @@ pub(super) fn run(args: &RunScheduleArgs, context: &CommandContext) -> Result<u8
     };
     let job = find_job(&jobs, name)?;
     args.cluster.check(&job, context)?;
+
     if args.spread {
         let delay = rand::random_range(0..=job.timing.jitter);
         std::thread::sleep(Duration::from_secs(delay));
@@ -35,11 +37,13 @@ pub(super) fn run(args: &RunScheduleArgs, context: &CommandContext) -> Result<u8
             format!("{name} is still running"),
         ));
     };
+
     let mut history = jobs.history(name);
     history.started = Some(Timestamp::now());
     let begin = Instant::now();
     let result = run_commands(&job, &mut history, context);
     history.seconds = begin.elapsed().as_secs_f64();
+
     match &result {
         Ok(()) => {
             history.failures = 0;
@@ -53,6 +57,7 @@ pub(super) fn run(args: &RunScheduleArgs, context: &CommandContext) -> Result<u8
     jobs.remember(name, &history)
         .map_err(CliFailure::internal)?;
     write_metrics(&job, &history)?;
+
     match result {
         Ok(()) => {
             if !history.missing_hosts.is_empty() {
@@ -75,12 +80,13 @@ pub(super) fn write_metrics(job: &ScheduledJob, history: &JobHistory) -> Result<
     let Some(file) = &job.metrics else {
         return Ok(());
     };
-    // Whoever collects them is another user.
+    // The file is world-readable, because the metrics collector runs as another user.
     put(file, metrics(&job.name, history).as_bytes(), 0o644)
         .map_err(|error| super::file_failure(file, &error))
 }
 
-/// The commands of the job in their order; the exit code and the name of the first that fails.
+/// Runs the job's commands in order, and updates `history`. The error has the exit code and the
+/// message of the failure.
 fn run_commands(
     job: &ScheduledJob,
     history: &mut JobHistory,
@@ -105,6 +111,7 @@ fn run_commands(
             }
         }
     };
+
     let taken = command(&job.create);
     let Some(set) = history
         .started
@@ -116,6 +123,7 @@ fn run_commands(
             "no new backup set was created".to_owned(),
         ));
     };
+
     history.size = set.manifest.stored.iter().map(|s| s.size).sum();
     let snapshot = set.manifest.snapshot.as_ref();
     history.revision = snapshot.map_or(0, |s| s.summary.revision);
@@ -124,16 +132,19 @@ fn run_commands(
         .manifest
         .missing
         .iter()
-        .map(|one| one.node.clone())
+        .map(|missing| missing.node.clone())
         .collect();
-    // A host that is down is just when the snapshot is needed.
+
+    // A usable set counts as a success without some hosts: then the snapshot is needed most.
     let run = history
         .started
         .and_then(|then| own_run_since(then, context));
     let is_usable = run.is_some_and(|(root, id)| root.join(id).join(USABLE).exists());
     let taken = if is_usable { Ok(()) } else { taken };
     history.succeeded = Some(set.manifest.taken);
-    // A store that failed makes the run fail; the set is there all the same, and worth a proof.
+
+    // A failed store makes the run fail only after the drill: the set exists and is worth
+    // verifying.
     if let Some(words) = &job.drill {
         let name = std::slice::from_ref(&set.manifest.set);
         command(&[words.as_slice(), name].concat())?;
@@ -141,14 +152,19 @@ fn run_commands(
     }
     taken?;
     job_key::check_key(job, context).map_err(|why| (ExitKind::Failed.code(), why))?;
-    // Old ones go only after a new one was taken, and proven where that was asked for. They may have the last files of a missing host.
-    if let Some(words) = job.prune.as_ref().filter(|_| !set.manifest.partial()) {
+
+    // Prune only after a new set was created and, if requested, verified. Don't prune after a
+    // partial set: the old sets may have the last files of a missing host.
+    if !set.manifest.partial()
+        && let Some(words) = &job.prune
+    {
         command(words)?;
     }
     Ok(())
 }
 
-/// The folder of records, and the last run of this process since then: other jobs run at the same time.
+/// Returns the directory of run records and the ID of this process's last run since `then`, or
+/// `None` if there is none. The process ID is compared because other jobs run at the same time.
 fn own_run_since(then: Timestamp, context: &CommandContext) -> Option<(PathBuf, String)> {
     let runs_dir = context.variable("KOPSRUN_RUNS").map(PathBuf::from);
     let root = run_record::root(&RecordArgs { runs_dir }, context);
@@ -161,6 +177,8 @@ fn own_run_since(then: Timestamp, context: &CommandContext) -> Option<(PathBuf, 
     Some((root, run.meta.id.clone()))
 }
 
+/// Returns the final message of this process's last run, or `None` if it didn't finish after
+/// `then`.
 fn end_message_since(then: Timestamp, context: &CommandContext) -> Option<String> {
     let (root, id) = own_run_since(then, context)?;
     let last = journal::open(&root, &id).ok()?.1.pop()?;
@@ -170,7 +188,8 @@ fn end_message_since(then: Timestamp, context: &CommandContext) -> Option<String
     }
 }
 
-/// The set that this process has taken since then, as its record says.
+/// Loads the backup set named in the record of this process's last run since `then`. Returns `None`
+/// if the run created no set, or if the set can't be loaded.
 fn set_taken_since(then: Timestamp, context: &CommandContext) -> Option<BackupSet> {
     let (root, id) = own_run_since(then, context)?;
     let place = std::fs::read_to_string(root.join(id).join(TAKEN)).ok()?;
@@ -179,7 +198,7 @@ fn set_taken_since(then: Timestamp, context: &CommandContext) -> Option<BackupSe
     backup::load(&directory, place.file_name()?.to_str()?).ok()
 }
 
-/// By curl, and by its standard input: such URLs are secrets.
+/// Requests `url` with curl. The URL is a secret, so it is passed on standard input.
 fn ping(url: &str) -> Result<(), CliFailure> {
     let failed = |why: String| CliFailure::new(ExitKind::Failed, format!("the ping failed: {why}"));
     let mut child = Command::new("curl")
@@ -199,10 +218,12 @@ fn ping(url: &str) -> Result<(), CliFailure> {
         .stderr(Stdio::piped())
         .spawn()
         .map_err(|error| failed(format!("curl: {error}")))?;
+
     let quoted = url.replace('\\', "\\\\").replace('"', "\\\"");
     if let Some(stdin) = child.stdin.as_mut() {
         writeln!(stdin, "url = \"{quoted}\"").map_err(|error| failed(error.to_string()))?;
     }
+
     let output = child
         .wait_with_output()
         .map_err(|error| failed(error.to_string()))?;

@@ -1,4 +1,5 @@
-//! The key of a job is settled when the job is added, because then somebody reads where to keep it.
+//! The encryption key of a scheduled job. It is chosen when the job is added, because only then
+//! does somebody read the advice on where to keep it.
 
 use super::AddScheduleArgs;
 use crate::backup::SetEncryption;
@@ -8,7 +9,8 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::stderr_progress::StderrProgress;
 use crate::operations::tools::backup::schedule::ScheduledJob;
 
-/// The name of the controller's key, if the job uses that one.
+/// Chooses the job's key, and returns its name if it is the controller's key. Returns `None` if the
+/// options specify the encryption.
 pub(super) fn settle_key(
     args: &AddScheduleArgs,
     context: &CommandContext,
@@ -24,13 +26,15 @@ pub(super) fn settle_key(
             CliFailure::new(ExitKind::Input, why).hint("add the secret key: --identity FILE")
         );
     }
+
     if let KeyChoice::Own(..) = key {
         eprintln!("the job's backup sets are {}", key.describe());
     }
     Ok((!matches!(key, KeyChoice::Given(_))).then(|| name_key(&seal)))
 }
 
-/// A key that was made at night may exist only on a disk that is lost with the cluster. So a job fails until it is added again.
+/// Refuses a controller key that is new to the job, until the job is added again. A key that was
+/// created unattended may exist only on a disk that is lost with the cluster.
 pub(super) fn check_key(job: &ScheduledJob, context: &CommandContext) -> Result<(), String> {
     let options = ["--plain", "--recipient=", "--passphrase-file="];
     let is_given = |word: &String| options.iter().any(|option| word.starts_with(option));
@@ -39,23 +43,21 @@ pub(super) fn check_key(job: &ScheduledJob, context: &CommandContext) -> Result<
     {
         return Ok(());
     }
+
     let own = context.backup_key();
     let chosen = own.read_choice().map_err(|why| why.to_string())?;
-    match own
-        .active_file()
-        .filter(|_| chosen.as_ref().map(name_key) != job.key)
-    {
-        None => Ok(()),
-        Some(file) => Err(format!(
+    match own.active_file() {
+        Some(file) if chosen.as_ref().map(name_key) != job.key => Err(format!(
             "the backup set was created, but encrypted with a key that is new to this job. \
              Copy {} to a place outside the controller and the cluster, then add the job again: kopsrun backup schedule add {}",
             file.display(),
             job.name
         )),
+        _ => Ok(()),
     }
 }
 
-/// Holds no secret.
+/// Returns a name that identifies the key and contains no secret.
 fn name_key(seal: &SetEncryption) -> String {
     match seal {
         SetEncryption::Passphrase(_) => "passphrase".to_owned(),

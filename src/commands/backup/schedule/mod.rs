@@ -1,4 +1,4 @@
-//! `kopsrun backup schedule`: backups at their times.
+//! `kopsrun backup schedule`: runs backups on a schedule.
 
 mod install;
 mod job;
@@ -188,7 +188,8 @@ pub(super) fn run(args: &ScheduleArgs, context: &CommandContext) -> Result<u8, C
     }
 }
 
-fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+/// Refuses options that no job can have, or that don't work on this controller.
+fn check_add_args(args: &AddScheduleArgs) -> Result<(), CliFailure> {
     if !JobDirectory::valid(&args.name) {
         return Err(CliFailure::new(
             ExitKind::Input,
@@ -196,16 +197,19 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
         )
         .hint("use only letters, digits and dashes"));
     }
+
     if args.print.is_none() && !host::platform::IS_LINUX {
         return Err(
             CliFailure::new(ExitKind::Input, "systemd timers need a Linux controller")
                 .hint("for a crontab line, add: --print cron"),
         );
     }
+
     if let Some(host) = args.operation.connection.accept_new_host_key.first() {
         return Err(CliFailure::new(ExitKind::Input, "a job can't accept new host keys")
             .hint(format!("accept the key once, before you add the job: kopsrun status --accept-new-host-key {host}")));
     }
+
     if args.print == Some(PrintFormat::Kubernetes) && args.operation.hosts.inventory.is_empty() {
         return Err(CliFailure::new(
             ExitKind::Input,
@@ -213,12 +217,18 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
         )
         .hint("name the inventory: -i FILE"));
     }
-    let mut job = describe(args, context)?;
-    // What is wrong with the inventory or a key is reported now, not at night.
-    let site = args.operation.site_with_hosts(context)?;
-    let stores = site.stores.clone();
-    check_self_contained(&stores, context)?;
+    Ok(())
+}
+
+/// Refuses a job that conflicts with an existing job or its units. If the job is to be installed,
+/// also checks that systemd can be used.
+fn check_job_conflicts(
+    args: &AddScheduleArgs,
+    job: &ScheduledJob,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
     job.check_conflicts(&context.schedules().list().map_err(CliFailure::internal)?)?;
+
     let [service, timer, _] = unit_names(&job.name);
     let has_timer = install::unit_path(&timer).exists();
     if args.print.is_some() && has_timer && context.schedules().read(&job.name).is_ok() {
@@ -231,6 +241,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             job.name
         )));
     }
+
     if args.print.is_none() {
         install::require_systemd(context)?;
         let service = install::unit_path(&service);
@@ -239,10 +250,24 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             return Err(CliFailure::new(ExitKind::Input, why).hint("choose another name"));
         }
     }
+    Ok(())
+}
+
+fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    check_add_args(args)?;
+    let mut job = describe(args, context)?;
+
+    // Report a fault in the inventory or a key now, not in an unattended run.
+    let site = args.operation.site_with_hosts(context)?;
+    let stores = site.stores.clone();
+    check_self_contained(&stores, context)?;
+    check_job_conflicts(args, &job, context)?;
+
     if let Some(file) = &job.metrics {
         crate::cli::output_file::keep_other_content(file, b"kopsrun_backup_", context)?;
     }
     job.key = job_key::settle_key(args, context)?;
+
     let program = std::env::current_exe().map_err(CliFailure::internal)?;
     let writable = writable(args, &stores, context);
     let id = rustix::process::geteuid().as_raw();
@@ -256,23 +281,9 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
         }),
     };
     let units = schedule::units(&job, &program, &account, &writable);
+
     match args.print {
-        Some(PrintFormat::Kubernetes) => {
-            // The pod would make a key of its own, on a volume in the cluster.
-            let mut files = implicit_files(context);
-            files.extend(job.key.as_ref().and(context.backup_key().active_file()));
-            // And a signing key that nobody trusts.
-            let signing = args.operation.backups(context).signer.key_file();
-            files.push(signing.map_err(crate::operations::engine::StepFailure::from)?);
-            let pod = PodOptions {
-                image: args.image.as_deref().unwrap_or_default(),
-                home: &state_directory(context)?,
-                files: &files,
-                state: &context.state(),
-            };
-            let manifest = cronjob(&job, &pod);
-            context.print(&manifest.map_err(|why| CliFailure::new(ExitKind::Input, why))?)?;
-        }
+        Some(PrintFormat::Kubernetes) => print_cronjob(args, &job, context)?,
         Some(PrintFormat::Cron) => {
             let line = crontab(&job, &program).ok_or_else(|| {
                 CliFailure::new(
@@ -289,7 +300,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             }
         }
         None => {
-            // A store's directory may be on a disk that isn't mounted now.
+            // Don't create a store's directory: it may be on a disk that isn't mounted now.
             let own = |path: &&PathBuf| !stores.iter().any(|store| store.directory() == Some(path));
             for path in writable.iter().filter(own) {
                 std::fs::create_dir_all(path).map_err(|e| file_failure(path, &e))?;
@@ -297,6 +308,7 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
             return try_and_install(&job, &units, account.user, context);
         }
     }
+
     context
         .schedules()
         .write(&job)
@@ -304,20 +316,48 @@ fn add(args: &AddScheduleArgs, context: &CommandContext) -> Result<u8, CliFailur
     Ok(0)
 }
 
-/// The first run has a unit and files of its own. If it fails or this command is killed, an earlier job of that name goes on as it was.
+/// Prints the job as a Kubernetes CronJob, with the keys and other files that its pod needs.
+fn print_cronjob(
+    args: &AddScheduleArgs,
+    job: &ScheduledJob,
+    context: &CommandContext,
+) -> Result<(), CliFailure> {
+    let mut files = implicit_files(context);
+    // Without the backup key, the pod would create its own, on a volume in the cluster.
+    files.extend(job.key.as_ref().and(context.backup_key().active_file()));
+    // Without the signing key, the pod would create one that nobody trusts.
+    let signing = args.operation.backups(context).signer.key_file();
+    files.push(signing.map_err(crate::operations::engine::StepFailure::from)?);
+
+    let pod = PodOptions {
+        image: args.image.as_deref().unwrap_or_default(),
+        home: &state_directory(context)?,
+        files: &files,
+        state: &context.state(),
+    };
+    let manifest = cronjob(job, &pod);
+    context.print(&manifest.map_err(|why| CliFailure::new(ExitKind::Input, why))?)
+}
+
+/// Runs the job once, and installs it if that succeeds. The trial run has its own unit and files,
+/// so an earlier job of the same name is unchanged if the trial fails or this command is killed.
 fn try_and_install(
     job: &ScheduledJob,
     [service, timer, trial]: &[SystemdUnit; 3],
     user: &str,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
-    let (jobs, name) = (context.schedules(), &job.name);
-    let (trials, earlier_history) = (jobs.trials(), jobs.history(name));
+    let jobs = context.schedules();
+    let name = &job.name;
+    let trials = jobs.trials();
+    let earlier_history = jobs.history(name);
     let save = |into: &JobDirectory, job, history| {
         let saved = into.write(job).and_then(|()| into.remember(name, history));
         saved.map_err(CliFailure::internal)
     };
-    // It outlives a command that is killed, so it removes no set, and leaves the installed job's metrics alone.
+
+    // The trial run continues if this command is killed, so it must not remove sets or write the
+    // installed job's metrics.
     let mut harmless = job.clone();
     if let Some(words) = &mut harmless.prune {
         words.push("--dry-run".to_owned());
@@ -327,6 +367,7 @@ fn try_and_install(
         .as_ref()
         .map(|file| file.with_added_extension("trial"));
     save(&trials, &harmless, &earlier_history)?;
+
     eprintln!("running {name} once as {user}, as its timer will");
     let has_worked = install::try_service(trial, context);
     let history = trials.history(name);
@@ -334,6 +375,7 @@ fn try_and_install(
     if let Some(file) = &harmless.metrics {
         let _never_written = std::fs::remove_file(file);
     }
+
     if !has_worked? {
         let why = if history.started == earlier_history.started {
             "it did not start, or the installed job was running"
@@ -352,6 +394,7 @@ fn try_and_install(
             .hint("a job can't answer questions, and has no SSH agent and none of your environment")
             .hint(format!("see its output: sudo journalctl -u {}", trial.name)));
     }
+
     save(&jobs, job, &history)?;
     job::write_metrics(job, &history)?;
     for unit in [service, timer] {
@@ -359,6 +402,7 @@ fn try_and_install(
     }
     install::systemctl(&["daemon-reload"], context)?;
     install::systemctl(&["enable", "--now", &timer.name], context)?;
+
     let set = history.set.unwrap_or_default();
     context.print(&format!(
         "{} is installed; its first run took {set}\n",
@@ -374,6 +418,7 @@ fn file_failure(path: &Path, error: &std::io::Error) -> CliFailure {
     CliFailure::new(ExitKind::Broken, format!("{}: {error}", path.display()))
 }
 
+/// Returns the user's home directory, from `HOME`.
 fn state_directory(context: &CommandContext) -> Result<PathBuf, CliFailure> {
     let home = context.variable("HOME").map(PathBuf::from);
     home.ok_or_else(|| CliFailure::new(ExitKind::Input, "HOME isn't set"))
@@ -401,7 +446,7 @@ const LOGIN_VARIABLES: [(&str, &str); 4] = [
     ("ANSIBLE_VAULT_PASSWORD_FILE", "--vault-password-file"),
 ];
 
-/// A job has none of the environment in which it is set up.
+/// Refuses a job that would depend on an environment variable: scheduled runs won't have it.
 fn check_self_contained(
     stores: &[Arc<dyn BackupStore>],
     context: &CommandContext,
@@ -428,7 +473,7 @@ fn check_self_contained(
     Ok(())
 }
 
-/// Files that every command reads by default: of these, those that are there.
+/// Returns the existing files among those that every command reads by default.
 fn implicit_files(context: &CommandContext) -> Vec<PathBuf> {
     let usual = [
         ".ssh/id_ed25519",
@@ -446,7 +491,7 @@ fn implicit_files(context: &CommandContext) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Where a run writes.
+/// Returns the directories to which a run of the job writes.
 fn writable(
     args: &AddScheduleArgs,
     stores: &[Arc<dyn BackupStore>],
@@ -460,6 +505,7 @@ fn writable(
     paths
 }
 
+/// Builds the job from the options. Its key is chosen later.
 fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<ScheduledJob, CliFailure> {
     let timing = match (&args.every, &args.cron, &args.on_calendar) {
         (Some(every), ..) => CalendarTiming::parse_interval(every),
@@ -468,6 +514,7 @@ fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<Schedule
         _ => Err("--every, --cron or --on-calendar is missing".to_owned()),
     };
     let timing = timing.map_err(|why| CliFailure::new(ExitKind::Input, why))?;
+
     let keeps = [
         ("--keep-last", args.keep_last),
         ("--keep-daily", args.keep_daily),
@@ -483,6 +530,7 @@ fn describe(args: &AddScheduleArgs, context: &CommandContext) -> Result<Schedule
         let own = ["backup".to_owned(), verb.to_owned()];
         own.iter().chain(&shared).chain(more).cloned().collect()
     };
+
     Ok(ScheduledJob {
         name: args.name.clone(),
         timing,
@@ -524,6 +572,7 @@ fn print_jobs(all: &[ScheduledJob], context: &CommandContext) -> Result<(), CliF
         context.print_json(&rows.into())?;
         return Ok(());
     }
+
     let mut table = TextTable::new([
         "JOB", "SCHEDULE", "LAST SET", "TAKEN", "VERIFIED", "FAILURES",
     ]);
@@ -533,6 +582,7 @@ fn print_jobs(all: &[ScheduledJob], context: &CommandContext) -> Result<(), CliF
             |at| at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
         )
     };
+
     for job in all {
         let history = jobs.history(&job.name);
         table.row([
@@ -544,6 +594,7 @@ fn print_jobs(all: &[ScheduledJob], context: &CommandContext) -> Result<(), CliF
             history.failures.to_string(),
         ]);
     }
+
     context.print(&if all.is_empty() {
         "no jobs yet\n".to_owned()
     } else {
@@ -561,10 +612,11 @@ fn remove(args: &RemoveScheduleArgs, context: &CommandContext) -> Result<u8, Cli
     if let Some(Ok(job)) = read_job(&jobs, name) {
         args.cluster.check(&job, context)?;
     }
-    // A job whose file can't be read is removed too: that is the way out.
+    // A job whose file can't be read is removed too, so that the user can add it again.
     if read_job(&jobs, name).is_none() && read_job(&jobs.trials(), name).is_none() {
         return Err(missing_job(name));
     }
+
     let units = unit_names(name);
     let [_, timer, _] = &units;
     if install::unit_path(timer).exists() {
@@ -576,6 +628,7 @@ fn remove(args: &RemoveScheduleArgs, context: &CommandContext) -> Result<u8, Cli
         }
         install::systemctl(&["daemon-reload"], context)?;
     }
+
     for directory in [jobs.trials(), jobs] {
         directory.remove(name).map_err(CliFailure::internal)?;
     }
@@ -583,13 +636,13 @@ fn remove(args: &RemoveScheduleArgs, context: &CommandContext) -> Result<u8, Cli
     Ok(0)
 }
 
-/// The job of this name.
+/// Reads the job `name`, and fails if it is missing or unreadable.
 fn find_job(jobs: &JobDirectory, name: &str) -> Result<ScheduledJob, CliFailure> {
     let job = read_job(jobs, name).ok_or_else(|| missing_job(name))?;
     job.map_err(|why| unreadable_job(&why, name))
 }
 
-/// None: it has no file.
+/// Reads the job `name`. Returns `None` if the name is invalid or the job has no file.
 fn read_job(jobs: &JobDirectory, name: &str) -> Option<io::Result<ScheduledJob>> {
     let job = JobDirectory::valid(name).then(|| jobs.read(name));
     job.filter(|job| !matches!(job, Err(why) if why.kind() == io::ErrorKind::NotFound))

@@ -1,4 +1,4 @@
-//! Where in the grammar the cursor of an unfinished command line stands.
+//! Finds the command and the argument at the cursor of an unfinished command line.
 
 use clap::{Arg, ArgAction, Command};
 use std::ffi::OsString;
@@ -9,13 +9,14 @@ pub(super) struct CursorPosition<'a> {
     pub open_option: Option<&'a Arg>,
     /// The long names and the values of the options so far.
     pub options: Vec<(&'a str, String)>,
-    /// Behind `--`.
+    /// True if the cursor is after `--`.
     pub is_after_options: bool,
+    /// The number of positional arguments before the cursor.
     positionals: usize,
 }
 
 impl<'a> CursorPosition<'a> {
-    /// `words` begin with the program.
+    /// Returns the position after `words`. The first word is the program name.
     pub(super) fn locate(grammar: &'a Command, words: &[OsString]) -> Self {
         let mut position = Self {
             command: grammar,
@@ -55,19 +56,20 @@ impl<'a> CursorPosition<'a> {
         }
     }
 
-    /// The argument that the next word without a dash would be.
+    /// Returns the argument that would take the next word without a dash, or `None` if none is
+    /// left.
     pub(super) fn positional(&self) -> Option<&'a Arg> {
         let arguments = || {
             self.command
                 .get_positionals()
-                .filter(|one| !one.is_last_set())
+                .filter(|argument| !argument.is_last_set())
         };
-        let list = arguments().find(|one| matches!(one.get_action(), ArgAction::Append));
+        let list = arguments().find(|argument| matches!(argument.get_action(), ArgAction::Append));
         arguments().nth(self.positionals).or(list)
     }
 }
 
-/// By `--long` or `-s`.
+/// Finds an option of `command` by a name like `--long` or `-s`.
 pub(super) fn find_option<'a>(command: &'a Command, name: &str) -> Option<&'a Arg> {
     command
         .get_arguments()
@@ -84,9 +86,9 @@ pub(super) fn find_option<'a>(command: &'a Command, name: &str) -> Option<&'a Ar
         })
 }
 
-/// The finished words of a line, and the one at the cursor, whose quote may still be open.
+/// Splits a line into its finished words and the word at the cursor, whose quote may still be open.
 pub(super) fn split_line(line: &str) -> (Vec<String>, String) {
-    // The mark makes a word of nothing.
+    // The `_` makes sure that there is a last word, even an empty one. It is removed below.
     let close = |quote| host::words::split(&format!("{line}_{quote}")).ok();
     let mut words = ["", "'", "\""]
         .into_iter()

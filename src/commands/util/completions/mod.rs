@@ -1,4 +1,5 @@
-//! `kopsrun util completions`: scripts for shells. Those of bash, zsh and fish ask the hidden command `__complete` at each Tab.
+//! `kopsrun util completions`: prints completion scripts for shells. The scripts for bash, zsh and
+//! fish call the hidden command `__complete` each time Tab is pressed.
 
 mod cursor;
 mod values;
@@ -56,16 +57,17 @@ pub(crate) struct CompleteArgs {
 /// A word that may follow, and its description.
 type WordCandidate = (String, String);
 
-/// Prints one candidate a line, with a tab in front of its description.
+/// Prints one candidate per line, followed by a tab and its description.
 pub(crate) fn complete(args: &CompleteArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let (before, word) = cursor::split_line(&args.line);
-    // In front of the command, the grammar doesn't know this option.
+    // These options may come before the command, where the grammar does not know them.
     if before
         .last()
         .is_some_and(|last| last == "-i" || last == "--inventory")
     {
         return Ok(FILE_NAMES);
     }
+
     let mut grammar = crate::cli::grammar();
     let before = crate::cli::command_line::normalize(&grammar, before.into_iter().map(Into::into));
     grammar.build();
@@ -73,6 +75,7 @@ pub(crate) fn complete(args: &CompleteArgs, context: &CommandContext) -> Result<
     let Some(candidates) = list_candidates(&position, &word, context) else {
         return Ok(FILE_NAMES);
     };
+
     let kept = args
         .replaced
         .as_deref()
@@ -86,7 +89,8 @@ pub(crate) fn complete(args: &CompleteArgs, context: &CommandContext) -> Result<
     Ok(0)
 }
 
-/// None: the word is a file name, or anything else that kopsrun can't know.
+/// Returns the candidates for `word`. Returns `None` if the word is a file name, or anything else
+/// that kopsrun cannot complete.
 fn list_candidates(
     position: &CursorPosition<'_>,
     word: &str,
@@ -102,19 +106,23 @@ fn list_candidates(
                 .collect(),
         )
     };
+
     if position.is_after_options {
         return None;
     }
     if let Some(option) = position.open_option {
         return values(option, "", word);
     }
-    if let Some((name, value)) = word.split_once('=').filter(|_| word.starts_with("--")) {
+    if word.starts_with("--")
+        && let Some((name, value)) = word.split_once('=')
+    {
         return values(
             cursor::find_option(command, name)?,
             &format!("{name}="),
             value,
         );
     }
+
     if word.starts_with('-') {
         let options = command
             .get_arguments()
@@ -128,14 +136,18 @@ fn list_candidates(
         });
         return Some(options.collect());
     }
+
     if command.has_subcommands() {
-        let commands = command.get_subcommands().filter(|one| !one.is_hide_set());
-        let commands = commands.map(|one| {
-            let about = one.get_about().map(ToString::to_string);
-            (one.get_name().to_owned(), about.unwrap_or_default())
+        let commands = command
+            .get_subcommands()
+            .filter(|subcommand| !subcommand.is_hide_set());
+        let commands = commands.map(|subcommand| {
+            let about = subcommand.get_about().map(ToString::to_string);
+            (subcommand.get_name().to_owned(), about.unwrap_or_default())
         });
         return Some(commands.collect());
     }
+
     match position.positional() {
         Some(argument) => values(argument, "", word),
         None => Some(Vec::new()),

@@ -1,4 +1,5 @@
-//! The values that an argument can have, chosen by its name in the help. Only local files are read, and nothing is run.
+//! Lists the possible values of an argument, based on its value name in the help. Only local files
+//! are read, and nothing is run.
 
 use super::WordCandidate;
 use crate::cli::context::CommandContext;
@@ -12,7 +13,8 @@ use clap::{Arg, Args, Command, FromArgMatches};
 /// The options that say where hosts, backup sets and runs are found.
 const LOCATIONS: [&str; 3] = ["inventory", "backups-dir", "runs-dir"];
 
-/// The start of `word` that stays as it is, and what may follow it. None: kopsrun can't know.
+/// Returns the start of `word` that stays unchanged, and the candidates that may follow it.
+/// Returns `None` if kopsrun cannot know the values of the argument.
 pub(super) fn list<'a>(
     argument: &Arg,
     word: &'a str,
@@ -25,6 +27,7 @@ pub(super) fn list<'a>(
         let choices = choices.iter().filter(|choice| !choice.is_hide_set());
         return Some(("", choices.map(|choice| plain(choice.get_name())).collect()));
     }
+
     let locations = parse_locations(options)?;
     let inventory =
         || Inventory::load_names(&context.named_sources(&locations.hosts)).unwrap_or_default();
@@ -63,7 +66,9 @@ pub(super) fn list<'a>(
             .collect(),
         _ => return None,
     };
-    // A candidate lands on the command line unquoted, and an inventory may be somebody else's: a host may be called `--yes`.
+
+    // A candidate is inserted into the command line unquoted, and the inventory may be untrusted:
+    // a host could be named `--yes`.
     values.retain(|(name, _)| !name.starts_with('-'));
     values.retain(|(name, _)| {
         name.chars()
@@ -72,7 +77,8 @@ pub(super) fn list<'a>(
     Some((start, values))
 }
 
-/// Parsed by clap, so that environment variables count as they will for the command.
+/// Parses the options in [`LOCATIONS`] with clap, so that environment variables apply as they will
+/// for the command.
 fn parse_locations(options: &[(&str, String)]) -> Option<OperationArgs> {
     let options = options.iter().filter(|(name, _)| LOCATIONS.contains(name));
     let grammar = OperationArgs::augment_args(Command::new("kopsrun").no_binary_name(true));

@@ -1,4 +1,5 @@
-//! `kopsrun util shadow`: whether kopsrun would do what ansible-playbook did.
+//! `kopsrun util shadow`: checks whether kopsrun would do the same as a recorded ansible-playbook
+//! run.
 
 mod record;
 mod replay;

@@ -38,13 +38,16 @@ pub(super) fn run(args: &RecordShadowArgs, context: &CommandContext) -> Result<u
     let error = |message: String| CliFailure::new(ExitKind::Error, message);
     let path = context.directory.join(context.path(&args.recording));
     let shown = args.recording.display();
-    // Ansible only warns about a plugin that fails, and would change the hosts without a recording.
+
+    // Check first that the file can be created. Ansible only warns about a plugin that fails, and
+    // would change the hosts without a recording.
     File::create_new(&path)
         .and_then(|_| fs::remove_file(&path))
         .map_err(|cause| {
             error(format!("the recording {shown} can't be created: {cause}"))
                 .hint("name a file that does not exist yet")
         })?;
+
     let plugins = install_plugin(context)
         .map_err(|cause| error(format!("the callback plugin can't be written: {cause}")))?;
     let program = &args.command[0];
@@ -58,11 +61,13 @@ pub(super) fn run(args: &RecordShadowArgs, context: &CommandContext) -> Result<u
                 .hint("write the whole command after --, beginning with ansible-playbook")
         })?;
     let code = status.code().and_then(|code| u8::try_from(code).ok());
+
     if !path.exists() {
         return Err(error(format!(
             "{program} started no play, so nothing was recorded"
         )));
     }
+
     let options = AnsibleRecording::read(&path)?.header.options;
     let options = escape_for_terminal(&options);
     eprintln!(
@@ -72,7 +77,8 @@ pub(super) fn run(args: &RecordShadowArgs, context: &CommandContext) -> Result<u
     Ok(code.unwrap_or(ExitKind::Interrupted.code()))
 }
 
-/// Writes the plugin, and returns Ansible's search path with it. The variable replaces the setting, so it repeats that.
+/// Writes the plugin, and returns the value for `ANSIBLE_CALLBACK_PLUGINS`. That variable overrides
+/// the configured plugin path, so the value includes the configured directories too.
 fn install_plugin(context: &CommandContext) -> io::Result<OsString> {
     let dir = context.state().join("shadow");
     DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;

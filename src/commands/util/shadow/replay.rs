@@ -21,7 +21,7 @@ Examples:
   kopsrun util shadow replay run.jsonl site.yml -i inventory.yml -e @site-vars.yml --show-values
   kopsrun util shadow replay run.jsonl site.yml -i inventory.yml --output json";
 
-/// Hosts that a line of text names.
+/// The maximum number of hosts that are named in one finding of the text output.
 const NAMED_HOSTS: usize = 5;
 
 /// Replay a recording and report the differences
@@ -50,6 +50,7 @@ pub(super) fn run(args: &ReplayShadowArgs, context: &CommandContext) -> Result<u
     let header = &recording.header;
     let version = header.ansible.clone();
     let options = escape_for_terminal(&header.options).into_owned();
+
     let playbooks = &args.play.playbooks;
     let recorded = header.playbooks.iter();
     let recorded = recorded.map(|path| Path::new(path).file_name());
@@ -58,6 +59,7 @@ pub(super) fn run(args: &ReplayShadowArgs, context: &CommandContext) -> Result<u
         let hint = format!("it was recorded with: {options}");
         return Err(CliFailure::new(ExitKind::Input, message).hint(hint));
     }
+
     context.add_playbook_dirs(playbooks);
     let request = args.play.request(context)?;
     let port = context.config.given_value("DEFAULT_REMOTE_PORT");
@@ -68,17 +70,21 @@ pub(super) fn run(args: &ReplayShadowArgs, context: &CommandContext) -> Result<u
         let message = "the replay was interrupted";
         return Err(CliFailure::new(ExitKind::Interrupted, message));
     }
+
     let mut has_hidden_values = false;
-    for playbook in report.playbooks.iter_mut().filter(|_| !args.show_values) {
-        for finding in &mut playbook.differences {
-            has_hidden_values |= finding.values.take().is_some();
-        }
-        for finding in &mut playbook.not_compared {
-            finding.values = None;
+    if !args.show_values {
+        for playbook in &mut report.playbooks {
+            for finding in &mut playbook.differences {
+                has_hidden_values |= finding.values.take().is_some();
+            }
+            for finding in &mut playbook.not_compared {
+                finding.values = None;
+            }
         }
     }
+
     let mut verdicts = report.playbooks.iter().map(|playbook| playbook.verdict);
-    let same = report.refusals.is_empty() && verdicts.all(|one| one == ShadowVerdict::Same);
+    let same = report.refusals.is_empty() && verdicts.all(|verdict| verdict == ShadowVerdict::Same);
     if context.format == OutputFormat::Json {
         context.print_json(&to_document(&report, playbooks, &version, same))?;
     } else {
@@ -128,6 +134,7 @@ fn to_text(report: &ShadowReport, paths: &[PathBuf]) -> ReportText {
             text.field("", LineTone::Dim, hint);
         }
     }
+
     for (path, playbook) in paths.iter().zip(&report.playbooks) {
         let (tone, verdict) = describe_verdict(playbook);
         text.gap();
@@ -149,16 +156,19 @@ fn describe_verdict(playbook: &PlaybookComparison) -> (LineTone, String) {
         ShadowVerdict::Undecided => (LineTone::ATTENTION, "undecided"),
         ShadowVerdict::NotReplayed => return (LineTone::Dim, "not replayed".to_owned()),
     };
-    let (hosts, results) = (playbook.hosts, playbook.results);
+    let hosts = playbook.hosts;
+    let results = playbook.results;
     let unchecked = playbook.not_compared.len();
     let counts = format!("hosts: {hosts}, results replayed: {results}, unchecked: {unchecked}");
     (tone, format!("{verdict} ({counts})"))
 }
 
 fn add_finding(text: &mut ReportText, label: &str, tone: LineTone, finding: &ShadowFinding) {
-    // Names, messages and values may come from the recording.
+    // Names, messages and values may come from the recording, so their control characters are
+    // escaped.
     let mut field =
         |name: &str, tone, line: &str| text.field(name, tone, &escape_for_terminal(line));
+
     let mut subject: Vec<String> = finding.place.iter().cloned().collect();
     subject.extend(finding.task.iter().map(|name| format!("[{name}]")));
     let (named, rest) = finding.hosts.split_at(finding.hosts.len().min(NAMED_HOSTS));
@@ -168,6 +178,7 @@ fn add_finding(text: &mut ReportText, label: &str, tone: LineTone, finding: &Sha
     if !rest.is_empty() {
         subject.push(format!("and {} more", rest.len()));
     }
+
     if subject.is_empty() {
         field(label, tone, &finding.message);
     } else {

@@ -1,7 +1,9 @@
-//! A temporary etcd. Started from a snapshot, it proves that the snapshot can be restored. Started from a copy of a member's data, it gives
-//! a snapshot when there is no quorum. It runs on the controller if that has the programs, else on a node.
+//! A temporary etcd. Started from a snapshot, it proves that the snapshot can be restored. Started
+//! from a copy of a member's data, it gives a snapshot when there is no quorum. It runs on the
+//! controller if that has the programs, otherwise on a node.
 //!
-//! It listens on Unix sockets in its own private directory, so nobody else on the machine can read what it serves.
+//! It listens on Unix sockets in its own private directory, so nobody else on the machine can read
+//! what it serves.
 
 mod node;
 mod root_user;
@@ -29,11 +31,12 @@ use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
-/// The backend quota in bytes. An API server writes when it starts, and etcd's default of 2 GiB would refuse that on a larger snapshot.
+/// The backend quota in bytes. An API server writes when it starts, and etcd's default of 2 GiB
+/// would refuse that on a larger snapshot.
 const QUOTA: &str = "34359738368";
-/// How long unpacking may take; etcd hashes and rewrites the whole file.
+/// The timeout for restoring a snapshot. etcd hashes and rewrites the whole file.
 const RESTORE: Duration = Duration::from_secs(1800);
-/// How long it may take to serve its first read; a large database is read whole.
+/// The timeout for etcd to serve its first read. It must first read the whole database.
 const READY: Duration = Duration::from_secs(600);
 const CALL: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -44,37 +47,42 @@ const PEER: &str = "unix://peer:1";
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EtcdBinaries {
     pub etcd: PathBuf,
-    /// `etcdutl`, or before 3.5 `etcdctl`: what turns a snapshot into a data directory.
+    /// The program that restores a snapshot: `etcdutl`, or `etcdctl` before 3.5.
     pub restorer: PathBuf,
     pub version: ReleaseVersion,
 }
 
-/// The rules of etcd for its data.
+/// etcd's rules for the compatibility of its data between versions.
 impl ReleaseVersion {
-    /// Returns grep patterns for the versions that can start from this version's data, the preferred one first.
+    /// Returns grep patterns for the versions that can start from this version's data, the
+    /// preferred one first.
     pub fn fitting_releases(self) -> [String; 2] {
         [self.minor, self.minor.saturating_add(1)]
             .map(|minor| format!("{}.{minor}[.].*", self.major))
     }
 
-    /// Whether this etcd may start from data of `other`: the same minor version or the next one.
+    /// Returns true if this version can start from data of `other`. It must be the same minor
+    /// version or the next one.
     pub fn can_start_from(self, other: Self) -> bool {
         self.major == other.major && (self.minor == other.minor || self.minor == other.minor + 1)
     }
 }
 
 impl EtcdBinaries {
-    /// The programs in a directory; None where etcd or the one that restores isn't there or doesn't run.
+    /// Finds the programs in a directory. Returns `None` if etcd is missing or doesn't run, if no
+    /// program can restore, or if the controller doesn't run Linux.
     pub async fn find(dir: &Path) -> Option<Self> {
         // Programs that run on macOS must not be copied to nodes, and `connect` needs /proc.
         if !host::platform::IS_LINUX {
             return None;
         }
+
         let etcd = dir.join("etcd");
         let restorer = ["etcdutl", "etcdctl"]
             .iter()
             .map(|name| dir.entry(name))
             .find(|path| path.is_file())?;
+
         let output = Command::new(&etcd)
             .arg("--version")
             .env_clear()
@@ -83,6 +91,7 @@ impl EtcdBinaries {
             .await
             .ok()?;
         let version = ReleaseVersion::parse(&String::from_utf8_lossy(&output.stdout))?;
+
         // Since 3.6 etcdctl can't restore.
         (version.minor < 6 || restorer.ends_with("etcdutl")).then_some(Self {
             etcd,
@@ -93,7 +102,7 @@ impl EtcdBinaries {
 }
 
 impl EtcdBinaries {
-    /// Whether it can raise the revision while restoring (3.5.13 and later, 3.6).
+    /// Returns true if the restorer can raise the revision (3.5.13 and later, 3.6).
     pub async fn can_raise_revision(&self) -> bool {
         let output = Command::new(&self.restorer)
             .args(["snapshot", "restore", "--help"])
@@ -112,7 +121,7 @@ pub struct TemporaryEtcd {
     client: Client,
 }
 
-/// Why a snapshot can't be served.
+/// The reason why a temporary etcd can't serve a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum TemporaryEtcdError {
     #[error("{0}: {1}")]
@@ -126,7 +135,7 @@ pub enum TemporaryEtcdError {
     Node(#[from] RemoteHostError),
 }
 
-/// Where a temporary etcd can be started.
+/// The machine on which a temporary etcd can be started.
 pub enum TemporaryEtcdHost {
     /// On the controller, with programs that the operator has installed.
     Here(EtcdBinaries),
@@ -158,7 +167,7 @@ pub enum TrialResult {
 }
 
 impl TrialResult {
-    /// The revision, and how many keys there are at it; read linearizably.
+    /// Returns the current revision and the number of keys at it, from a linearizable read.
     ///
     /// # Errors
     /// The temporary etcd refuses the request, or doesn't answer.
@@ -169,7 +178,8 @@ impl TrialResult {
         })
     }
 
-    /// etcd's hash of keys and history up to `revision`, and where the history begins.
+    /// Returns etcd's hash of the keys and their history up to `revision`, and the revision at
+    /// which that history begins.
     ///
     /// # Errors
     /// The temporary etcd refuses the request, or doesn't answer.
@@ -192,10 +202,11 @@ impl TrialResult {
         Ok(())
     }
 
-    /// Writes a snapshot with its checksum to `into` on the controller, as `etcdctl snapshot save` does.
+    /// Writes a snapshot with its checksum to `into` on the controller, as `etcdctl snapshot save`
+    /// does.
     ///
     /// # Errors
-    /// The temporary etcd refuses the request, or doesn't answer. It also fails if `into` can't be written.
+    /// The temporary etcd refuses the request or doesn't answer, or `into` can't be written.
     pub async fn snapshot(&mut self, into: File) -> Result<(), TemporaryEtcdError> {
         match self {
             Self::Here(etcd) => etcd.snapshot(into).await,
@@ -213,8 +224,8 @@ impl TrialResult {
 }
 
 impl TemporaryEtcd {
-    /// Restore `snapshot` below `dir`, an empty private directory, and start etcd from it. Returns when it has served a
-    /// linearizable read.
+    /// Restores `snapshot` below `dir`, an empty private directory, and starts etcd from it.
+    /// Returns when etcd has served a linearizable read.
     ///
     /// # Errors
     /// The snapshot can't be restored, or etcd exits or serves no read in time.
@@ -225,7 +236,8 @@ impl TemporaryEtcd {
     ) -> Result<Self, TemporaryEtcdError> {
         restore(programs, snapshot, dir).await?;
         let mut etcd = Self::launch(programs, dir, &[]).await?;
-        // This copy is thrown away, and the drill's API server has no user.
+        // The drill's API server has no etcd user. Turning authentication off is harmless, because
+        // this copy of the data is discarded.
         timeout(CALL, etcd.client.auth_disable())
             .await
             .map_err(|_| EtcdError::timeout("turn authentication off", CALL))?
@@ -233,8 +245,9 @@ impl TemporaryEtcd {
         Ok(etcd)
     }
 
-    /// Starts a single-member etcd from `dir/data`, a copy of a member's data directory. With the `ending` from `wal::commit_all`, every
-    /// entry in its log counts as committed. Authentication stays as it is, also in a snapshot.
+    /// Starts a single-member etcd from `dir/data`, a copy of a member's data directory. With the
+    /// `ending` from `wal::commit_all`, every entry in its log counts as committed. Authentication
+    /// is not changed, so a snapshot of this etcd keeps it too.
     ///
     /// # Errors
     /// The log can't be changed, or etcd exits or serves no read in time.
@@ -259,6 +272,7 @@ impl TemporaryEtcd {
             let what = what.display().to_string();
             move |error| TemporaryEtcdError::Io(what, error)
         };
+
         let log = dir.join("log");
         let out = File::create(&log).map_err(io(&log))?;
         let errors = out.try_clone().map_err(io(&log))?;
@@ -266,6 +280,7 @@ impl TemporaryEtcd {
         for (name, content) in root.files() {
             host::files::put(&dir.entry(name), content, 0o600).map_err(io(dir))?;
         }
+
         let client = format!("unix://{SOCKET}");
         let mut child = Command::new(&programs.etcd)
             .args(["--name", "drill", "--data-dir", "data"])
@@ -288,6 +303,7 @@ impl TemporaryEtcd {
             .kill_on_drop(true)
             .spawn()
             .map_err(io(&programs.etcd))?;
+
         let begin = Instant::now();
         loop {
             if let Some(status) = child.try_wait().map_err(io(&programs.etcd))? {
@@ -313,7 +329,7 @@ impl TemporaryEtcd {
         }
     }
 
-    /// The revision, and how many keys there are at it; read linearizably.
+    /// Returns the current revision and the number of keys at it, from a linearizable read.
     ///
     /// # Errors
     /// The temporary etcd refuses the request, or doesn't answer.
@@ -329,7 +345,8 @@ impl TemporaryEtcd {
         Ok((revision, found.count().unsigned_abs()))
     }
 
-    /// etcd's hash of keys and history up to `revision`, and where the history begins.
+    /// Returns etcd's hash of the keys and their history up to `revision`, and the revision at
+    /// which that history begins.
     ///
     /// # Errors
     /// The temporary etcd refuses the request, or doesn't answer.
@@ -357,7 +374,7 @@ impl TemporaryEtcd {
     /// Writes a snapshot with its checksum to `into`, as `etcdctl snapshot save` does.
     ///
     /// # Errors
-    /// The temporary etcd refuses the request, or doesn't answer. It also fails if `into` can't be written.
+    /// The temporary etcd refuses the request or doesn't answer, or `into` can't be written.
     pub async fn snapshot(&mut self, into: File) -> Result<(), TemporaryEtcdError> {
         const WHAT: &str = "take a snapshot";
         let failed = |error| TemporaryEtcdError::Io("the snapshot's file".to_owned(), error);
@@ -383,6 +400,7 @@ impl TemporaryEtcd {
     }
 }
 
+/// Cuts the newest file of the write-ahead log at the offset of `ending`, and appends its record.
 fn end_log(directory: &Path, ending: &WalEnding) -> std::io::Result<()> {
     let paths = std::fs::read_dir(directory)?
         .flatten()
@@ -403,9 +421,11 @@ async fn restore(
     dir: &Path,
 ) -> Result<(), TemporaryEtcdError> {
     let name = programs.restorer.display().to_string();
-    // The snapshot may have no name that another process can open, so it is given as the standard input.
+    // The snapshot may have no path that another process can open, so it is passed as the standard
+    // input.
     let snapshot = File::open(snapshot)
         .map_err(|error| TemporaryEtcdError::Io("the snapshot's file".to_owned(), error))?;
+
     let mut command = Command::new(&programs.restorer);
     command
         .args(["snapshot", "restore", "/proc/self/fd/0"])
@@ -418,17 +438,19 @@ async fn restore(
         .env("ETCDCTL_API", "3")
         .stdin(snapshot)
         .kill_on_drop(true);
+
     let output = timeout(RESTORE, command.output())
         .await
         .map_err(|_| EtcdError::timeout("restore the snapshot", RESTORE))?
         .map_err(|error| TemporaryEtcdError::Io(name.clone(), error))?;
+
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
+    let stderr = String::from_utf8_lossy(&output.stderr);
     Err(TemporaryEtcdError::Failed {
         program: name,
-        said: last_lines(&said),
+        said: last_lines(&stderr),
     })
 }
 
@@ -443,7 +465,8 @@ fn last_lines(text: &str) -> String {
 
 async fn connect(dir: &Path, root: &RootCertificate) -> Result<Client, EtcdError> {
     let fail = |error: String| EtcdError::Unreachable(error);
-    // A socket's path has at most 108 bytes. The path through the open directory is always short enough.
+    // A socket's path has at most 108 bytes. The path through the open directory is always short
+    // enough.
     let open = std::sync::Arc::new(File::open(dir).map_err(|e| fail(e.to_string()))?);
     let connector = tower::service_fn(move |_: tonic::transport::Uri| {
         let open = std::sync::Arc::clone(&open);
@@ -452,6 +475,7 @@ async fn connect(dir: &Path, root: &RootCertificate) -> Result<Client, EtcdError
             UnixStream::connect(path).await.map(TokioIo::new)
         }
     });
+
     let tls = ClientTlsConfig::new()
         .ca_certificate(Certificate::from_pem(&root.certificate))
         .identity(Identity::from_pem(&root.certificate, root.key.expose()))

@@ -1,7 +1,9 @@
-//! A temporary etcd on a node, with the node's own programs. A program from a host never runs on the controller.
+//! A temporary etcd on a node, with the node's own programs. A program from a host never runs on
+//! the controller.
 //!
-//! It is queried with its own `etcdctl`, as root, over a Unix socket in a private directory. So no other user on the node can read its
-//! data. The directory is removed with it, or after a kill by the next run.
+//! It is queried with its own `etcdctl`, as root, over a Unix socket in a private directory. So no
+//! other user on the node can read its data. The directory is removed when etcd is stopped, or by
+//! the next run if this one was killed.
 
 use super::root_user::{ROOT_FLAGS, ROOT_SOCKET, RootCertificate};
 use super::{PEER, QUOTA, ReleaseVersion, SOCKET};
@@ -15,8 +17,9 @@ use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::path::Path;
 
-/// A restore needs this many times the snapshot's size on disk, and `LOG` bytes for etcd's write-ahead log.
+/// A restore needs this many times the snapshot's size on disk.
 const ROOM: u64 = 3;
+/// The additional disk space for etcd's write-ahead log, in bytes.
 const LOG: u64 = 512 << 20;
 
 /// Copies of a node's programs in a private directory on it, and the etcd that was started there.
@@ -24,11 +27,12 @@ pub struct NodeEtcd {
     pub remote: RemoteHost,
     pub version: ReleaseVersion,
     pub dir: String,
-    /// Bytes that are free where the directory is.
+    /// The free bytes on the file system of `dir`.
     free: u64,
 }
 
-/// Returns the prefix of this controller's directories on nodes. The next run finds the leftovers of a killed one by it.
+/// Returns the prefix of this controller's directories on nodes. The next run uses it to find what
+/// a killed run has left behind.
 fn prefix() -> String {
     let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
     let sum = Sha256::digest([b"kopsrun-etcd ", machine.as_slice()].concat());
@@ -37,8 +41,8 @@ fn prefix() -> String {
 }
 
 impl NodeEtcd {
-    /// Copies the node's etcd programs of this `release` (a grep pattern), possibly from `image`. Returns `None` if it has none that can
-    /// restore.
+    /// Copies the node's etcd programs of this `release` (a grep pattern), possibly from `image`.
+    /// Returns `None` if the node has none that can restore.
     ///
     /// # Errors
     /// The host is unreachable, or the script fails.
@@ -47,8 +51,10 @@ impl NodeEtcd {
         release: &str,
         image: Option<&str>,
     ) -> Result<Option<Self>, RemoteHostError> {
-        let (prefix, me) = (prefix(), std::process::id());
+        let prefix = prefix();
+        let me = std::process::id();
         Self::clean_up_killed(remote, &prefix).await?;
+
         let find = find_programs_script(remote, release, image).await?;
         let script = format!(
             "{find} [ -x $found/etcdctl ] || exit 0; umask 077; \
@@ -57,6 +63,7 @@ impl NodeEtcd {
              echo $t; df -Pk $t | awk 'NR == 2 {{ print $4 }}'; $t/etcd --version | sed -n 1p"
         );
         let output = remote.script(&script).await?;
+
         let mut lines = output.lines().map(str::trim);
         let (Some(dir), Some(free), Some(version)) = (lines.next(), lines.next(), lines.next())
         else {
@@ -69,6 +76,7 @@ impl NodeEtcd {
         {
             return Ok(None);
         }
+
         let found = Self {
             remote: remote.clone(),
             dir: dir.to_owned(),
@@ -82,7 +90,7 @@ impl NodeEtcd {
         Ok(Some(found))
     }
 
-    /// Stops and removes the temporary etcds that killed runs of this controller have left on the node.
+    /// Stops and removes the temporary etcds that killed runs of this controller left on the node.
     async fn clean_up_killed(remote: &RemoteHost, prefix: &str) -> Result<(), RemoteHostError> {
         let script = format!("for d in {prefix}.*; do [ ! -d $d ] || echo $d; done");
         for dir in remote.script(&script).await?.lines().map(str::trim) {
@@ -107,12 +115,14 @@ impl NodeEtcd {
     /// Uploads a snapshot from the controller, restores it, and starts etcd.
     ///
     /// # Errors
-    /// The node is unreachable or lacks disk space, the snapshot can't be restored, or etcd doesn't start.
+    /// The node is unreachable or lacks disk space, the snapshot can't be restored, or etcd doesn't
+    /// start.
     pub async fn start(&mut self, snapshot: &Path) -> Result<(), RemoteHostError> {
         let size = std::fs::metadata(snapshot).map_or(u64::MAX, |meta| meta.len());
         self.has_room(size.saturating_mul(ROOM))?;
         let to = format!("{}/snapshot.db", self.dir);
         self.remote.send(&to, snapshot, "0600").await?;
+
         let restore = format!(
             "r=./etcdutl; [ -x $r ] || r=./etcdctl; \
              ETCDCTL_API=3 nice -n 19 $r snapshot restore snapshot.db --data-dir data --name drill \
@@ -121,16 +131,20 @@ impl NodeEtcd {
         );
         self.run_in_directory(&restore).await?;
         self.launch("").await?;
-        // This copy is thrown away, and the drill's API server has no user.
+
+        // The drill's API server has no etcd user. Turning authentication off is harmless, because
+        // this copy of the data is discarded.
         self.run_in_directory(&format!("{CTL} auth disable"))
             .await
             .map(drop)
     }
 
-    /// Start etcd as the only member of a copy of the data and the write-ahead log in these directories of the node.
+    /// Copies the data and the write-ahead log from these directories of the node, and starts a
+    /// single-member etcd from the copy.
     ///
     /// # Errors
-    /// The node is unreachable or lacks disk space, the data can't be copied, or etcd doesn't start.
+    /// The node is unreachable or lacks disk space, the data can't be copied, or etcd doesn't
+    /// start.
     pub async fn start_from_data_dir(
         &mut self,
         data_dir: &str,
@@ -144,20 +158,24 @@ impl NodeEtcd {
             .await?;
         let size = size.trim().parse::<u64>().unwrap_or(u64::MAX / 1024);
         self.has_room(size.saturating_mul(1024 * 2))?;
+
         self.run_in_directory(&format!(
             "mkdir -p data/member && cp -a {snap} data/member/snap && cp -a {wal} data/member/wal"
         ))
         .await?;
+
         if let Some(WalEnding { offset, record }) = ending {
             let path = format!("{}/ending", self.dir);
             self.remote
                 .write(&path, &record, ["0600", "0", "0"], false)
                 .await?;
-            // The file is replaced, not edited: if it were a link, an edit would change the member's own log.
+            // The file is replaced, not edited: if it were a link, an edit would change the
+            // member's own log.
             self.run_in_directory(&format!(
                 r#"f=$(ls data/member/wal/*.wal | tail -n 1); head -c {offset} "$f" >wal && cat ending >>wal && mv wal "$f""#
             )).await?;
         }
+
         self.launch("--force-new-cluster").await
     }
 
@@ -180,7 +198,7 @@ impl NodeEtcd {
         })
     }
 
-    /// Starts etcd. It ends after three hours, even if the controller is gone.
+    /// Starts etcd. It exits after three hours, even if the controller is gone.
     async fn launch(&self, more: &str) -> Result<(), RemoteHostError> {
         let root = RootCertificate::generate()?;
         for (name, content) in root.files() {
@@ -189,6 +207,7 @@ impl NodeEtcd {
                 .write(&path, content, ["0600", "0", "0"], false)
                 .await?;
         }
+
         let tls = ROOT_FLAGS.join(" ");
         let script = format!(
             "setsid nice -n 19 timeout 10800 ./etcd --name drill --data-dir data --quota-backend-bytes {QUOTA} \
@@ -203,12 +222,12 @@ impl NodeEtcd {
         self.run_in_directory(&script).await.map(drop)
     }
 
-    /// The revision, and how many keys there are at it; read linearizably.
+    /// Returns the current revision and the number of keys at it, from a linearizable read.
     ///
     /// # Errors
     /// The node is unreachable, or etcdctl fails or prints something unexpected.
     pub async fn count(&self) -> Result<(i64, u64), RemoteHostError> {
-        // etcdctl 3.4 has no --count-only; the count is of all keys, whatever the limit.
+        // etcdctl 3.4 has no `--count-only`. The reported count covers all keys despite the limit.
         let script = format!("{CTL} get '' --from-key --keys-only --limit=1 --write-out=fields");
         let output = self.run_in_directory(&script).await?;
         let field = |name: &str| {
@@ -221,7 +240,8 @@ impl NodeEtcd {
         }
     }
 
-    /// etcd's hash of keys and history up to `revision`, and where the history begins.
+    /// Returns etcd's hash of the keys and their history up to `revision`, and the revision at
+    /// which that history begins.
     ///
     /// # Errors
     /// The node is unreachable, or etcdctl fails or prints something unexpected.
@@ -266,7 +286,7 @@ impl NodeEtcd {
     /// Kills all processes that work in the directory, and removes it.
     pub async fn stop(&self) {
         let inside = ProcessSelector::Directory(self.dir.clone());
-        // If the kill fails, the directory stays, so that the next run can find the processes by it.
+        // If the kill fails, keep the directory: the next run finds the processes by it.
         if self
             .remote
             .select_processes(inside, Some(ProcessSignal::Kill))
@@ -297,7 +317,8 @@ impl NodeEtcd {
     }
 }
 
-/// A socket has no name that a certificate could prove, and only root can make one in this directory.
+/// The etcdctl command. It doesn't verify the server's certificate: a socket has no name that a
+/// certificate could prove, and only root can create a socket in this directory.
 const CTL: &str = "./etcdctl --command-timeout=300s --endpoints=unixs://root:1 --cert=root.crt --key=root.key --insecure-skip-tls-verify";
 
 /// A grep pattern for the errors that waiting won't fix.

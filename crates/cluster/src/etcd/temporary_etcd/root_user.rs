@@ -1,5 +1,6 @@
-//! Data with `auth enable` want a user, and nobody has the password. But etcd takes a client certificate's common name for the user,
-//! and keeps the user `root` for as long as authentication is on. So a temporary etcd trusts a certificate of its own with that name.
+//! Access to etcd data that has authentication enabled, without a password. etcd uses the common
+//! name of a client certificate as the user, and the user `root` exists as long as authentication
+//! is on. So a temporary etcd trusts a self-signed certificate with that name.
 
 use kopsrun_safe_types::secret::Secret;
 use rcgen::{CertificateParams, DnType, KeyPair};
@@ -32,7 +33,7 @@ impl RootCertificate {
         })
     }
 
-    /// Names and contents, for etcd's directory.
+    /// Returns the names and contents of the files to write into etcd's directory.
     pub(super) fn files(&self) -> [(&'static str, &[u8]); 2] {
         [
             ("root.crt", self.certificate.as_bytes()),

@@ -1,9 +1,9 @@
-//! What follows the end of an action: a replaced machine, and a veto.
+//! Tests of the decisions after an action has ended with a replaced machine or a veto.
 
 use super::*;
 
 impl TestFleet {
-    /// The action that is due ends like this.
+    /// Ends the node's allowed action with the result `ended`.
     fn finish(&mut self, node: &str, ended: &ActionResult) {
         let decision = self.decide(node);
         let (record, _) = decision.allowed_action().expect("an action");
@@ -15,7 +15,7 @@ impl TestFleet {
             .insert(node.to_owned(), record.expect("it is open"));
     }
 
-    /// A cloud has just replaced the dead machine of worker1, which is cordoned.
+    /// Returns a fleet in which a cloud has just replaced the machine of the cordoned worker1.
     fn after_replacement() -> Self {
         let mut fleet = Self::new();
         let steps = r#"[{"replace": "own", "wait": "5m"}, {"notify": {}}]"#;
@@ -38,7 +38,8 @@ impl TestFleet {
 fn a_replaced_node_that_is_healthy_goes_back_into_service() {
     let mut fleet = TestFleet::after_replacement();
     let healthy = fleet.observation("worker1");
-    (healthy.api, healthy.findings) = (ApiStatus::Ready, Vec::new());
+    healthy.api = ApiStatus::Ready;
+    healthy.findings = Vec::new();
     fleet.records.get_mut("worker1").expect("a record").well = Some(ago(20));
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Undo));
 }

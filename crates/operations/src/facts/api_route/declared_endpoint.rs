@@ -1,4 +1,4 @@
-//! Whether the cluster has the API endpoint that the inventory declares.
+//! Compares the cluster's API endpoint with the one that the inventory declares.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -9,25 +9,28 @@ use crate::facts::urls::{host_and_port, is_loopback};
 use kopsrun_cluster::kube::{KubeClient, PORT};
 use std::collections::BTreeSet;
 
-/// On kubeadm's ConfigMap until a change of the endpoint is complete. It lists the endpoints that nodes may have meanwhile.
+/// An annotation on kubeadm's ConfigMap, present until a change of the endpoint is complete. It
+/// lists the endpoints that nodes may use meanwhile.
 pub(crate) const ENDPOINTS_IN_USE: &str = "kopsrun.io/endpoints-in-use";
 
 /// A host and a port.
 pub(crate) type ServerAddress = (String, u16);
 
-/// kubeadm takes an endpoint without a port.
+/// Parses an API endpoint. As in kubeadm, the port is optional.
 pub(crate) fn parse_endpoint(text: &str) -> Option<ServerAddress> {
     let has_port = text.parse::<http::Uri>().ok()?.port().is_some();
     host_and_port(text).map(|(host, port)| (host, if has_port { port } else { PORT }))
 }
 
+/// A difference between the cluster's API endpoint and the declared one.
 pub(crate) struct EndpointDrift {
-    /// Empty for a cluster without `controlPlaneEndpoint`.
+    /// The endpoints that nodes may still use. Empty for a cluster without `controlPlaneEndpoint`.
     pub(crate) former: BTreeSet<ServerAddress>,
     pub(crate) description: String,
 }
 
-/// None: it has, or the inventory declares none.
+/// Returns how the cluster's API endpoint differs from the declared one. Returns `None` if they are
+/// the same, or if the inventory declares none.
 pub(crate) async fn compare_endpoint(
     site: &ClusterSite,
     kube: &KubeClient,
@@ -46,18 +49,19 @@ pub(crate) async fn compare_endpoint(
         .metadata
         .annotations
         .and_then(|mut notes| notes.remove(ENDPOINTS_IN_USE));
-    let (live, wanted) = (
-        cluster["controlPlaneEndpoint"].as_str(),
-        spec.endpoint.host_and_port(),
-    );
+
+    let live = cluster["controlPlaneEndpoint"].as_str();
+    let wanted = spec.endpoint.host_and_port();
     let now = live.and_then(parse_endpoint);
     let is_same = match spec.endpoint {
-        // The mapping wins over the variables, also in a new cluster.
+        // An endpoint in `kubeadm_cluster_configuration` overrides the other variables, as it does
+        // in a new cluster.
         _ if !spec.cluster_overrides["controlPlaneEndpoint"].is_null() => return Ok(None),
         ApiEndpoint::External { .. } => now == parse_endpoint(&wanted),
         ApiEndpoint::LocalBalancer { .. } => {
             let is_local = now.as_ref().is_some_and(|(host, _)| is_loopback(host));
-            // An inventory that merely has no balancer says nothing about a cluster that another tool has made.
+            // An inventory that merely names no load balancer declares nothing about a cluster that
+            // another tool has created.
             let switch = site.variable(
                 &spec.control_plane_hosts[0],
                 LOADBALANCER_APISERVER_LOCALHOST,
@@ -72,12 +76,14 @@ pub(crate) async fn compare_endpoint(
             is_local
         }
     };
+
     let description = match live {
         _ if is_same && in_use.is_none() => return Ok(None),
         _ if is_same => format!("some nodes may have another API endpoint than {wanted}"),
         Some(live) => format!("the API endpoint is {live} instead of {wanted}"),
         None => format!("there is no API endpoint, and it should be {wanted}"),
     };
+
     let former = in_use
         .unwrap_or_default()
         .split(' ')

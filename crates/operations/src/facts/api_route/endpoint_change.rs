@@ -1,4 +1,4 @@
-//! The addresses of a control-plane node that leaves, and the one that takes their place.
+//! The addresses of a control-plane node that leaves, and the address that replaces them.
 
 use super::{is_ready, names_of};
 use crate::engine::cluster_site::ClusterSite;
@@ -10,11 +10,11 @@ use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_cluster::pki::port_certificate;
 use std::collections::BTreeSet;
 
-/// A control-plane node whose address leaves.
+/// A control-plane node whose address goes away.
 #[derive(Clone, Copy)]
 pub(crate) struct LeavingPlane<'a> {
     pub(crate) host: &'a str,
-    /// Where the host stays in the inventory with another address: those that it had. Else empty.
+    /// The former addresses, if the host stays in the inventory with another one. Otherwise empty.
     pub(crate) former: &'a BTreeSet<String>,
 }
 
@@ -36,14 +36,15 @@ impl<'a> LeavingPlane<'a> {
     }
 }
 
-/// The names of a host that leaves, and the address that takes their place.
+/// The names of a host that leaves, and the address that replaces them.
 pub(crate) struct EndpointChange {
     pub(crate) old: BTreeSet<String>,
     pub(crate) new: String,
 }
 
 impl EndpointChange {
-    /// To the first other control-plane node whose API server is ready and has a certificate for its address. None: there is none.
+    /// Returns a change to the first other control-plane node whose API server is ready and has a
+    /// certificate for its address. Returns `None` if there is no such node.
     pub(crate) async fn away_from(site: &ClusterSite, leaving: LeavingPlane<'_>) -> Option<Self> {
         for host in groups::control_plane_hosts(site)
             .into_iter()
@@ -67,7 +68,7 @@ impl EndpointChange {
         None
     }
 
-    /// A kubeconfig, or kubeadm's configuration, with the new address.
+    /// Returns `text`, a kubeconfig or kubeadm's configuration, with the new address.
     pub(crate) fn apply(&self, text: &str) -> String {
         text.split_inclusive('\n')
             .map(|line| {
@@ -77,7 +78,8 @@ impl EndpointChange {
             .collect()
     }
 
-    /// The line with another host, if it is one of these keys and the old host.
+    /// Returns `line` with the host `new`. Returns `None` unless the line starts with one of `keys`
+    /// and names the old host.
     pub(crate) fn with_host(&self, line: &str, keys: &[&str], new: &str) -> Option<String> {
         let value = keys
             .iter()
@@ -88,7 +90,11 @@ impl EndpointChange {
         Some(format!("{before}{}{after}", url_host(new)))
     }
 
-    /// kubeadm writes the API servers' flags from its list of external etcd members at each upgrade.
+    /// Replaces the old host by `successor` in kubeadm's list of external etcd members, from which
+    /// kubeadm writes the API servers' flags at each upgrade.
+    ///
+    /// If there is no successor, or it is already listed, the entry is removed instead, unless it
+    /// is the only one.
     pub(crate) fn with_etcd_member(&self, text: &str, successor: Option<&str>) -> String {
         let line = |line: &str| match self.with_host(
             line,

@@ -1,5 +1,6 @@
-//! A node's name may stay while its address goes: its successor, or the machine itself, has another one. Or both are gone, and a
-//! balancer still lists the address.
+//! Finds addresses that a node no longer has. A node's name may stay while its address changes,
+//! because its successor or the machine itself has another one. Or the node is gone, and a load
+//! balancer still lists its address.
 
 use super::NodeRoute;
 use crate::engine::cluster_site::ClusterSite;
@@ -12,8 +13,11 @@ use kopsrun_cluster::pki::port_certificate;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// All of `addresses` if the machine has none of them, else none. A node reports its addresses itself, and one of them may be a virtual
-/// one: so they don't count where the inventory gives one to any host, or an API server is ready there.
+/// Returns the IP addresses among `addresses` if the machine has none of them, and otherwise an
+/// empty set.
+///
+/// A node reports its addresses itself, and one of them may be a virtual IP. So the result is also
+/// empty if the inventory gives one of them to a host, or if an API server is ready at one.
 pub(crate) async fn find(
     site: &ClusterSite,
     machine: &RemoteHost,
@@ -23,6 +27,7 @@ pub(crate) async fn find(
     if former.is_empty() || !super::names_of(site, &machine.name).is_disjoint(&former) {
         return BTreeSet::new();
     }
+
     let is_gone = lacks_all(machine, &former).await;
     let serves = former
         .iter()
@@ -34,7 +39,8 @@ pub(crate) async fn find(
     }
 }
 
-/// The machine has none of these addresses. False where it can't be asked, or they are only names and wildcards.
+/// Returns true if the machine has none of `addresses`. Returns false if it can't be queried, or if
+/// they are only names, loopback addresses and wildcards.
 pub(crate) async fn lacks_all(
     machine: &RemoteHost,
     addresses: impl IntoIterator<Item = &String>,
@@ -43,9 +49,10 @@ pub(crate) async fn lacks_all(
         .into_iter()
         .filter_map(|text| plain_ip(text))
         .collect();
-    let has_one = |own: Vec<String>| {
-        own.iter()
-            .filter_map(|one| plain_ip(one))
+    let has_one = |actual: Vec<String>| {
+        actual
+            .iter()
+            .filter_map(|text| plain_ip(text))
             .any(|ip| plain.contains(&ip))
     };
     !plain.is_empty() && !list_addresses(machine).await.map_or(true, has_one)
@@ -56,7 +63,8 @@ fn plain_ip(text: &str) -> Option<IpAddr> {
     (!ip.is_loopback() && !ip.is_unspecified()).then_some(ip)
 }
 
-/// All of `addresses` if the inventory gives none of them to a host, else none.
+/// Returns the IP addresses among `addresses` if the inventory gives none of them to a host, and
+/// otherwise an empty set.
 pub(crate) fn keep_if_unlisted(
     site: &ClusterSite,
     addresses: impl IntoIterator<Item = String>,
@@ -71,19 +79,23 @@ pub(crate) fn keep_if_unlisted(
     }
 }
 
-/// Addresses in the API server lists of these nodes that no host of the inventory has and no node, and at which nothing answers.
+/// Returns the dead addresses in the load balancers of these nodes: those that belong to no host of
+/// the inventory and to no Node, and at which nothing answers.
 pub(crate) async fn dead_backends(site: &ClusterSite, routes: &[NodeRoute]) -> BTreeSet<String> {
-    // A balancer that lists no address of the inventory may know the control plane by another network.
+    // Skip a load balancer that lists no address of the inventory: it may reach the control plane
+    // through another network.
     let is_plane = |address: &String| super::plane_at(site, address).is_some();
     let routes: Vec<&NodeRoute> = routes
         .iter()
         .filter(|route| route.has_balancer && route.targets.iter().any(is_plane))
         .collect();
+
     let mut dead: BTreeSet<String> = routes.iter().flat_map(|r| r.targets.clone()).collect();
     dead.retain(|address| !keep_if_unlisted(site, [address.clone()]).is_empty());
     if dead.is_empty() {
         return dead;
     }
+
     let Ok(kube) = node::open(site).await else {
         return BTreeSet::new();
     };
@@ -92,26 +104,28 @@ pub(crate) async fn dead_backends(site: &ClusterSite, routes: &[NodeRoute]) -> B
     };
     for address in nodes
         .iter()
-        .flat_map(|one| node::addresses(one).take_to_hold_up())
+        .flat_map(|node| node::addresses(node).take_to_hold_up())
     {
         dead.remove(address);
     }
-    // Silence proves something only where other addresses are heard.
+
+    // A missing answer proves something only if these nodes reach an API server at all.
     let answers = join_all(routes.iter().map(|route| route.answers())).await;
     if answers.contains(&false) {
         return BTreeSet::new();
     }
-    let mut asked = Vec::new();
+
+    let mut probes = Vec::new();
     for route in routes {
         for address in route.targets.intersection(&dead) {
             for port in super::api_ports(route.kubelet.as_ref()) {
-                asked.push(async move {
+                probes.push(async move {
                     let shown = port_certificate::server_certificate(&route.remote, address, port);
                     shown.await.map(|_| address.clone())
                 });
             }
         }
     }
-    let alive: BTreeSet<String> = join_all(asked).await.into_iter().flatten().collect();
+    let alive: BTreeSet<String> = join_all(probes).await.into_iter().flatten().collect();
     &dead - &alive
 }

@@ -1,4 +1,5 @@
-//! How each node reaches an API server: read for plans and for `doctor`. `steps::route` changes it.
+//! Reads the route by which each node reaches an API server, for plans and for `doctor`.
+//! `steps::route` changes the routes.
 
 pub(crate) mod declared_endpoint;
 pub mod endpoint_change;
@@ -21,7 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-/// Prints addresses only: the keys in kubeconfigs stay on their host.
+/// The script that reads a node's route. It prints only addresses, so that the keys in kubeconfigs
+/// stay on their host.
 const READ: &str = r#"server() { sed -n 's/^ *server: *//p' "$1" 2>/dev/null | tr -d "\"'" | head -n 1; }
 for f; do echo "server $(server "$f")"; done
 s=$(server "$1"); echo "kubelet $s"; s=${s#*://}
@@ -32,12 +34,14 @@ held() { grep -oE '([0-9]+\.){3}[0-9]+|[0-9a-f]+:[0-9a-f]*:[0-9a-f:]+' "$1" | se
 [ ! -e $keepalived ] || ! systemctl is-active -q keepalived || { echo "holder keepalived"; held $keepalived; }
 for f in $manifests/kube-vip.y*ml; do [ ! -e "$f" ] || { echo "holder kube-vip"; held "$f"; }; done
 exit 0"#;
-/// Lists the kubeconfigs that were changed, until their readers have restarted.
+
+/// A file that lists the changed kubeconfigs until the programs that read them have restarted.
 pub(crate) const CHANGED_KUBECONFIGS: &str = "/run/kopsrun-endpoint";
 
-/// For a host to connect, and again to answer, where its route is only shown.
+/// The time limit for a host to connect, and again for it to answer, if its route is only
+/// displayed.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// How many workers of a big cluster `status` asks.
+/// The number of workers that `status` queries in a big cluster.
 const SAMPLES: usize = 3;
 
 /// The program with which a node can hold a virtual IP.
@@ -47,27 +51,28 @@ pub(crate) enum AddressHolder {
     KubeVip,
 }
 
-/// What one node knows.
+/// The route by which one node reaches an API server.
 #[derive(Clone)]
 pub(crate) struct NodeRoute {
     pub(crate) remote: RemoteHost,
-    /// The path of its kubelet's.
+    /// The path of the kubelet's kubeconfig.
     pub(crate) kubeconfig: String,
-    /// Where its kubelet asks; none: the machine is no node.
+    /// The host and port to which the kubelet connects, or `None` if the machine is not a node.
     pub(crate) kubelet: Option<(String, u16)>,
-    /// The addresses behind that: of its local balancer, or what the name resolves to there.
+    /// The addresses behind that endpoint: the backends of the local load balancer, or what the
+    /// name resolves to on the node.
     pub(crate) targets: BTreeSet<String>,
     pub(crate) has_balancer: bool,
-    /// The servers of all its kubeconfigs.
+    /// The server hosts in all kubeconfigs of the node.
     pub(crate) servers: BTreeSet<String>,
-    /// A run was killed after it had changed kubeconfigs, before their programs read them.
+    /// True if a run was killed after it changed kubeconfigs, but before their programs restarted.
     pub(crate) restart_due: bool,
     pub(crate) holder: Option<AddressHolder>,
     /// The IP addresses in the holder's settings.
     held: BTreeSet<String>,
 }
 
-/// All that the inventory calls a host.
+/// Returns all names and addresses that the inventory has for a host, except loopback ones.
 pub(crate) fn names_of(site: &ClusterSite, host: &str) -> BTreeSet<String> {
     let addresses = site.addresses(host);
     // SSH may go through a forwarded port.
@@ -75,18 +80,20 @@ pub(crate) fn names_of(site: &ClusterSite, host: &str) -> BTreeSet<String> {
     names.map(str::to_owned).collect()
 }
 
-/// kubespray's balancers listen at the port of the API servers, whichever that is.
+/// Returns the ports at which API servers may listen: the default one and the kubelet's. The load
+/// balancers of kubespray listen at the same port as the API servers, whichever that is.
 fn api_ports(kubelet: Option<&(String, u16)>) -> BTreeSet<u16> {
     [PORT, kubelet.map_or(PORT, |(_, port)| *port)].into()
 }
 
-/// Through TLS: a balancer takes every connection.
+/// Returns true if an API server is ready at `host` and `port`, as seen from `from`. This needs a
+/// request over TLS, because a load balancer accepts every TCP connection.
 pub async fn is_ready(from: &RemoteHost, host: &str, port: u16) -> bool {
     let status = port_certificate::status(from, host, port, api_server::PATH).await;
     api_server::why_not_ready(status).is_none()
 }
 
-/// Those that the machine's components name. The kubelet's is the first.
+/// Returns the paths of the kubeconfigs that the machine's components use, the kubelet's first.
 pub(crate) fn list_kubeconfigs(machine: &MachineModel) -> Vec<String> {
     let named = machine
         .components
@@ -101,12 +108,14 @@ pub(crate) fn list_kubeconfigs(machine: &MachineModel) -> Vec<String> {
 impl NodeRoute {
     pub(crate) async fn read(remote: RemoteHost) -> Result<Self, StepFailure> {
         let machine = read_machine(&remote).await?;
-        let paths =
-            Vec::from_iter(list_kubeconfigs(&machine).iter().map(|path| quote(path))).join(" ");
+        let kubeconfigs = list_kubeconfigs(&machine);
+        let quoted: Vec<_> = kubeconfigs.iter().map(|path| quote(path)).collect();
+        let paths = quoted.join(" ");
         let script = format!(
             "due={CHANGED_KUBECONFIGS} keepalived={KEEPALIVED_CONFIG} manifests={MANIFESTS}; set -- {paths} {KUBE_DIR}/*.conf\n{READ}"
         );
         let text = remote.script(&script).await?;
+
         let all = |word: &'static str| text.lines().filter_map(move |line| line.strip_prefix(word));
         let kubelet = all("kubelet ").find_map(host_and_port);
         let is_local = kubelet.as_ref().is_some_and(|(host, _)| is_loopback(host));
@@ -120,6 +129,7 @@ impl NodeRoute {
         } else {
             all("resolves ").map(str::to_owned).collect()
         };
+
         Ok(Self {
             has_balancer: is_local && !targets.is_empty(),
             servers: all("server ")
@@ -139,14 +149,15 @@ impl NodeRoute {
         })
     }
 
-    /// It can hold a virtual IP at which one of `routes` asks for the API. One for an ingress or a Service doesn't count.
+    /// Returns true if this node can hold a virtual IP through which one of `routes` reaches the
+    /// API. A virtual IP for an ingress or a Service does not count.
     pub(crate) fn can_hold_endpoint(&self, site: &ClusterSite, routes: &[Self]) -> bool {
         routes
             .iter()
             .any(|route| !route.targets.is_disjoint(&self.held) && route.is_external(site))
     }
 
-    /// An API server is ready where the kubelet asks.
+    /// Returns true if an API server is ready at the kubelet's endpoint.
     pub(crate) async fn answers(&self) -> bool {
         match &self.kubelet {
             Some((host, port)) => is_ready(&self.remote, host, *port).await,
@@ -154,7 +165,8 @@ impl NodeRoute {
         }
     }
 
-    /// How its balancer differs from the control plane, of which these hosts serve.
+    /// Describes how the node's load balancer differs from the control plane, or returns `None` if
+    /// no difference is found. `serving` are the hosts whose API servers it must list.
     pub(crate) fn balancer_problem(
         &self,
         site: &ClusterSite,
@@ -168,6 +180,7 @@ impl NodeRoute {
         {
             return None;
         }
+
         if let Some(plane) = serving
             .iter()
             .find(|plane| names_of(site, plane).is_disjoint(&self.targets))
@@ -176,6 +189,7 @@ impl NodeRoute {
                 "its load balancer is missing the API server on {plane}"
             ));
         }
+
         let gone = self
             .targets
             .iter()
@@ -205,13 +219,18 @@ impl NodeRoute {
         })
     }
 
-    /// Its kubelet asks on the node, but that has no API server, and the usual files list none.
+    /// Returns true if the kubelet connects to localhost, although the node has no API server and
+    /// the usual load balancer files list no backend.
     pub(crate) fn has_unknown_balancer(&self, site: &ClusterSite) -> bool {
         !self.has_balancer
-            && (self.kubelet.as_ref()).is_some_and(|(host, _)| is_loopback(host))
+            && self
+                .kubelet
+                .as_ref()
+                .is_some_and(|(host, _)| is_loopback(host))
             && !groups::control_plane_hosts(site).contains(&self.remote.name)
     }
 
+    /// Returns true if the kubelet connects to an external load balancer or a virtual IP.
     pub(crate) fn is_external(&self, site: &ClusterSite) -> bool {
         !self.has_balancer
             && self
@@ -221,13 +240,15 @@ impl NodeRoute {
     }
 }
 
+/// Returns the control-plane host that has `address`, if any.
 fn plane_at(site: &ClusterSite, address: &str) -> Option<String> {
     groups::control_plane_hosts(site)
         .into_iter()
         .find(|plane| names_of(site, plane).contains(address))
 }
 
-/// The routes of all nodes of the inventory but one, and the hosts that can't be asked.
+/// Returns the routes of all nodes of the inventory other than `except`, and the hosts whose route
+/// can't be read.
 pub(crate) async fn read_all(
     site: &ClusterSite,
     except: Option<&str>,
@@ -240,6 +261,7 @@ pub(crate) async fn read_all(
             .map(|host| async move { NodeRoute::read(site.host(host).await?).await }),
     )
     .await;
+
     let closed = hosts
         .into_iter()
         .zip(&read)
@@ -249,18 +271,18 @@ pub(crate) async fn read_all(
     (read.into_iter().flatten().collect(), closed)
 }
 
-/// Only for people to read, so hosts that are slow are left out, and all but `samples` workers of a big cluster. Also says how many those are.
+/// Reads routes only for display, so it skips slow hosts, and all but `samples` workers of a big
+/// cluster. For a big cluster it also returns a line with the number of workers that were not read.
 async fn read_quickly(site: &ClusterSite, samples: usize) -> (Vec<NodeRoute>, Option<String>) {
-    let (mut hosts, workers) = (
-        groups::planes_and_workers(site),
-        groups::plain_workers(site),
-    );
+    let mut hosts = groups::planes_and_workers(site);
+    let workers = groups::plain_workers(site);
     let is_big = workers.len() > groups::FEW_WORKERS;
     if is_big {
         for worker in &workers[samples..] {
             hosts.remove(worker);
         }
     }
+
     let read = hosts.iter().map(|host| async move {
         let connect = site
             .pool
@@ -271,23 +293,26 @@ async fn read_quickly(site: &ClusterSite, samples: usize) -> (Vec<NodeRoute>, Op
             .ok()?
             .ok()
     });
-    let routes = Vec::from_iter(join_all(read).await.into_iter().flatten());
+    let routes: Vec<_> = join_all(read).await.into_iter().flatten().collect();
+
     let left_out = is_big.then(|| {
         let read = routes
             .iter()
-            .filter(|one| workers.contains(&one.remote.name));
+            .filter(|route| workers.contains(&route.remote.name));
         let count = workers.len() - read.count();
         format!("API endpoint of {count} workers: not read; to check all nodes: kopsrun doctor")
     });
     (routes, left_out)
 }
 
-/// How nodes reach the API server, and how their balancers differ from the control plane.
+/// Returns lines that describe how nodes reach the API server, and how their load balancers differ
+/// from the control plane.
 pub async fn summary(site: &ClusterSite) -> Vec<String> {
     let (routes, left_out) = read_quickly(site, SAMPLES).await;
     let control_plane_hosts = groups::control_plane_hosts(site);
     let mut lines = describe(site, &routes);
     lines.extend(left_out);
+
     let problems: BTreeMap<String, &String> = routes
         .iter()
         .filter_map(|route| {
@@ -305,7 +330,7 @@ pub async fn summary(site: &ClusterSite) -> Vec<String> {
     lines
 }
 
-/// How nodes reach the API server, for every plan.
+/// Returns the notes for every plan on how nodes reach the API server.
 pub(crate) async fn plan_notes(site: &ClusterSite) -> Vec<String> {
     let (routes, left_out) = read_quickly(site, 0).await;
     describe(site, &routes)
@@ -314,7 +339,7 @@ pub(crate) async fn plan_notes(site: &ClusterSite) -> Vec<String> {
         .collect()
 }
 
-/// A line for each way that nodes take.
+/// Returns one line for each distinct route, and one about the virtual IP if there is one.
 fn describe(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
     let mut ways: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for route in routes {
@@ -322,6 +347,7 @@ fn describe(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
             ways.entry(way).or_default().push(&route.remote.name);
         }
     }
+
     let line = |(way, hosts): (String, Vec<&str>)| match hosts.len() {
         ..=3 => format!("API endpoint of {}: {way}", hosts.join(", ")),
         count => format!("API endpoint of {count} nodes: {way}"),
@@ -330,16 +356,17 @@ fn describe(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
     ways.into_iter().map(line).chain(holders).collect()
 }
 
-/// The control-plane nodes that can hold the virtual IP by which nodes reach the API, and those that can't.
+/// The control-plane nodes that can hold the virtual IP through which nodes reach the API, and
+/// those that can't.
 pub(crate) struct VirtualIpHolders {
     able: Vec<String>,
     pub(crate) unable: Vec<String>,
-    /// All control-plane hosts, also those that weren't read.
+    /// The number of control-plane hosts, including those that were not read.
     total: usize,
 }
 
 impl VirtualIpHolders {
-    /// None: the control plane holds no virtual IP that a node uses.
+    /// Returns `None` if the control plane holds no virtual IP that a node uses.
     pub(crate) fn count(site: &ClusterSite, routes: &[NodeRoute]) -> Option<Self> {
         let hosts = groups::control_plane_hosts(site);
         let list = |can_hold: bool| -> Vec<String> {
@@ -377,7 +404,8 @@ impl fmt::Display for VirtualIpHolders {
     }
 }
 
-/// The URL to which the cluster sends new nodes, unless each has a balancer of its own.
+/// Returns the URL to which the cluster sends new nodes. Returns `None` if there is none, or if
+/// each node has its own local load balancer.
 pub(crate) async fn cluster_endpoint(kube: &KubeClient) -> Result<Option<String>, StepFailure> {
     let map = kube.config_map("kube-public", "cluster-info").await?;
     let text = map

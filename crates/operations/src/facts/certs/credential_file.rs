@@ -1,4 +1,5 @@
-//! The certificates and keys in a PEM file or a kubeconfig, and the same file with others. Pure.
+//! Parses the certificates and keys in a PEM file or a kubeconfig, and writes the file back with
+//! other ones. No I/O.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -22,7 +23,8 @@ pub(crate) struct PemBlock {
     label: String,
     der: Secret<Vec<u8>>,
     pub(crate) certificate: Option<IssuedCertificate>,
-    /// SubjectPublicKeyInfo in DER. Of a private key only its last part, the key's bits. Empty: it can't be read.
+    /// The SubjectPublicKeyInfo in DER. For a private key, only its last part: the bits of the key.
+    /// Empty if it can't be read.
     pub(crate) public_key: Vec<u8>,
 }
 
@@ -74,7 +76,8 @@ impl PemBlock {
         self.label.ends_with("PRIVATE KEY")
     }
 
-    /// Both are certificates or public keys, of one key. A renewed CA is still the same.
+    /// Returns true if both are certificates or public keys with the same key. This also holds for
+    /// a CA and its renewed certificate.
     pub(crate) fn has_same_key(&self, other: &Self) -> bool {
         !self.is_private() && !self.public_key.is_empty() && self.public_key == other.public_key
     }
@@ -90,17 +93,18 @@ impl PemBlock {
             .certificate
             .as_ref()
             .zip(authority.certificate.as_ref());
-        both.is_some_and(|(own, authority)| own.signed_by(authority))
+        both.is_some_and(|(certificate, authority)| certificate.signed_by(authority))
     }
 
-    /// None for a CA. One of X.509 v1 is known only by having signed itself.
+    /// Returns the certificate, or `None` if this is a CA or a key. An X.509 v1 CA is recognized
+    /// only by being self-signed.
     pub(crate) fn as_leaf(&self) -> Option<&IssuedCertificate> {
         self.certificate
             .as_ref()
-            .filter(|one| !one.ca && !one.signed_by(one))
+            .filter(|certificate| !certificate.ca && !certificate.signed_by(certificate))
     }
 
-    /// The SHA-256 of the public key in hexadecimal, as in a cluster's fingerprint.
+    /// Returns the SHA-256 of the public key in hexadecimal, as in a cluster's fingerprint.
     pub(crate) fn key_hash(&self) -> String {
         hex::encode(Sha256::digest(&self.public_key))
     }
@@ -125,29 +129,30 @@ impl<'de> Deserialize<'de> for PemBlock {
 /// A whole PEM file, or one value of a kubeconfig.
 #[derive(Clone, PartialEq)]
 pub(crate) struct PemSection {
-    /// Where a kubeconfig has it, in base64.
+    /// The byte range of the base64 value in a kubeconfig, or `None` for a whole PEM file.
     embedded_at: Option<Range<usize>>,
-    /// Empty: the value of a kubeconfig can't be read.
+    /// The certificates and keys. Empty if the value in a kubeconfig can't be read.
     pub(crate) blocks: Vec<PemBlock>,
 }
 
 impl PemSection {
-    /// Its first certificate, unless that is a CA. The others are its chain then.
+    /// Returns the first certificate, unless it is a CA. The other certificates are then its chain.
     pub(crate) fn leaf(&self) -> Option<&PemBlock> {
         let first = self.blocks.iter().find(|block| block.certificate.is_some());
         first.filter(|block| block.as_leaf().is_some())
     }
 
-    /// It is a bundle of CAs or public keys, and has this one.
+    /// Returns true if this is a bundle of CAs or public keys, and it contains `key`.
     pub(crate) fn trusts(&self, key: &PemBlock) -> bool {
         self.leaf().is_none() && self.blocks.iter().any(|block| block.has_same_key(key))
     }
 }
 
-/// How a JWT begins: `{"alg"` in base64.
+/// The start of a JWT: `{"alg"` in base64.
 pub(crate) const JWT_START: &str = "eyJhbGci";
 
-/// In the order of the file. A kubeconfig may be YAML or JSON.
+/// Returns the sections of a PEM file or a kubeconfig, in the order of the file. A kubeconfig may be
+/// YAML or JSON.
 pub(crate) fn parse_sections(content: &[u8]) -> Vec<PemSection> {
     let text = str::from_utf8(content).unwrap_or_default();
     let mut values = Vec::new();
@@ -156,17 +161,22 @@ pub(crate) fn parse_sections(content: &[u8]) -> Vec<PemSection> {
         let value = text[at + name.len()..].trim_start_matches(['"', '\'', ':', ' ']);
         let rest =
             value.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "+/=".contains(c));
-        values.extend(
-            (!line.contains('#')).then(|| text.len() - value.len()..text.len() - rest.len()),
-        );
+        if !line.contains('#') {
+            values.push(text.len() - value.len()..text.len() - rest.len());
+        }
     }
+
     if values.is_empty() {
         let blocks = PemBlock::parse_all(text.as_bytes());
-        return Vec::from_iter((!blocks.is_empty()).then_some(PemSection {
+        if blocks.is_empty() {
+            return Vec::new();
+        }
+        return vec![PemSection {
             embedded_at: None,
             blocks,
-        }));
+        }];
     }
+
     values.sort_by_key(|range| range.start);
     values.dedup_by(|next, last| next.start < last.end);
     let decode = |range: Range<usize>| {
@@ -179,7 +189,8 @@ pub(crate) fn parse_sections(content: &[u8]) -> Vec<PemSection> {
     values.into_iter().map(decode).collect()
 }
 
-/// `sections` were parsed from `content`, and changed since. All other text of a kubeconfig stays.
+/// Returns `content` with `sections`, which were parsed from it and have been changed since. All
+/// other text of a kubeconfig is kept.
 pub(crate) fn format_sections(content: &[u8], sections: &[PemSection]) -> Secret<Vec<u8>> {
     let mut content = content.to_vec();
     for section in sections.iter().rev() {

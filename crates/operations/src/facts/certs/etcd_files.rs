@@ -1,6 +1,7 @@
-//! The files that etcd's settings lead to on one host, wherever they lie. Lists, renewals, backups and new members all ask here.
+//! Finds the files that etcd's settings refer to on one host, in whatever directory. Certificate
+//! lists, renewals, backups and new members all use this module.
 //!
-//! The paths are that host's text. They are read only from that host, and never from a worker.
+//! The paths are text from that host. They are read only from that host, and never from a worker.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -20,19 +21,19 @@ use kopsrun_safe_types::foreign::HostPath;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Two instances with every option name about 40.
+/// The most files that the settings may name. Two instances with every option name about 40.
 const MOST_FILES: usize = 100;
 const MOST_NEIGHBOURS: usize = 256;
 const MOST_LINKS: usize = 8;
 
-/// The certificates, keys and revocation lists that these settings name.
+/// Returns the paths of the certificates, keys and revocation lists that `settings` name.
 pub(crate) fn named_paths(settings: &EtcdSettings) -> BTreeSet<String> {
     let files = settings
         .values
         .iter()
         .filter(|(name, _)| name.ends_with("_FILE") && *name != "CONFIG_FILE")
         .map(|(_, path)| path.as_str());
-    // `jwt,pub-key=/a,priv-key=/b,sign-method=RS256`
+    // The value looks like `jwt,pub-key=/a,priv-key=/b,sign-method=RS256`.
     let token = settings.get("AUTH_TOKEN").unwrap_or_default().split(',');
     let token_keys = token.filter_map(|option| Some(option.split_once("-key=")?.1));
     let paths = files.chain(token_keys).filter(|path| !path.is_empty());
@@ -43,12 +44,13 @@ pub(crate) fn directory_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(directory, _)| directory)
 }
 
-/// What etcd needs on one host.
+/// The files that etcd needs on one host.
 #[derive(Default)]
 pub(crate) struct EtcdFiles {
-    /// Regular files: those that are named, and beside them the CAs that signed them, with their keys and their other certificates.
+    /// The regular files: those that the settings name and, from the same directories, the CAs that
+    /// signed them, with the keys and the other certificates of those CAs.
     pub(crate) files: BTreeMap<String, HostFile>,
-    /// The named paths that are links, and the links behind them, each with its target.
+    /// The named paths that are links, and the links that they lead to, each with its target.
     links: BTreeMap<String, String>,
     pub(super) named: BTreeSet<String>,
     configuration: Vec<String>,
@@ -61,22 +63,25 @@ impl EtcdFiles {
         if site.roles()(&remote.name).is_worker() {
             return Ok(Self::default());
         }
+
         let instances = read_instances(remote).await?;
         let all = instances.member.iter().chain(&instances.others);
-        let settings: Vec<EtcdSettings> = all.map(|one| one.settings.clone()).collect();
+        let settings: Vec<EtcdSettings> = all.map(|instance| instance.settings.clone()).collect();
         let members = instances
             .member
             .iter()
             .chain(events::find_member(&instances));
         let files = members.flat_map(|member| EtcdService::new(member.clone()).files());
         let configuration = files.map(|(path, _)| path).collect();
+
         Ok(Self {
             configuration,
             ..Self::read_for(remote, &settings).await?
         })
     }
 
-    /// Whether etcd's settings lead to more than these regular `files`, which include all of the usual directories.
+    /// Returns true if etcd's settings name a file that is not among `files`, or that is outside of
+    /// the usual directories. `files` must have all regular files of those directories.
     pub(super) async fn names_other_files(
         site: &ClusterSite,
         remote: &RemoteHost,
@@ -87,10 +92,11 @@ impl EtcdFiles {
         }
         let instances = read_instances(remote).await?;
         let all = instances.member.iter().chain(&instances.others);
-        let mut named = all.flat_map(|one| named_paths(&one.settings));
+        let mut named = all.flat_map(|instance| named_paths(&instance.settings));
         Ok(named.any(|path| !is_in_usual_directory(&path) || !files.contains_key(&path)))
     }
 
+    /// Reads the files that the settings of `instances` name, and the related ones. Follows links.
     pub(crate) async fn read_for(
         remote: &RemoteHost,
         instances: &[EtcdSettings],
@@ -102,6 +108,7 @@ impl EtcdFiles {
                 "etcd's settings on {host} name more than {MOST_FILES} files"
             )));
         }
+
         let mut found = Self {
             named: named.iter().filter_map(|path| validate(path)).collect(),
             ..Self::default()
@@ -113,7 +120,7 @@ impl EtcdFiles {
             if pending.is_empty() {
                 break;
             }
-            let paths = Vec::from_iter(pending.iter().map(String::as_str));
+            let paths: Vec<_> = pending.iter().map(String::as_str).collect();
             let (mut files, mut links) = host_files::files_and_links(remote, &paths).await?;
             files.retain(|path, _| pending.contains(path));
             links.retain(|path, _| pending.contains(path));
@@ -121,6 +128,7 @@ impl EtcdFiles {
             all.extend(files);
             found.links.extend(links);
         }
+
         let targets = found
             .named
             .iter()
@@ -128,6 +136,7 @@ impl EtcdFiles {
         let kept = select_related(&all, targets.collect());
         all.retain(|path, _| kept.contains(path));
         found.files = all;
+
         for path in &named {
             let why = match validate(path) {
                 None => "its path is not valid in a backup",
@@ -146,12 +155,13 @@ impl EtcdFiles {
         steps.take(MOST_LINKS).last().unwrap_or(path)
     }
 
-    /// etcd reads this regular file.
+    /// Returns true if etcd reads the regular file `path`, directly or through links.
     pub(crate) fn is_named(&self, path: &str) -> bool {
         self.named.iter().any(|named| self.resolve(named) == path)
     }
 
-    /// The files for another machine: a named link becomes the file that it leads to.
+    /// Returns the files to copy to another machine. A named link is replaced by the file that it
+    /// leads to.
     pub(crate) fn into_files_without_links(self) -> BTreeMap<String, HostFile> {
         let named = self.named.iter().map(|path| (path, self.resolve(path)));
         let others = self.files.keys().filter(|path| !self.is_named(path));
@@ -162,26 +172,33 @@ impl EtcdFiles {
     }
 }
 
+/// Returns the normalized path, or `None` if it is relative or not valid in a backup.
 fn validate(path: &str) -> Option<String> {
     clean_path("/", path).filter(|clean| path.starts_with('/') && HostPath::new(clean).is_some())
 }
 
-/// Files that may be a CA or its key. Never whole directories: a named file may lie in `/etc`, or beside etcd's data.
+/// Lists the files beside the `named` ones that may be a CA or its key. Whole directories are never
+/// read, because a named file may be in `/etc`, or beside etcd's data.
 async fn list_neighbours(
     remote: &RemoteHost,
     named: &BTreeSet<String>,
 ) -> Result<Vec<String>, StepFailure> {
     let directories: BTreeSet<&str> = named.iter().map(|path| directory_of(path)).collect();
-    let directories = Vec::from_iter(directories.into_iter().filter(|path| !path.is_empty()));
+    let directories: Vec<_> = directories
+        .into_iter()
+        .filter(|path| !path.is_empty())
+        .collect();
     if directories.is_empty() {
         return Ok(Vec::new());
     }
+
     let patterns = ["*.pem", "*.crt", "*.cer", "*.cert", "*.key"];
     let args = json!({ "paths": directories, "patterns": patterns, "size": "-1m" });
-    let found = remote
+    let outcome = remote
         .run(remote.task("find", args), IndexMap::new())
         .await?;
-    let files = found.data.get("files").and_then(|files| files.as_array());
+
+    let files = outcome.data.get("files").and_then(|files| files.as_array());
     let paths = files.into_iter().flatten();
     Ok(paths
         .filter_map(|file| validate(file.get("path")?.as_str()?))
@@ -190,8 +207,9 @@ async fn list_neighbours(
         .collect())
 }
 
-/// `named`, the CAs above their certificates, the keys of those CAs, and what else those keys have signed. Other files of a shared
-/// directory belong to other programs.
+/// Returns `named`, the CAs above their certificates, the keys of those CAs, and the other
+/// certificates that they signed, with their keys. Other files of a shared directory belong to
+/// other programs.
 fn select_related(files: &BTreeMap<String, HostFile>, named: BTreeSet<String>) -> BTreeSet<String> {
     let certificates: Vec<(&String, IssuedCertificate)> = files
         .iter()
@@ -206,6 +224,7 @@ fn select_related(files: &BTreeMap<String, HostFile>, named: BTreeSet<String>) -
             .filter(|(path, _)| named.contains(*path));
         used.any(|(_, issued)| issued == ca || !issued.ca && issued.signed_by(ca))
     };
+
     let mut related: Vec<String> = Vec::new();
     for authority in find_authorities(files)
         .iter()
@@ -222,33 +241,40 @@ fn select_related(files: &BTreeMap<String, HostFile>, named: BTreeSet<String>) -
     named.into_iter().chain(related).collect()
 }
 
-/// What a backup set has to hold for etcd, by host. `with_configuration`: it is a complete set.
+/// Returns etcd's files that a backup set must hold, by host. `with_configuration` adds etcd's
+/// configuration files, for a complete set.
 pub(crate) async fn list_for_backup(
     site: &ClusterSite,
     remotes: &[&RemoteHost],
     with_configuration: bool,
 ) -> EtcdFilesOfNodes {
-    let each = remotes.iter().map(|remote| async move {
+    let reads = remotes.iter().map(|remote| async move {
         let found = EtcdFiles::read(site, remote)
             .await
             .unwrap_or_else(|why| EtcdFiles {
                 problems: vec![format!("etcd's files can't be listed: {}", why.message)],
                 ..EtcdFiles::default()
             });
+
         let certificates = found.files.keys().chain(found.links.keys());
-        let configuration = found.configuration.iter().filter(|_| with_configuration);
+        let configuration: &[String] = if with_configuration {
+            &found.configuration
+        } else {
+            &[]
+        };
         let list = EtcdFileList {
             certificates: certificates
                 .filter_map(|path| HostPath::new(path))
                 .collect(),
             configuration: configuration
+                .iter()
                 .filter_map(|path| HostPath::new(&validate(path)?))
                 .take(MOST_FILES)
                 .collect(),
         };
         (remote.name.clone(), (list, found.problems))
     });
-    join_all(each).await.into_iter().collect()
+    join_all(reads).await.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -276,8 +302,10 @@ mod tests {
             ("/p/web.crt", &web.pem),
             ("/p/web.key", &web.key),
         ]);
+
         let named = ["/p/root.crt", "/p/peer.crt", "/p/peer.key"].map(str::to_owned);
-        let kept = Vec::from_iter(select_related(&files, named.into())).join(" ");
+        let kept: Vec<_> = select_related(&files, named.into()).into_iter().collect();
+        let kept = kept.join(" ");
         assert_eq!(
             kept.replace("/p/", ""),
             "client.crt client.key peer.crt peer.key root.crt signing.key"
@@ -298,8 +326,9 @@ mod tests {
         let mut settings = EtcdSettings::default();
         let values = values.map(|(name, value)| (name.to_owned(), value.to_owned()));
         settings.values.extend(values);
+
         let named = named_paths(&settings);
-        let valid = Vec::from_iter(named.iter().filter_map(|path| validate(path)));
+        let valid: Vec<_> = named.iter().filter_map(|path| validate(path)).collect();
         assert_eq!(valid, ["/crl.pem", "/jwt.key"]);
     }
 }

@@ -1,5 +1,5 @@
-//! Whether certificates serve a member of etcd at its addresses: what `certs check` shows, and what `replace-node` asks of
-//! those that it puts in place, before it changes anything.
+//! Checks that certificates are usable for an etcd member at its addresses. `certs check` shows the
+//! result. `replace-node` checks the certificates that it will install, before it changes anything.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -15,10 +15,11 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// A member that is replaced should live longer than this with its certificates.
+/// The least time for which the certificates of a replaced member must still be valid.
 pub(crate) const LEAST: SignedDuration = SignedDuration::from_hours(24);
 
-/// Clients and peers each have their own certificate, key and CAs.
+/// The prefixes of the settings for clients and for peers. Each has its own certificate, key and
+/// CAs.
 const KINDS: [&str; 2] = ["", "PEER_"];
 
 /// The CAs that a running member trusts, for each of [`KINDS`].
@@ -50,36 +51,36 @@ impl LiveAuthorities {
 pub struct FileVerdict {
     pub path: String,
     pub sans: Vec<String>,
-    /// What is wrong with it; empty: nothing.
+    /// The problems of the file. Empty if there are none.
     pub wrong: Vec<String>,
-    /// There is no such file.
+    /// True if the file does not exist.
     #[serde(skip)]
     pub absent: bool,
 }
 
-/// A certificate, what belongs to it, and the names that others call its owner by.
+/// A required certificate: its path, its key and CA files, and the names that it must cover.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct WantedCertificate {
     path: String,
     key: Option<String>,
     authority: Option<String>,
-    /// What its settings begin with: one of [`KINDS`].
+    /// The prefix of its settings: one of [`KINDS`].
     kind: &'static str,
     names: BTreeSet<String>,
 }
 
-/// What lies at the paths of a [`WantedCertificate`].
+/// The content of the files of a [`WantedCertificate`].
 #[derive(Debug, Default)]
 struct CertificateFiles {
     certificate: Option<CertificateInfo>,
-    /// The trusted CA in which its chain ends; without a chain, the first that is trusted.
+    /// The trusted CA in which the certificate's chain ends. Without a chain, the first trusted CA.
     authority: Option<CertificateInfo>,
-    /// The CAs of its chain below that one.
+    /// The intermediate CAs of the chain.
     intermediates: Vec<CertificateInfo>,
     key: Option<KeyState>,
-    /// It has a chain to a trusted CA.
+    /// True if the certificate has a chain to a trusted CA.
     signed: bool,
-    /// The running members trust other CAs.
+    /// True if the running members trust other CAs.
     is_foreign: bool,
 }
 
@@ -94,11 +95,14 @@ impl CertificateFiles {
         let [presented, trusted] = [pem, bundle].map(IssuedCertificate::read_all);
         let chain = build_chain(&presented, &trusted, now);
         let above = chain.iter().flatten();
-        let mut above = Vec::from_iter(above.filter_map(|ca| CertificateInfo::der(&ca.der)));
+        let mut above: Vec<_> = above
+            .filter_map(|ca| CertificateInfo::der(&ca.der))
+            .collect();
         let is_foreign = |live: &[IssuedCertificate]| match chain {
             Some(_) => build_chain(&presented, live, now).is_none(),
             None => !trusted.iter().any(|ca| live.contains(ca)),
         };
+
         Self {
             certificate: CertificateInfo::read(pem),
             key: key.map(|key| key_of(pem, key)),
@@ -110,7 +114,8 @@ impl CertificateFiles {
     }
 }
 
-/// The CAs that the others trust now: of the first other host of the group that can be read.
+/// Returns the CAs that the other members trust now, from the first etcd host other than `node`
+/// that can be read. Empty if there is none.
 pub(crate) async fn live_authorities(site: &ClusterSite, node: &str) -> LiveAuthorities {
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     for other in group.iter().filter(|host| host.as_ref() != node) {
@@ -125,7 +130,8 @@ pub(crate) async fn live_authorities(site: &ClusterSite, node: &str) -> LiveAuth
     LiveAuthorities::default()
 }
 
-/// By the path of each certificate that these settings name: the names and addresses that it has to carry.
+/// Returns the names and addresses that each certificate in `settings` must cover, keyed by its
+/// path.
 pub(crate) fn required_names(settings: &EtcdSettings) -> BTreeMap<String, BTreeSet<String>> {
     let all = required_certificates(settings, &BTreeSet::new());
     let mut names: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -135,7 +141,7 @@ pub(crate) fn required_names(settings: &EtcdSettings) -> BTreeMap<String, BTreeS
     names
 }
 
-/// Judge the certificates that these settings name, as they are behind `host_access`.
+/// Checks the certificates that `settings` name, as they are on the host behind `host_access`.
 pub(crate) async fn check_member_certificates(
     host_access: &dyn HostAccess,
     settings: &EtcdSettings,
@@ -144,8 +150,8 @@ pub(crate) async fn check_member_certificates(
 ) -> Result<Vec<FileVerdict>, StepFailure> {
     let mut verdicts = Vec::new();
     for wanted in required_certificates(settings, addresses) {
-        let there = read_certificate(host_access, &wanted, live).await?;
-        verdicts.push(check_file(&wanted, &there, Timestamp::now()));
+        let files = read_certificate(host_access, &wanted, live).await?;
+        verdicts.push(check_file(&wanted, &files, Timestamp::now()));
     }
     Ok(verdicts)
 }
@@ -162,11 +168,13 @@ async fn read_certificate(
             .map_err(|error| StepFailure::from_host_io(host_access.host(), error)),
         None => Ok(None),
     };
+
     let Some(certificate) = read(Some(&wanted.path)).await? else {
         return Ok(CertificateFiles::default());
     };
     let authority = read(wanted.authority.as_ref()).await?;
     let key = read(wanted.key.as_ref()).await?;
+
     Ok(CertificateFiles::parse(
         certificate.expose(),
         key.as_ref().map(|key| key.expose().as_slice()),
@@ -177,7 +185,8 @@ async fn read_certificate(
     ))
 }
 
-/// Certificates for clients and for peers; one file for both, as kubespray has it, is asked for all.
+/// Returns the certificates that a member needs for clients and for peers. If one file serves both,
+/// as in kubespray, it must cover the names of both.
 fn required_certificates(
     settings: &EtcdSettings,
     addresses: &BTreeSet<String>,
@@ -193,22 +202,24 @@ fn required_certificates(
                 .map(str::to_owned)
         };
         let Some(path) = file("CERT") else { continue };
+
         let hosts = urls
             .iter()
             .map(|url| etcd_settings::host_of(url).to_owned());
         let mut names: BTreeSet<String> = hosts.collect();
-        // A member that is called only by names needs no address.
+        // A member whose URLs have only DNS names needs no IP address in its certificate.
         if names.is_empty() || names.iter().any(|name| name.parse::<IpAddr>().is_ok()) {
             names.extend(addresses.iter().cloned());
-            // So does the API server beside it come.
+            // The API server on the same host connects through localhost.
             if kind.is_empty() {
                 names.insert("127.0.0.1".to_owned());
             }
         }
+
         let authority = file("TRUSTED_CA");
         match all
             .iter_mut()
-            .find(|one| one.path == path && one.authority == authority)
+            .find(|other| other.path == path && other.authority == authority)
         {
             Some(both) => both.names.extend(names),
             None => all.push(WantedCertificate {
@@ -223,8 +234,8 @@ fn required_certificates(
     all
 }
 
-fn check_file(wanted: &WantedCertificate, there: &CertificateFiles, now: Timestamp) -> FileVerdict {
-    let Some(info) = &there.certificate else {
+fn check_file(wanted: &WantedCertificate, files: &CertificateFiles, now: Timestamp) -> FileVerdict {
+    let Some(info) = &files.certificate else {
         return FileVerdict {
             path: wanted.path.clone(),
             sans: Vec::new(),
@@ -232,18 +243,20 @@ fn check_file(wanted: &WantedCertificate, there: &CertificateFiles, now: Timesta
             absent: true,
         };
     };
+
     let mut wrong: Vec<String> = faults(info, &wanted.names, now);
-    match (&wanted.key, there.key) {
+    match (&wanted.key, files.key) {
         (Some(path), None) => wrong.push(format!("its key {path} is missing")),
         (Some(path), Some(KeyState::Mismatch | KeyState::None)) => {
             wrong.push(format!("the key {path} doesn't match it"));
         }
         _ => {}
     }
-    match (&wanted.authority, &there.authority) {
+
+    match (&wanted.authority, &files.authority) {
         (Some(path), None) => wrong.push(format!("its CA {path} is missing")),
         (Some(path), Some(authority)) => {
-            if !there.signed {
+            if !files.signed {
                 wrong.push(format!(
                     "it was signed by '{}', not by the CA in {path} ('{}')",
                     info.issuer, authority.subject
@@ -252,16 +265,17 @@ fn check_file(wanted: &WantedCertificate, there: &CertificateFiles, now: Timesta
             if let Some(fault) = expiry_warning(authority, now) {
                 wrong.push(format!("its CA {path}: {fault}"));
             }
-            for ca in &there.intermediates {
+            for ca in &files.intermediates {
                 let fault = expiry_warning(ca, now);
                 wrong.extend(fault.map(|fault| format!("its CA '{}': {fault}", ca.subject)));
             }
-            if there.is_foreign {
+            if files.is_foreign {
                 wrong.push(format!("{path} is not the CA that the cluster uses now"));
             }
         }
         (None, _) => {}
     }
+
     FileVerdict {
         path: wanted.path.clone(),
         sans: info.sans.clone(),
@@ -270,7 +284,7 @@ fn check_file(wanted: &WantedCertificate, there: &CertificateFiles, now: Timesta
     }
 }
 
-/// Names that a certificate lacks, and its end when it is near.
+/// Returns the problems of a certificate: the `names` that it lacks, and a near or past expiry.
 pub(crate) fn faults(
     info: &CertificateInfo,
     names: &BTreeSet<String>,

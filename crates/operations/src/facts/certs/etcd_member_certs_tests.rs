@@ -22,7 +22,7 @@ fn info(sans: &[&str]) -> CertificateInfo {
     }
 }
 
-fn there(certificate: CertificateInfo) -> CertificateFiles {
+fn files_with(certificate: CertificateInfo) -> CertificateFiles {
     CertificateFiles {
         certificate: Some(certificate),
         authority: Some(CertificateInfo {
@@ -47,16 +47,19 @@ fn a_member_is_asked_for_every_address_that_others_use() {
         ("INITIAL_ADVERTISE_PEER_URLS", "https://[fd00::3]:2380"),
     ]);
     let addresses = BTreeSet::from(["192.168.0.3".to_owned()]);
+
     let mut all = required_certificates(&settings, &addresses);
-    let names = |one: &WantedCertificate| one.names.iter().cloned().collect::<Vec<_>>();
+    let names = |wanted: &WantedCertificate| wanted.names.iter().cloned().collect::<Vec<_>>();
     assert_eq!(names(&all[0]), ["10.0.0.3", "127.0.0.1", "192.168.0.3"]);
     assert_eq!(names(&all[1]), ["192.168.0.3", "fd00::3"]);
     assert_eq!(all.remove(1).key.as_deref(), Some("/ssl/peer.key"));
-    // One file for both, as kubespray has it, is asked for all.
-    let mut one = settings;
-    one.values
+
+    // If one file serves clients and peers, as in kubespray, it must cover the names of both.
+    let mut shared = settings;
+    shared
+        .values
         .insert("PEER_CERT_FILE".into(), "/ssl/server.crt".into());
-    let all = required_certificates(&one, &addresses);
+    let all = required_certificates(&shared, &addresses);
     assert_eq!((all.len(), all[0].names.len()), (1, 4));
 }
 
@@ -67,7 +70,9 @@ fn a_member_with_names_in_its_urls_needs_no_address() {
         ("ADVERTISE_CLIENT_URLS", "https://n3.db.example.test:7001"),
     ]);
     let all = required_certificates(&settings, &BTreeSet::from(["10.0.0.3".to_owned()]));
-    assert_eq!(Vec::from_iter(&all[0].names), ["n3.db.example.test"]);
+    let names: Vec<_> = all[0].names.iter().collect();
+    assert_eq!(names, ["n3.db.example.test"]);
+
     let wildcard = info(&["DNS:*.db.example.test"]);
     assert!(
         wildcard.covers_host("n3.db.example.test") && !wildcard.covers_host("a.n3.db.example.test")
@@ -79,12 +84,14 @@ fn an_intermediate_ca_counts_in_the_bundle_and_behind_the_leaf() {
     let root = TestCertificate::authority("root", None);
     let middle = TestCertificate::authority("middle", Some(&root));
     let leaf = TestCertificate::leaf("node3", &middle).pem;
-    let (chain, bundle) = (leaf.clone() + &middle.pem, root.pem.clone() + &middle.pem);
+    let chain = leaf.clone() + &middle.pem;
+    let bundle = root.pem.clone() + &middle.pem;
     let parse = |pem: &str, bundle: &str, live: &str| {
         let live = IssuedCertificate::read_all(live.as_bytes());
         let files = CertificateFiles::parse(pem.as_bytes(), None, bundle.as_bytes(), Some(&live));
         (files.signed, files.is_foreign)
     };
+
     assert_eq!(parse(&leaf, &bundle, &bundle), (true, false));
     assert_eq!(parse(&chain, &root.pem, &root.pem), (true, false));
     assert_eq!(parse(&leaf, &root.pem, &root.pem), (false, false));
@@ -102,13 +109,15 @@ fn what_is_wrong_with_a_certificate_is_said() {
         kind: "",
         names: BTreeSet::from(["10.0.0.3".to_owned(), "10.0.0.4".to_owned()]),
     };
-    let good = || there(info(&["IP:10.0.0.3", "IP:10.0.0.4"]));
-    let wrong = |there: &CertificateFiles, now| check_file(&wanted, there, now).wrong.join("; ");
+    let good = || files_with(info(&["IP:10.0.0.3", "IP:10.0.0.4"]));
+    let wrong = |files: &CertificateFiles, now| check_file(&wanted, files, now).wrong.join("; ");
+
     assert_eq!(wrong(&good(), now), "");
     assert_eq!(
-        wrong(&there(info(&["IP:10.0.0.3"])), now),
+        wrong(&files_with(info(&["IP:10.0.0.3"])), now),
         "it is not issued for 10.0.0.4, only for IP:10.0.0.3"
     );
+
     let late = wrong(&good(), "2035-12-31T12:00:00Z".parse().expect("a time"));
     assert_eq!(
         late,
@@ -118,10 +127,12 @@ fn what_is_wrong_with_a_certificate_is_said() {
         wrong(&good(), "2036-01-02T00:00:00Z".parse().expect("a time"))
             .starts_with("it expired on")
     );
+
     assert_eq!(
         wrong(&CertificateFiles::default(), now),
         "the file is missing"
     );
+
     let mut other = good();
     other.signed = false;
     other.key = Some(KeyState::Mismatch);

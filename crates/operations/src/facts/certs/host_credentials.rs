@@ -1,4 +1,5 @@
-//! Every file of a host that holds a CA, a certificate, a key or a kubeconfig. The paths are that host's text, and are used only there.
+//! Reads every file of a host that holds a CA, a certificate, a key or a kubeconfig. The paths are
+//! text from that host, and are used only there.
 
 use super::credential_file::{PemBlock, PemSection, parse_sections};
 use super::etcd_files::EtcdFiles;
@@ -13,7 +14,8 @@ use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::{RemoteHost, quote};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Prints `used NAME PATH` for each argument and for what that file names, and defines `list`. All paths that are printed last have no links.
+/// A script that prints `used NAME PATH` for each argument and for each file that it refers to, and
+/// defines the function `list`. The last path of each printed line has its links resolved.
 const FIND: &str = r#"named() {
   sed -nE 's/^[^#]*\b(certificate-authority|client-certificate|client-key|clientCAFile|tlsCertFile|tlsPrivateKeyFile|kubeconfig)"?: *["'\'']?(\/[^]"'\'',} ]+).*/\2/p' /dev/null "$@" 2>/dev/null
 }
@@ -22,12 +24,16 @@ more=$(named "$@")
 for file in "$@" $more $(named $more); do [ ! -f "$file" ] || printf 'used\t%s\t%s\n' "$file" "$(readlink -f -- "$file")"; done
 set +f
 list() { kind=$1; shift; realpath -qez -- "$@" | xargs -0r sh -c 'find "$@" -type f -size -1024k ! -name ".*" -printf "$0\t%p\n"' "$kind"; }"#;
-/// Network add-ons write their credentials there.
+
+/// The directories in which network add-ons keep their credentials.
 pub(crate) const NETWORK_DIRECTORIES: [&str; 3] =
     ["/etc/cni/net.d", "/etc/calico/certs", "/etc/cilium/certs"];
-/// A user's link is not followed.
+
+/// A shell expression for the kubeconfigs of users. A user's link is not followed.
 const USER_KUBECONFIGS: &str = "$(find /home/*/.kube/config -maxdepth 0 -type f 2>/dev/null)";
-/// Ends the name of a file with only the first CA of another, for the controller manager's signer.
+
+/// The suffix of a file that holds only the first CA of another file, for the controller manager's
+/// signer.
 pub(crate) const SIGNER_SUFFIX: &str = ".signer";
 
 #[derive(Clone)]
@@ -53,26 +59,27 @@ impl CredentialFile {
     }
 }
 
-/// By path, without links.
+/// Credential files, keyed by their path with links resolved.
 pub(crate) type CredentialFiles = BTreeMap<String, CredentialFile>;
 
 pub(crate) struct HostCredentials {
     pub(crate) remote: RemoteHost,
     pub(crate) machine: MachineModel,
     pub(crate) files: CredentialFiles,
-    /// Of network add-ons and of users, and copies in other places. They are never written.
+    /// The files of network add-ons and of users, and copies elsewhere. They are never written.
     pub(crate) foreign: CredentialFiles,
-    /// From each path that a component's settings name to that in `files`.
+    /// Maps each path that a component's settings name to its path in `files`.
     used: BTreeMap<String, String>,
 }
 
 fn list_used_paths(machine: &MachineModel, etcd: &EtcdFiles) -> BTreeSet<String> {
     let mut paths = etcd.named.clone();
     paths.extend([ADMIN_KUBECONFIG.to_owned(), machine.kubelet_kubeconfig()]);
+
     for component in machine
         .components
         .iter()
-        .filter(|one| one.kind != ComponentKind::Etcd)
+        .filter(|component| component.kind != ComponentKind::Etcd)
     {
         for config in [&component.config, &component.current_config()] {
             let flags = config
@@ -97,13 +104,17 @@ impl HostCredentials {
         let (machine, etcd) =
             tokio::try_join!(read_machine(&remote), EtcdFiles::read(site, &remote))?;
         let used = list_used_paths(&machine, &etcd);
+
         let beside = used
             .iter()
             .flat_map(|path| key_names(path))
             .chain(etcd.files.into_keys());
-        let beside = Vec::from_iter(beside.map(|path| quote(&path))).join(" ");
-        let used = Vec::from_iter(used.iter().map(|path| quote(path))).join(" ");
-        let (usual, kubelet) = (PATHS.join(" "), kubelet_files::DIRECTORY);
+        let beside: Vec<_> = beside.map(|path| quote(&path)).collect();
+        let beside = beside.join(" ");
+        let used: Vec<_> = used.iter().map(|path| quote(path)).collect();
+        let used = used.join(" ");
+        let usual = PATHS.join(" ");
+        let kubelet = kubelet_files::DIRECTORY;
         let network = NETWORK_DIRECTORIES.join(" ");
         let script = format!(
             "set -- {used}\n{FIND}\nlist foreign {network} {USER_KUBECONFIGS} {KUBE_DIR}\n\
@@ -111,24 +122,34 @@ impl HostCredentials {
              {kubelet}/*-current.pem {kubelet}/kubelet.crt {kubelet}/kubelet.key\nexit 0"
         );
         let listing = remote.script(&script).await?;
+
         let lines = |kind: &'static str| {
             listing
                 .lines()
                 .filter_map(move |line| line.strip_prefix(kind))
         };
-        let used = BTreeMap::from_iter(lines("used\t").filter_map(|line| line.split_once('\t')));
-        let own = BTreeSet::from_iter(lines("own\t").chain(used.values().copied()));
-        let paths = BTreeSet::from_iter(own.iter().copied().chain(lines("foreign\t")));
-        let all = host_files::files(&remote, &Vec::from_iter(paths)).await?;
-        // Another owner may be the very person who is to be locked out.
+        let used: BTreeMap<_, _> = lines("used\t")
+            .filter_map(|line| line.split_once('\t'))
+            .collect();
+        let own: BTreeSet<_> = lines("own\t").chain(used.values().copied()).collect();
+        let paths: BTreeSet<_> = own.iter().copied().chain(lines("foreign\t")).collect();
+        let paths: Vec<_> = paths.into_iter().collect();
+        let all = host_files::files(&remote, &paths).await?;
+
+        // A private key with any other owner counts as foreign: that owner may be the very person
+        // who is to be locked out.
         let owners = used
             .values()
             .filter_map(|path| Some(all.get(*path)?.owner.clone()));
-        let owners = BTreeSet::from_iter(owners.chain(["root", "kube", "etcd"].map(str::to_owned)));
+        let owners: BTreeSet<_> = owners
+            .chain(["root", "kube", "etcd"].map(str::to_owned))
+            .collect();
         let is_personal = |file: &CredentialFile| {
             !owners.contains(&file.found.owner) && file.blocks().any(PemBlock::is_private)
         };
-        let (files, foreign) = (all.into_iter())
+
+        let (files, foreign) = all
+            .into_iter()
             .map(|(path, file)| (path, CredentialFile::parse(file)))
             .partition(|(path, file)| own.contains(path.as_str()) && !is_personal(file));
         let used = used
@@ -144,18 +165,18 @@ impl HostCredentials {
         })
     }
 
-    /// A component reads this one of `files`.
+    /// Returns true if a component reads `path`, which is a key of `files`.
     pub(crate) fn is_used(&self, path: &str) -> bool {
         self.used.values().any(|used| used == path)
     }
 
-    /// The file that a component's settings name, with its path in `files`.
+    /// Returns the file that a component's settings call `name`, with its path in `files`.
     pub(crate) fn find_named(&self, name: &str) -> Option<(&String, &CredentialFile)> {
         self.files
             .get_key_value(self.used.get(name).map_or(name, String::as_str))
     }
 
-    /// The same for a flag of the component's next start.
+    /// Like [`Self::find_named`], but for the file that `flag` names at the component's next start.
     pub(crate) fn find_by_flag(
         &self,
         kind: ComponentKind,
@@ -166,7 +187,7 @@ impl HostCredentials {
     }
 }
 
-/// The private key of a certificate or a public key, with its path.
+/// Returns the private key of a certificate or a public key, with its path.
 pub(crate) fn find_private_key<'a>(
     files: &'a CredentialFiles,
     public: &PemBlock,

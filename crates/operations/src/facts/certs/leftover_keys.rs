@@ -1,7 +1,8 @@
-//! Which files of a host that has left hold keys of the cluster, and which of them may be deleted. Pure.
+//! Decides which files on a host that has left hold keys of the cluster, and which of them may be
+//! deleted. No I/O.
 //!
-//! A file is judged by its content, against the files of the hosts that stay. So a machine that belongs to another cluster by now loses
-//! nothing, and the last copy of a CA's key is never deleted.
+//! Each file is compared by content with the files of the hosts that stay. So a machine that now
+//! belongs to another cluster loses nothing, and the last copy of a CA's key is never deleted.
 
 use super::credential_file::PemBlock;
 use super::host_credentials::{CredentialFile, CredentialFiles, NETWORK_DIRECTORIES};
@@ -12,10 +13,11 @@ use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBESPRAY_ETCD_DIR};
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// Has the last copies of keys on a host that has left, safe from `kubeadm reset`.
+/// The directory that keeps the last copies of keys on a host that has left, safe from
+/// `kubeadm reset`.
 pub(crate) const LAST_COPIES: &str = "/var/lib/kopsrun-last-keys";
 
-/// What the control-plane and etcd hosts that stay have.
+/// The keys on the control-plane and etcd hosts that stay.
 #[derive(Default)]
 pub(crate) struct ClusterKeys {
     /// The CAs and the public service account keys.
@@ -24,13 +26,13 @@ pub(crate) struct ClusterKeys {
     encryption_keys: Vec<EncryptionKey>,
 }
 
-/// What happens to one file. Of several keys in a file, the last case counts.
+/// The decision about one file. If a file has several keys, the latest of their variants wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum KeyFate {
     Delete,
-    /// It is a user's, or other programs may use it too.
+    /// The file belongs to a user, or other programs may use it too.
     KeepShared,
-    /// The cluster may need it, and no host that answers has it.
+    /// The cluster may need the key, and no reachable host has it.
     KeepLastCopy,
 }
 
@@ -44,7 +46,7 @@ impl ClusterKeys {
         self.add_signers(files);
     }
 
-    /// The CAs in these files count as the cluster's, but not their keys as kept.
+    /// Counts the CAs in `files` as the cluster's, without counting their private keys as kept.
     pub(crate) fn add_signers(&mut self, files: &CredentialFiles) {
         let blocks = files.values().flat_map(CredentialFile::blocks);
         self.signers.extend(
@@ -52,7 +54,7 @@ impl ClusterKeys {
                 .filter(|block| !block.is_private() && block.as_leaf().is_none())
                 .cloned(),
         );
-        // A rotation makes its keys before any file trusts them.
+        // A rotation creates its keys before any file trusts them, so read its record too.
         let record = files.get(rotation::RECORD).and_then(|file| {
             serde_json::from_slice::<RotationRecord>(file.found.bytes.expose()).ok()
         });
@@ -61,7 +63,8 @@ impl ClusterKeys {
         }
     }
 
-    /// The fate of each file that has a key of this cluster. A certificate goes with its key, so that nobody takes it for a usable pair.
+    /// Returns the fate of each file that has a key of this cluster. A certificate is deleted with
+    /// its key, so that nobody mistakes it for part of a usable pair.
     pub(crate) fn judge_files(&self, files: &CredentialFiles) -> BTreeMap<String, KeyFate> {
         let blocks = files.values().flat_map(CredentialFile::blocks);
         let leaves: Vec<&PemBlock> = blocks.filter(|block| block.as_leaf().is_some()).collect();
@@ -87,7 +90,7 @@ impl ClusterKeys {
         fates
     }
 
-    /// None: it has no key of this cluster.
+    /// Returns the fate of one file, or `None` if it has no key of this cluster.
     fn judge_file(
         &self,
         path: &str,
@@ -107,7 +110,8 @@ impl ClusterKeys {
             }));
         }
 
-        // Such as the kubeconfig of a network add-on. Its CA shows whose token it has. Without one, that is unknown.
+        // A token, as in the kubeconfig of a network add-on. The CA in the file shows which cluster
+        // the token belongs to. Without a CA, that is unknown.
         if has_token(file)
             && is_clusters_path(path)
             && self.signers.iter().any(|signer| file.trusts(signer))
@@ -152,7 +156,8 @@ impl ClusterKeys {
             Some(issuer) if is_clusters_path(path) || self.can_sign(issuer) => {
                 Some(KeyFate::Delete)
             }
-            // A certificate of the company's CA, in a directory of the system, may be the host's for all its services.
+            // A certificate from the company's CA, in a system directory, may be used by all
+            // services of the host.
             Some(_) => Some(KeyFate::KeepShared),
             None if is_clusters_path(path) && self.private_keys.contains(key) => {
                 Some(KeyFate::Delete)
@@ -161,7 +166,7 @@ impl ClusterKeys {
         }
     }
 
-    /// A host that stays has the private key.
+    /// Returns true if a host that stays has the private key of `signer`.
     fn can_sign(&self, signer: &PemBlock) -> bool {
         self.private_keys
             .iter()
@@ -169,7 +174,7 @@ impl ClusterKeys {
     }
 }
 
-/// Returns whether the files have any private key, encryption key or token, of whatever cluster.
+/// Returns true if the files have any private key, encryption key or token, of any cluster.
 pub(crate) fn has_keys(files: &CredentialFiles) -> bool {
     files.values().any(|file| {
         file.blocks().any(PemBlock::is_private)
@@ -192,7 +197,7 @@ fn list_encryption_keys(file: &CredentialFile) -> Vec<EncryptionKey> {
         .collect()
 }
 
-/// Only Kubernetes and etcd keep files there.
+/// Returns true if `path` is in a directory where only Kubernetes and etcd keep files.
 fn is_clusters_path(path: &str) -> bool {
     let usual = [
         KUBE_DIR,
@@ -212,7 +217,7 @@ mod tests {
     use super::*;
     use crate::facts::certs::test_pki::{TestCertificate, host_files};
 
-    /// A CA, and a leaf that it has signed.
+    /// Returns a CA, and a leaf certificate that it has signed.
     fn create_pairs(name: &str) -> [TestCertificate; 2] {
         let ca = TestCertificate::authority(name, None);
         let leaf = TestCertificate::leaf("member", &ca);

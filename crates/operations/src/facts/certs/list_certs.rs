@@ -1,4 +1,5 @@
-//! `certs list`: every certificate of every node, on disks and behind ports, judged by how long it lasts.
+//! `certs list`: reads every certificate of every node, on disk and served on ports, and rates it
+//! by its remaining lifetime.
 
 use super::etcd_files::EtcdFiles;
 use super::kubelet_files;
@@ -23,7 +24,8 @@ use serde::Serialize;
 
 pub use kopsrun_health::certificate::{CertificateState, ExpiryLimits};
 
-/// Where certificates are beside the usual directories: inside of kubeconfigs, and the kubelet's own.
+/// The paths with certificates outside of the usual directories: kubeconfigs, and the kubelet's own
+/// directory.
 const MORE: &[&str] = &[
     ADMIN_KUBECONFIG,
     SUPER_ADMIN_KUBECONFIG,
@@ -34,7 +36,8 @@ const MORE: &[&str] = &[
     kubelet_files::DIRECTORY,
     "/root/.kube/config",
 ];
-/// Ports of Kubernetes that speak TLS: API server, kubelet, controller manager, scheduler.
+
+/// The TLS ports of Kubernetes: API server, kubelet, controller manager, scheduler.
 const PORTS: &[u16] = &[6443, 10250, 10257, 10259];
 
 /// One certificate on one node.
@@ -44,32 +47,34 @@ pub struct CertificateLine {
     #[serde(flatten)]
     pub found: FoundCertificate,
     pub state: CertificateState,
-    /// Whole days that are left; negative: since it ended.
+    /// The whole days until it expires. Negative after it has expired.
     pub days: i64,
-    /// What is wrong beside its end.
+    /// The problems of the certificate other than its expiry.
     pub problems: Vec<String>,
 }
 
 impl CertificateLine {
-    /// A kubelet signs the certificate of its port itself, and nobody looks at it.
+    /// Returns false for a kubelet's serving certificate, which the kubelet signs itself and no
+    /// client verifies.
     pub(crate) fn is_relied_on(&self) -> bool {
         let place = &self.found.place;
         !place.ends_with("/pki/kubelet.crt") && !place.ends_with(":10250")
     }
 
-    /// Its kubelet can neither report nor renew it.
+    /// Returns true for an expired client certificate of a kubelet. That kubelet can neither report
+    /// its status nor renew the certificate.
     pub(crate) fn locks_kubelet_out(&self) -> bool {
         self.state == CertificateState::Expired
             && kubelet_files::is_client_certificate(&self.found.place)
     }
 }
 
-/// All lines, the worst first; and the nodes that couldn't be read.
+/// All certificates, with the earliest expiry first, and the nodes that could not be read.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct CertificateListing {
     pub certificates: Vec<CertificateLine>,
     pub unread: Vec<(String, String)>,
-    /// What to do about the nodes that couldn't be read.
+    /// Advice about the nodes that could not be read.
     pub advice: Vec<String>,
 }
 
@@ -80,8 +85,8 @@ impl CertificateListing {
         });
     }
 
-    /// Something has to be done: an end that is near, a key that doesn't fit or that others can read, a node that can't be
-    /// read.
+    /// Returns true if a certificate expires very soon or has another problem, such as a key that
+    /// does not match or is world-readable, or if a node can't be read.
     pub fn needs_attention(&self) -> bool {
         let bad = |line: &CertificateLine| {
             line.state >= CertificateState::Critical || !line.problems.is_empty()
@@ -90,7 +95,7 @@ impl CertificateListing {
     }
 }
 
-/// A sentence for each reason why nodes couldn't be read.
+/// Returns one sentence for each reason why nodes could not be read.
 pub fn describe_unread(unread: &[(String, String)]) -> Vec<String> {
     let causes = group_by_cause(unread.iter().map(|(node, why)| (&**node, &**why))).into_iter();
     causes
@@ -104,7 +109,8 @@ pub fn describe_unread(unread: &[(String, String)]) -> Vec<String> {
         .collect()
 }
 
-/// Read the certificates of these hosts. Private keys are compared in memory and forgotten.
+/// Reads the certificates of `hosts`, also from the extra paths `more`. Private keys are compared
+/// in memory and are not kept.
 pub async fn list(
     site: &ClusterSite,
     hosts: &[String],
@@ -117,6 +123,7 @@ pub async fn list(
             .map(|host| list_host_certificates(site, host, more)),
     )
     .await;
+
     let now = Timestamp::now();
     let mut listing = CertificateListing::default();
     for (node, result) in hosts.iter().zip(read) {
@@ -141,12 +148,13 @@ pub async fn list(
             }
         }
     }
+
     listing.advice = merge_hints(&listing.advice);
     listing.sort();
     listing
 }
 
-/// Also the paths of damaged files.
+/// Returns the certificates of one host, and the paths of its damaged files.
 async fn list_host_certificates(
     site: &ClusterSite,
     host: &str,
@@ -163,6 +171,7 @@ async fn list_host_certificates(
     let mut tar = fetch(&remote, &paths).await?;
     let mut files =
         crate::engine::host_files::requested_files(tar.expose(), &paths).unwrap_or_default();
+
     // The search for etcd's files takes three more round trips, and most hosts don't need it.
     if EtcdFiles::names_other_files(site, &remote, &files).await? {
         let etcd = EtcdFiles::read(site, &remote).await?;
@@ -171,46 +180,53 @@ async fn list_host_certificates(
         files =
             crate::engine::host_files::requested_files(tar.expose(), &paths).unwrap_or_default();
     }
+
     let mut found = certificates(tar.expose()).map_err(|error| {
         StepFailure::new(format!("the archive from {host} can't be read: {error}"))
     })?;
     let links = find_certificates::links(tar.expose()).unwrap_or_default();
-    found.retain(|one| !kubelet_files::is_superseded(&one.place, &links));
+    found.retain(|certificate| !kubelet_files::is_superseded(&certificate.place, &links));
     found.extend(live(&remote, &found).await);
-    // On a worker or a load balancer's host, the certificate behind this port lies on a control-plane node.
+
+    // On a worker or a load balancer's host, the certificate served on port 6443 is stored on a
+    // control-plane node.
     let control_plane_hosts = crate::engine::groups::control_plane_hosts(site);
     let has_groups = !control_plane_hosts.is_empty()
         || crate::engine::groups::workers(site)
             .iter()
-            .any(|one| one == host);
-    if has_groups && !control_plane_hosts.iter().any(|one| one == host) {
-        found.retain(|one| one.place != "tls://127.0.0.1:6443");
+            .any(|worker| worker == host);
+    if has_groups && !control_plane_hosts.iter().any(|plane| plane == host) {
+        found.retain(|certificate| certificate.place != "tls://127.0.0.1:6443");
     }
+
     Ok((
         found,
         find_certificates::damaged_files(&files).cloned().collect(),
     ))
 }
 
-/// Address and port of a member's URL, if it speaks TLS there.
+/// Returns the address and port of an etcd member's URL, or `None` if it does not use TLS.
 pub(crate) fn tls_address(url: &str) -> Option<(&str, u16)> {
     let (_, port) = url.strip_prefix("https://")?.rsplit_once(':')?;
     let port = port.trim_end_matches('/').parse().ok()?;
     Some((etcd_settings::host_of(url), port))
 }
 
-/// What ports show, and whether it is one of the certificates on the disk.
+/// Returns the certificates that the host serves on its ports. Their `key` is `Match` if the
+/// certificate is among `on_disk`.
 async fn live(remote: &RemoteHost, on_disk: &[FoundCertificate]) -> Vec<FoundCertificate> {
     let settings = etcd_settings::settings(remote).await.ok().flatten();
     let urls = settings.map_or_else(Vec::new, |s| [s.client_urls(), s.peer_urls()].concat());
     let mut places: Vec<_> = urls.iter().filter_map(|url| tls_address(url)).collect();
     places.extend(PORTS.iter().map(|port| ("127.0.0.1", *port)));
+
     let shown = join_all(
         places
             .iter()
             .map(|(address, port)| port_certificate::server_certificate(remote, address, *port)),
     )
     .await;
+
     places
         .iter()
         .zip(shown)
@@ -239,6 +255,7 @@ fn line(
 ) -> CertificateLine {
     let left = found.certificate.not_after.duration_since(now);
     let state = limits.state(left);
+
     let mut problems = Vec::new();
     if found.key == KeyState::Mismatch {
         problems.push("its key file doesn't match the certificate".to_owned());
@@ -247,7 +264,8 @@ fn line(
     if let Some(mode) = found.key_mode.as_ref().filter(|mode| open(mode)) {
         problems.push(format!("its key is world-readable (mode {mode})"));
     }
-    // Parts of the control plane that are given none make one in memory, anew at each start.
+    // A control-plane component without a configured certificate creates a new one in memory at
+    // each start.
     let is_their_own = found.certificate.subject.starts_with("CN=localhost@");
     if found.place.starts_with("tls://") && found.key == KeyState::None && !is_their_own {
         problems.push(
@@ -255,6 +273,7 @@ fn line(
                 .to_owned(),
         );
     }
+
     CertificateLine {
         node: node.to_owned(),
         state,
@@ -264,7 +283,7 @@ fn line(
     }
 }
 
-/// Certificates that end sooner are reported.
+/// Certificates that expire within this time are reported.
 pub const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 #[cfg(test)]

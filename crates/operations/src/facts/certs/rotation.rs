@@ -1,5 +1,5 @@
-//! A rotation of CAs that is under way. Each control-plane and etcd host has its record, which says only which key replaces which.
-//! How far it has come is read from the hosts' certificates.
+//! A rotation of CAs that is in progress. Each control-plane and etcd host has a record of it, which
+//! says only which key replaces which. Its progress is read from the hosts' certificates.
 
 use super::credential_file::PemBlock;
 use crate::engine::cluster_site::ClusterSite;
@@ -18,15 +18,16 @@ use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Also has the old and the new private keys. It is in no backup set: a restored host must not bring back a rotation that has ended.
+/// The directory with the record and the old and new private keys. It is in no backup set, because
+/// a restored host must not bring back a rotation that has ended.
 pub(crate) const DIRECTORY: &str = "/var/lib/kopsrun-rotation";
 pub(crate) const RECORD: &str = concat!(DIRECTORY, "/rotation.json");
 pub(crate) const UNDER_WAY: &str = "a rotation of CAs or of the service account key is under way";
 pub(crate) const FINISH_HINT: &str = "see what is left to do: kopsrun certs rotate --commit --plan";
-/// How long the other hosts are waited for once one has answered.
+/// The time to wait for each further host after one has answered.
 const STRAGGLERS: Duration = Duration::from_millis(500);
 
-/// What a key signs for.
+/// The purpose for which a key signs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum KeyPurpose {
@@ -50,18 +51,18 @@ impl KeyPurpose {
 /// A CA, or the public service account key, and its successor.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RotatedKey {
-    /// Several, where one CA signs for all.
+    /// The purposes of the key. There are several if one CA signs for all of them.
     pub(crate) purposes: BTreeSet<KeyPurpose>,
     pub(crate) old: PemBlock,
-    /// The same as `old` until it is made.
+    /// The successor. Equal to `old` until it is created.
     pub(crate) new: PemBlock,
     /// The new CA, signed by the old one.
     pub(crate) cross: Option<PemBlock>,
-    /// The trusted CAs above the old one. While they stay, its certificates are valid.
+    /// The trusted CAs above the old one. As long as they are trusted, its certificates are valid.
     pub(crate) ancestors: Vec<PemBlock>,
-    /// The files by which etcd and the API servers trust it.
+    /// The files through which etcd and the API servers trust this key.
     pub(crate) trust_paths: BTreeSet<String>,
-    /// A common name that their ports accept.
+    /// A client's common name that the ports of etcd or the API servers accept.
     pub(crate) client_name: String,
 }
 
@@ -90,7 +91,7 @@ impl RotationRecord {
     }
 }
 
-/// By the control-plane and etcd hosts that answer.
+/// Returns true if a control-plane or etcd host that answers has a rotation record.
 pub(crate) async fn is_under_way(site: &ClusterSite) -> bool {
     let ask = |host: String| {
         let site = site.clone();
@@ -106,11 +107,12 @@ pub(crate) async fn is_under_way(site: &ClusterSite) -> bool {
             )
         }
     };
-    let questions = Vec::from_iter(groups::servers(site).into_iter().map(ask));
+    let questions: Vec<_> = groups::servers(site).into_iter().map(ask).collect();
     collect_answers(questions, STRAGGLERS).await.contains(&true)
 }
 
-/// For operations in which kubeadm writes manifests or kubeconfigs.
+/// Refuses while a rotation is in progress. Call it in operations in which kubeadm writes manifests
+/// or kubeconfigs.
 pub(crate) async fn refuse_under_way(site: &ClusterSite) -> Result<(), StepFailure> {
     if is_under_way(site).await {
         return Err(
@@ -121,23 +123,26 @@ pub(crate) async fn refuse_under_way(site: &ClusterSite) -> Result<(), StepFailu
     Ok(())
 }
 
+/// Refuses an archive from before a rotation. Its CA file would lack the new CA, or bring the old
+/// one back.
+///
 /// # Errors
-/// One of the archive's CAs was rotated, and the live host has another file now. The archive's would lack the new CA, or bring the old one back.
+/// Fails if one of the archive's CAs was rotated, and the live host has another file now.
 pub(crate) async fn refuse_outdated_archive(
     live: &RemoteHost,
     archive: &NodeArchive,
 ) -> Result<(), StepFailure> {
-    let paths = Vec::from_iter(
-        archive
-            .authorities()
-            .into_keys()
-            .map(|path| (path, history_path(path))),
-    );
-    let files = host_files::files(
-        live,
-        &Vec::from_iter(paths.iter().flat_map(|(path, history)| [*path, history])),
-    )
-    .await?;
+    let paths: Vec<_> = archive
+        .authorities()
+        .into_keys()
+        .map(|path| (path, history_path(path)))
+        .collect();
+    let requested: Vec<&str> = paths
+        .iter()
+        .flat_map(|(path, history)| [*path, history.as_str()])
+        .collect();
+    let files = host_files::files(live, &requested).await?;
+
     for (path, _) in paths
         .iter()
         .filter(|(_, history)| files.contains_key(history))
@@ -156,7 +161,7 @@ pub(crate) async fn refuse_outdated_archive(
     Ok(())
 }
 
-/// When the CAs that pods get were changed last.
+/// Returns the time of the last change to the CA bundle that pods get.
 pub(crate) async fn read_root_change(kube: &KubeClient) -> Result<Timestamp, StepFailure> {
     let map = kube
         .object("/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt")
@@ -167,7 +172,8 @@ pub(crate) async fn read_root_change(kube: &KubeClient) -> Result<Timestamp, Ste
     Ok(times.max().unwrap_or_default())
 }
 
-/// The pod may have read the CAs before `change`. A static pod gets none.
+/// Returns true if the pod may have read the CA bundle before `change`. A static pod does not get
+/// that bundle.
 pub(crate) fn is_older_pod(pod: &Pod, change: Timestamp) -> bool {
     let is_static = controller(pod).is_some_and(|(kind, _)| kind == "Node");
     !is_static

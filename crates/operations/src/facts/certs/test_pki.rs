@@ -45,8 +45,8 @@ pub(crate) fn host_files(files: &[(&str, &str)]) -> BTreeMap<String, HostFile> {
         group: "root".to_owned(),
         bytes: Secret::new(text.as_bytes().to_vec()),
     };
-    let each = files
+    files
         .iter()
-        .map(|(path, text)| ((*path).to_owned(), file(text)));
-    each.collect()
+        .map(|(path, text)| ((*path).to_owned(), file(text)))
+        .collect()
 }

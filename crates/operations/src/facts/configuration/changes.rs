@@ -1,4 +1,5 @@
-//! How the file of one component differs from what it should be, and which of that was edited by hand. Pure.
+//! Compares the file of one component with what it should be, and finds which differences are
+//! manual edits. No I/O.
 
 use super::declared::{PATCHES, PatchFiles};
 use super::documents::{DocumentKind, section_name};
@@ -13,9 +14,9 @@ const LONGEST_TEXT: usize = 300;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SettingChange {
     pub(crate) kind: ComponentKind,
-    /// From what the node has to what it should have.
+    /// The difference, from the node's value to the desired one.
     pub(crate) setting: SettingDifference,
-    /// Neither the inventory nor kubeadm's ConfigMap explains what the node has.
+    /// True if neither the inventory nor kubeadm's ConfigMap explains the node's value.
     pub(crate) is_edit: bool,
 }
 
@@ -23,9 +24,9 @@ pub(crate) struct SettingChange {
 #[derive(Clone, Copy)]
 pub(crate) struct ComponentDocuments<'a> {
     pub(crate) live: &'a Json,
-    /// What kubeadm would write now.
+    /// The file that kubeadm would write now.
     pub(crate) configured: &'a Json,
-    /// What it would write with the inventory's settings.
+    /// The file that kubeadm would write with the inventory's settings.
     pub(crate) desired: &'a Json,
 }
 
@@ -34,22 +35,25 @@ fn is_same(setting: &SettingDifference, all: &SettingMap, value: &Json) -> bool 
     settings::is_same(&setting.name(), other, value)
 }
 
-/// `section`: the component's part of the ClusterConfiguration. `kubeadm`: the version that has rendered the manifests.
+/// Returns the changes that a static pod manifest needs. `section` is the component's part of the
+/// ClusterConfiguration, and `kubeadm` is the version that has rendered the manifests.
 pub(crate) fn compare_manifest(
     kind: ComponentKind,
     pods: ComponentDocuments<'_>,
     section: &Json,
     kubeadm: Option<ReleaseVersion>,
 ) -> Vec<SettingChange> {
-    // Another release of kubeadm has other probes and defaults, which nobody has edited.
+    // Another release of kubeadm has other probes and defaults. Those are not manual edits.
     let is_same_release =
-        pod::version_of(pods.live).map(|own| own.minor) == kubeadm.map(|own| own.minor);
+        pod::version_of(pods.live).map(|live| live.minor) == kubeadm.map(|tool| tool.minor);
     let [live, configured, desired] = [pods.live, pods.configured, pods.desired]
         .map(|pod| pod::list_settings(pod, kind, is_same_release));
     let extra_flags = settings::list_extra_flags(section);
+
     let classify = |setting: SettingDifference| {
         let is_declared = !is_same(&setting, &configured, &setting.to);
-        // What a node lacks of the ConfigMap may have been added there, and not deleted here.
+        // If the node lacks a setting of the ConfigMap, it may have been added to the ConfigMap
+        // rather than deleted on the node.
         let is_added = setting.from.is_null()
             && match setting.path[0].as_str() {
                 FLAG => extra_flags.iter().any(|(name, _)| *name == setting.path[1]),
@@ -62,28 +66,33 @@ pub(crate) fn compare_manifest(
             is_edit,
         })
     };
+
     let found = settings::find_differences(&live, &desired);
     found.into_iter().filter_map(classify).collect()
 }
 
-/// What kubeadm writes for a kubelet: the cluster's settings, those that it sets for each node, and the node's patches.
+/// Returns the configuration that kubeadm writes for a kubelet: the cluster's settings, those that
+/// kubeadm sets per node, and the node's patches.
 pub(crate) fn render_kubelet(shared: &Json, live: &Json, patches: &PatchFiles) -> Json {
-    let mut own = shared.clone();
+    let mut rendered = shared.clone();
     if let Some(endpoint) = live.get("containerRuntimeEndpoint") {
-        own["containerRuntimeEndpoint"] = endpoint.clone();
+        rendered["containerRuntimeEndpoint"] = endpoint.clone();
     }
-    if live["resolvConf"] == "/run/systemd/resolve/resolv.conf" && own["resolvConf"].is_null() {
-        own["resolvConf"] = live["resolvConf"].clone();
+    if live["resolvConf"] == "/run/systemd/resolve/resolv.conf" && rendered["resolvConf"].is_null()
+    {
+        rendered["resolvConf"] = live["resolvConf"].clone();
     }
+
     // The kubelet's lists have no merge keys, so a strategic patch is a merge patch.
     let patches = patches.values();
     for patch in patches.filter_map(|text| settings::parse_document(text.as_bytes())) {
-        merge_over(&mut own, &patch);
+        merge_over(&mut rendered, &patch);
     }
-    own
+    rendered
 }
 
-/// `shared`: the ConfigMap's document, which is all that a node has got that joined without its patches.
+/// Returns the changes that a kubelet's configuration needs. `shared` is the document in the
+/// ConfigMap, which is all that a node has if it joined without its patches.
 pub(crate) fn compare_kubelet(files: ComponentDocuments<'_>, shared: &Json) -> Vec<SettingChange> {
     let [configured, shared] = [files.configured, shared].map(settings::list_settings);
     let classify = |setting: SettingDifference| SettingChange {
@@ -105,17 +114,18 @@ impl SettingChange {
         }
     }
 
-    /// The name of the flag, if it is one.
+    /// Returns the name of the flag, or `None` if the setting is not a flag.
     pub(crate) fn flag(&self) -> Option<&str> {
         (self.group() == FLAG).then(|| self.setting.path[1].as_str())
     }
 
-    /// The kubelet will ask for a serving certificate, which somebody has to approve.
+    /// Returns true if the change makes the kubelet request a serving certificate, which somebody
+    /// has to approve.
     pub(crate) fn requests_serving_certificate(&self) -> bool {
         self.setting.name() == "serverTLSBootstrap" && self.setting.to == true
     }
 
-    /// Its value may have a password, as a proxy's URL does.
+    /// Returns true if the value may contain a password, as a proxy's URL can.
     fn is_confidential(&self) -> bool {
         let name = self.setting.name();
         self.group() == VARIABLE
@@ -127,8 +137,8 @@ impl SettingChange {
         let path = &self.setting.path;
         let text = match self.group() {
             FLAG => {
-                let flags = items(value).map(|one| format!("--{}={}", path[1], to_text(one)));
-                Vec::from_iter(flags).join(" ")
+                let flags = items(value).map(|item| format!("--{}={}", path[1], to_text(item)));
+                flags.collect::<Vec<_>>().join(" ")
             }
             MOUNT => {
                 let manner = if value["readOnly"] == true {
@@ -151,7 +161,7 @@ impl SettingChange {
         text.chars().take(LONGEST_TEXT).collect()
     }
 
-    /// A sentence without the host.
+    /// Describes the change in one sentence, without the host's name.
     pub(crate) fn describe(&self) -> String {
         let SettingDifference { from, to, .. } = &self.setting;
         let subject = match self.kind {
@@ -178,21 +188,23 @@ fn push(list: &mut Json, item: Json) {
     *list = items(list).cloned().chain([item]).collect();
 }
 
-/// Lines of YAML for the inventory that would keep these edits of one node. What was deleted by hand has none.
+/// Returns YAML lines for the inventory that would keep these manual edits of one node. A setting
+/// that was deleted by hand gets no line.
 pub(crate) fn list_inventory_lines<'a>(
     edits: impl Iterator<Item = &'a SettingChange>,
 ) -> Vec<String> {
-    let (mut cluster, mut kubelet, mut patches) = (json!({}), json!({}), json!({}));
+    let mut cluster = json!({});
+    let mut kubelet = json!({});
+    let mut patches = json!({});
     for edit in edits.filter(|edit| !edit.setting.from.is_null()) {
-        let (path, section, program) = (
-            &edit.setting.path,
-            section_name(edit.kind),
-            edit.kind.program(),
-        );
+        let path = &edit.setting.path;
+        let section = section_name(edit.kind);
+        let program = edit.kind.program();
         let mut value = edit.setting.from.clone();
         if edit.is_confidential() {
             value = json!("COPY IT FROM THE NODE");
         }
+
         match edit.group() {
             "" => merge_over(&mut kubelet, &nest(path, value)),
             FLAG => {
@@ -209,7 +221,8 @@ pub(crate) fn list_inventory_lines<'a>(
             ),
             MOUNT => {
                 let words = path[1].split(|c: char| !c.is_ascii_alphanumeric());
-                let name = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-");
+                let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+                let name = words.join("-");
                 merge_over(
                     &mut value,
                     &json!({ "name": name.to_lowercase(), "mountPath": path[1] }),
@@ -231,6 +244,7 @@ pub(crate) fn list_inventory_lines<'a>(
             _ => merge_over(&mut patches[program], &nest(path, value)),
         }
     }
+
     let patches = patches.as_object().into_iter().flatten();
     let patches: Json = patches
         .map(|(target, patch)| json!({ "target": target, "patch": patch }))
@@ -240,6 +254,7 @@ pub(crate) fn list_inventory_lines<'a>(
         (DocumentKind::Kubelet.variable(), kubelet),
         (PATCHES, patches),
     ];
+
     let used = variables
         .iter()
         .filter(|(_, value)| *value != json!({}) && *value != json!([]));
@@ -292,14 +307,15 @@ mod tests {
 
     fn edits(key: &str, value: Json, kubeadm: &str) -> String {
         let found = compare(&with(key, value), &pod(kubeadm), kubeadm);
-        let edits = found.iter().filter(|one| one.is_edit);
-        let texts = Vec::from_iter(edits.map(SettingChange::describe));
+        let edits = found.iter().filter(|change| change.is_edit);
+        let texts: Vec<_> = edits.map(SettingChange::describe).collect();
         texts.join("; ").replace("kube-apiserver has ", "")
     }
 
     #[test]
     fn each_kind_of_edit_is_named() {
         let edits = |key, value| edits(key, value, "v1.33.4");
+
         assert_eq!(edits("livenessProbe", json!({ "periodSeconds": 10 })), "");
         assert_eq!(
             edits(
@@ -309,6 +325,7 @@ mod tests {
             "--oidc-client-id=k; --secure-port=443; no --enable-bootstrap-token-auth=true"
         );
         assert_eq!(edits("args", json!(["--v=4"])), "--v=4");
+
         assert_eq!(
             edits(
                 "env",
@@ -323,6 +340,7 @@ mod tests {
             ),
             "a mount of /srv at /enc"
         );
+
         assert_eq!(
             edits("resources", json!({ "limits": { "memory": "4Gi" } })),
             "resources.limits.memory: \"4Gi\""
@@ -388,11 +406,11 @@ mod tests {
             configured: desired,
             desired,
         };
-        let found = Vec::from_iter(
-            compare_kubelet(files, &shared)
-                .iter()
-                .map(SettingChange::describe),
-        );
+
+        let found: Vec<_> = compare_kubelet(files, &shared)
+            .iter()
+            .map(SettingChange::describe)
+            .collect();
         assert_eq!(
             found,
             [

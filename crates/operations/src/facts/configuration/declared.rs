@@ -1,4 +1,5 @@
-//! The settings that the inventory declares beside kubeadm's three documents: patches, files, and the encryption of Secrets.
+//! The settings that the inventory declares in addition to kubeadm's three documents: patches,
+//! files, and the encryption of Secrets.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -19,7 +20,7 @@ pub(crate) const PATCHES: &str = variables::KUBEADM_PATCHES.name();
 pub(crate) const ENCRYPT: &str = variables::KUBE_ENCRYPT_SECRET_DATA.name();
 /// kubeadm's name for the kubelet as the target of a patch.
 const KUBELET_TARGET: &str = "kubeletconfiguration";
-/// Beginnings of the names that kubeadm has in its directory of certificates.
+/// The prefixes of the file names that kubeadm uses in its certificate directory.
 const PKI_NAMES: [&str; 8] = [
     "apiserver.",
     "apiserver-etcd-client.",
@@ -47,7 +48,7 @@ const EVICTION_SIGNALS: [&str; 9] = [
     "nodefs.inodesFree",
     "pid.available",
 ];
-/// Larger files are left out where a host's files are read.
+/// The size limit of a declared file. Larger files are skipped when a host's files are read.
 const LARGEST_FILE: usize = 512 << 10;
 
 /// A file for the control-plane components of a node.
@@ -57,10 +58,11 @@ pub(crate) struct DeclaredFile {
     pub(crate) content: Secret<Vec<u8>>,
 }
 
-/// The texts of kubeadm's patch files by their paths, which is the order in which it applies them.
+/// The texts of kubeadm's patch files, keyed by path. kubeadm applies them in the order of their
+/// paths.
 pub(crate) type PatchFiles = BTreeMap<String, String>;
 
-/// What the inventory has for one node.
+/// The patches and files that the inventory declares for one node.
 #[derive(Clone, Default)]
 pub(crate) struct DeclaredNodeFiles {
     pub(crate) patches: PatchFiles,
@@ -74,12 +76,12 @@ fn patch_target(kind: ComponentKind) -> &'static str {
     }
 }
 
-/// Those of one component.
+/// Returns the patches of one component.
 pub(crate) fn select_patches(all: &PatchFiles, kind: ComponentKind) -> PatchFiles {
     let prefix = format!("{KUBEADM_PATCHES}/{}", patch_target(kind));
-    let mut own = all.clone();
-    own.retain(|path, _| path.starts_with(&prefix));
-    own
+    let mut selected = all.clone();
+    selected.retain(|path, _| path.starts_with(&prefix));
+    selected
 }
 
 fn read_list(
@@ -108,9 +110,10 @@ fn check_keys(entry: &Json, known: &[&str]) -> Result<(), StepFailure> {
     }
 }
 
-/// The format is kubespray's.
+/// Returns the path and text of the patch file for one entry in kubespray's format.
 fn parse_patch(index: usize, entry: &Json) -> Result<(String, String), StepFailure> {
     check_keys(entry, &["target", "type", "patch"])?;
+
     let mut targets = ComponentKind::CONTROL_PLANE.map(patch_target).to_vec();
     targets.push(KUBELET_TARGET);
     let target = entry["target"].as_str().unwrap_or_default();
@@ -118,6 +121,7 @@ fn parse_patch(index: usize, entry: &Json) -> Result<(String, String), StepFailu
         let why = format!("the target must be one of {}", targets.join(", "));
         return Err(StepFailure::new(why).suggest(target, &targets));
     }
+
     let kind = entry["type"].as_str().unwrap_or("strategic");
     match (kind, &entry["patch"]) {
         ("strategic" | "merge", Json::Object(_)) => {}
@@ -128,11 +132,13 @@ fn parse_patch(index: usize, entry: &Json) -> Result<(String, String), StepFailu
             ));
         }
     }
+
     let path = format!("{KUBEADM_PATCHES}/{target}{:03}+{kind}.json", index + 1);
     Ok((path, format!("{}\n", entry["patch"])))
 }
 
-/// With a new CA or service account key the API server works for its own node, and for nobody else.
+/// Returns true if `path` is one of kubeadm's own keys, certificates or kubeconfigs. With another
+/// CA or service account key, an API server would work for its own node and for nobody else.
 fn is_of_kubeadm(path: &str) -> bool {
     let name = path
         .strip_prefix(KUBEADM_PKI)
@@ -141,7 +147,7 @@ fn is_of_kubeadm(path: &str) -> bool {
         || KUBECONFIGS.contains(&path)
 }
 
-/// kubeadm takes any name there, and the kubelet then doesn't start.
+/// Refuses unknown eviction signals. kubeadm accepts any name, but the kubelet then fails to start.
 fn check_eviction_signals(kubelet: &Json) -> Result<(), StepFailure> {
     let lists = kubelet.as_object().into_iter().flatten();
     for (name, signals) in
@@ -155,12 +161,13 @@ fn check_eviction_signals(kubelet: &Json) -> Result<(), StepFailure> {
     Ok(())
 }
 
-/// The keys are those of Ansible's `copy`.
+/// Parses one entry of `kube_control_plane_files`. Its keys are those of Ansible's `copy`.
 fn parse_file(
     entry: &Json,
     resolve_path: impl Fn(&str) -> PathBuf,
 ) -> Result<DeclaredFile, StepFailure> {
     check_keys(entry, &["dest", "src", "content"])?;
+
     let dest = entry["dest"].as_str().filter(|dest| dest.starts_with('/'));
     let path = dest.and_then(|dest| clean_path("/", dest));
     let path = path.ok_or_else(|| StepFailure::new("`dest` must be an absolute path"))?;
@@ -174,6 +181,7 @@ fn parse_file(
         ))
         .hint("give the file another `dest`, and name that in the flag"));
     }
+
     let content = match (&entry["src"], &entry["content"]) {
         (Json::String(src), Json::Null) => std::fs::read(resolve_path(src)).map_err(|error| {
             StepFailure::new(format!("{src} can't be read: {error}"))
@@ -183,6 +191,7 @@ fn parse_file(
         (Json::Null, document @ Json::Object(_)) => format!("{document:#}\n").into_bytes(),
         _ => return Err(StepFailure::new("expected either `src` or `content`")),
     };
+
     if content.len() > LARGEST_FILE {
         let why = format!("the file has more than {} KiB", LARGEST_FILE >> 10);
         return Err(StepFailure::new(why));
@@ -192,10 +201,13 @@ fn parse_file(
 }
 
 impl DeclaredNodeFiles {
-    /// A `kubelet_configuration` that differs from the control plane's becomes a patch: `kubeadm upgrade` keeps nothing else of one node.
+    /// Reads the patches and files that the inventory declares for `host`.
+    ///
+    /// A `kubelet_configuration` that differs from the control plane's becomes a patch, because
+    /// `kubeadm upgrade` keeps no other per-node setting.
     ///
     /// # Errors
-    /// A variable has the wrong form, or a file can't be read.
+    /// Fails if a variable has the wrong form, or if a file can't be read.
     pub(crate) fn read(
         site: &ClusterSite,
         spec: &ClusterSpec,
@@ -208,15 +220,16 @@ impl DeclaredNodeFiles {
             }
         };
         let mut found = Self::default();
+
         let kubelet = site
             .variable(host, KUBELET_CONFIGURATION)?
             .unwrap_or_default();
         check_eviction_signals(&kubelet)?;
         match kubelet {
-            own if own.is_null() || own == json!({}) || own == spec.kubelet_overrides => {}
-            own if own.is_object() => {
+            value if value.is_null() || value == json!({}) || value == spec.kubelet_overrides => {}
+            value if value.is_object() => {
                 let path = format!("{KUBEADM_PATCHES}/{KUBELET_TARGET}000+merge.json");
-                found.patches.insert(path, format!("{own}\n"));
+                found.patches.insert(path, format!("{value}\n"));
             }
             _ => {
                 return Err(StepFailure::new(format!(
@@ -224,6 +237,7 @@ impl DeclaredNodeFiles {
                 )));
             }
         }
+
         for (index, entry) in read_list(site, host, variables::KUBEADM_PATCHES)?
             .iter()
             .enumerate()
@@ -235,6 +249,7 @@ impl DeclaredNodeFiles {
             found.patches = select_patches(&found.patches, ComponentKind::Kubelet);
             return Ok(found);
         }
+
         for (index, entry) in read_list(site, host, variables::KUBE_CONTROL_PLANE_FILES)?
             .iter()
             .enumerate()
@@ -276,6 +291,7 @@ mod tests {
         let patch = json!({ "target": "kube-scheduler", "patch": { "spec": {} } });
         let (path, _) = parse_patch(1, &patch).expect("a patch");
         assert!(path.ends_with("/kube-scheduler002+strategic.json"));
+
         for (entry, expected) in [
             (
                 json!({ "target": "kube-apiservr" }),

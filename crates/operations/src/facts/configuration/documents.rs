@@ -1,6 +1,8 @@
-//! kubeadm's three documents: as its ConfigMaps have them, as the inventory declares them, and what follows from both.
+//! kubeadm's three configuration documents: as its ConfigMaps have them, as the inventory declares
+//! them, and the merge of both.
 //!
-//! The merge is that of `kubectl apply`: a setting is removed only if an earlier `apply` has found it in the inventory.
+//! The merge works like `kubectl apply`: a setting is removed only if an earlier `apply` found it
+//! in the inventory.
 
 use crate::engine::StepFailure;
 use crate::engine::variables;
@@ -12,9 +14,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use std::collections::BTreeSet;
 
-/// The ConfigMap in kube-system with the [`AppliedSettings`], and their key.
+/// The name of the ConfigMap in kube-system that holds the [`AppliedSettings`], and their key.
 pub(crate) const APPLIED: (&str, &str) = ("kopsrun-settings", "applied");
-/// kubeadm always writes these. Without them a kubelet or kube-proxy would have its program's defaults instead, so they are never removed.
+
+/// The settings that kubeadm always writes. They are never removed, because the kubelet or
+/// kube-proxy would then fall back to its own defaults.
 const KEPT: &str = "authentication authorization cgroupDriver clientConnection clusterCIDR clusterDNS clusterDomain healthzBindAddress \
     healthzPort rotateCertificates staticPodPath apiVersion kind";
 
@@ -36,7 +40,7 @@ impl DocumentKind {
         }
     }
 
-    /// The name of its ConfigMap, and its key there.
+    /// Returns the name of the document's ConfigMap, and its key there.
     pub(crate) fn config_map(self) -> (&'static str, &'static str) {
         match self {
             Self::Cluster => settings::CLUSTER_CONFIGURATION,
@@ -46,7 +50,7 @@ impl DocumentKind {
     }
 }
 
-/// The key of a control-plane component's section in the ClusterConfiguration.
+/// Returns the key of a control-plane component's section in the ClusterConfiguration.
 pub(crate) fn section_name(kind: ComponentKind) -> &'static str {
     match kind {
         ComponentKind::ControllerManager => "controllerManager",
@@ -55,7 +59,7 @@ pub(crate) fn section_name(kind: ComponentKind) -> &'static str {
     }
 }
 
-/// Null: there is no such document.
+/// kubeadm's three configuration documents. A document that does not exist is JSON null.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SettingDocuments {
@@ -64,7 +68,7 @@ pub(crate) struct SettingDocuments {
     pub(crate) proxy: Json,
 }
 
-/// What the inventory had when the cluster last matched it.
+/// The settings that the inventory had when the cluster last matched it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct AppliedSettings {
@@ -75,7 +79,8 @@ pub(crate) struct AppliedSettings {
 
 impl AppliedSettings {
     pub(crate) async fn read(kube: &KubeClient) -> Result<Self, StepFailure> {
-        let document = settings::read_config_map(kube, APPLIED).await?;
+        let (name, key) = APPLIED;
+        let document = settings::read_config_map(kube, name, key).await?;
         Ok(serde_json::from_value(document.unwrap_or_default()).unwrap_or_default())
     }
 }
@@ -99,7 +104,8 @@ impl SettingDocuments {
 
     pub(crate) async fn read(kube: &KubeClient) -> Result<Self, StepFailure> {
         let read = |kind: DocumentKind| async move {
-            let document = settings::read_config_map(kube, kind.config_map()).await?;
+            let (name, key) = kind.config_map();
+            let document = settings::read_config_map(kube, name, key).await?;
             Ok::<_, StepFailure>(document.unwrap_or_default())
         };
         let [cluster, kubelet, proxy] = DocumentKind::ALL.map(read);
@@ -111,7 +117,7 @@ impl SettingDocuments {
         })
     }
 
-    /// The three mappings of the inventory, as far as a setting of them can be removed again.
+    /// Returns the inventory's three mappings, reduced to the settings that may be removed again.
     pub(crate) fn from_overrides(spec: &ClusterSpec) -> Self {
         let mut cluster = json!({});
         for section in ComponentKind::CONTROL_PLANE.map(section_name) {
@@ -119,6 +125,7 @@ impl SettingDocuments {
         }
         cluster["etcd"]["local"]["extraArgs"] =
             spec.cluster_overrides["etcd"]["local"]["extraArgs"].clone();
+
         let without_kept = |document: &Json| {
             let mut entries = document.as_object().cloned().unwrap_or_default();
             entries.retain(|key, _| !KEPT.split_whitespace().any(|kept| kept == key));
@@ -131,8 +138,10 @@ impl SettingDocuments {
         }
     }
 
-    /// The three mappings, with the settings that have a variable of their own. Defaults of those say nothing about a cluster that
-    /// another tool has made, so only variables that are set count.
+    /// Returns the inventory's three mappings, with the settings that have their own variable.
+    ///
+    /// Only variables that are set count, because their defaults say nothing about a cluster that
+    /// another tool has created.
     pub(crate) fn from_inventory(spec: &ClusterSpec, live: &Self) -> Self {
         let mut cluster = json!({});
         for (variable, declared, path) in [
@@ -165,6 +174,7 @@ impl SettingDocuments {
                 *path.split('.').fold(&mut cluster, |at, key| &mut at[key]) = json!(declared);
             }
         }
+
         merge_over(&mut cluster, &spec.cluster_overrides);
         if !spec.extra_names.is_empty() {
             let names = items(&cluster["apiServer"]["certSANs"]).cloned();
@@ -173,11 +183,13 @@ impl SettingDocuments {
                 .collect();
             merge_over(&mut cluster, &json!({ "apiServer": { "certSANs": names } }));
         }
+
         let mut kubelet = json!({});
         if spec.is_declared(variables::KUBELET_CGROUP_DRIVER) {
             kubelet["cgroupDriver"] = json!(spec.cgroup_driver);
         }
         merge_over(&mut kubelet, &spec.kubelet_overrides);
+
         Self {
             cluster,
             kubelet,
@@ -185,7 +197,8 @@ impl SettingDocuments {
         }
     }
 
-    /// What these documents become. One that is missing stays so.
+    /// Returns these live documents with the `declared` settings merged in. A missing document
+    /// stays missing.
     pub(crate) fn merge(&self, applied: &Self, declared: &Self) -> Self {
         let mut merged = self.clone();
         for kind in DocumentKind::ALL {
@@ -198,22 +211,30 @@ impl SettingDocuments {
     }
 }
 
-/// `applied`: what was declared before.
+/// Merges `declared` into `live`. Settings that are only in `applied`, which was declared before,
+/// are removed.
 pub(crate) fn merge_settings(live: &Json, applied: &Json, declared: &Json) -> Json {
     let has_flag_mappings = live["apiVersion"] == "kubeadm.k8s.io/v1beta3";
-    merge_value("", [live, applied, declared], has_flag_mappings)
+    merge_value("", live, applied, declared, has_flag_mappings)
 }
 
-fn merge_value(key: &str, [live, applied, declared]: [&Json; 3], has_flag_mappings: bool) -> Json {
+fn merge_value(
+    key: &str,
+    live: &Json,
+    applied: &Json,
+    declared: &Json,
+    has_flag_mappings: bool,
+) -> Json {
     if declared.is_null() && applied.is_null() {
         return live.clone();
     }
+
     if declared.is_object() || declared.is_null() && applied.is_object() {
         let mut merged = live.as_object().cloned().unwrap_or_default();
         let mappings = [declared, applied].into_iter().filter_map(Json::as_object);
         for key in mappings.flat_map(Map::keys) {
-            let values = [&live[key], &applied[key], &declared[key]];
-            match merge_value(key, values, has_flag_mappings) {
+            let [live, applied, declared] = [&live[key], &applied[key], &declared[key]];
+            match merge_value(key, live, applied, declared, has_flag_mappings) {
                 Json::Null => merged.remove(key),
                 value => merged.insert(key.clone(), value),
             };
@@ -224,25 +245,31 @@ fn merge_value(key: &str, [live, applied, declared]: [&Json; 3], has_flag_mappin
             merged.into()
         };
     }
+
     if key == "extraArgs" && has_flag_mappings {
         let [applied, declared] = [applied, declared].map(|list| {
             let flags = settings::list_extra_flags(&json!({ key: list })).into_iter();
             flags.collect::<Json>()
         });
-        return merge_value("", [live, &applied, &declared], false);
+        return merge_value("", live, &applied, &declared, false);
     }
+
     if NAMED_LISTS.contains(&key) && (declared.is_array() || declared.is_null()) {
         let is_ours = |item: &Json| {
-            (items(applied).chain(items(declared))).any(|our| our["name"] == item["name"])
+            items(applied)
+                .chain(items(declared))
+                .any(|our| our["name"] == item["name"])
         };
         let others = items(live).filter(|item| !is_ours(item));
         return others.chain(items(declared)).cloned().collect();
     }
-    // A client may use any name that the certificate has.
+
+    // Names are never removed, because a client may use any name that the certificate has.
     if key == "certSANs" && (declared.is_array() || declared.is_null()) {
         let added = items(declared).filter(|name| items(live).all(|known| known != *name));
         return items(live).chain(added).cloned().collect();
     }
+
     declared.clone()
 }
 

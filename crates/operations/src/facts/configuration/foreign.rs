@@ -1,4 +1,5 @@
-//! Declared settings of a cluster whose configuration kubespray or another tool writes. They are only compared.
+//! Compares the declared settings with a cluster whose configuration kubespray or another tool
+//! writes. kopsrun changes no settings in such a cluster.
 
 use super::documents::{SettingDocuments, merge_settings, section_name};
 use super::node::find_missing_names;
@@ -12,7 +13,7 @@ use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
 use serde_json::{Value as Json, json};
 use std::path::Path;
 
-/// A sentence for each declared setting that the host's components don't have.
+/// Returns a sentence for each declared setting that the host's components don't have.
 pub(super) async fn compare_host(
     site: &ClusterSite,
     declared: &SettingDocuments,
@@ -21,13 +22,15 @@ pub(super) async fn compare_host(
     let kubelet = read_kubelet_variables(site, &declared.kubelet, host)?;
     let sections =
         ComponentKind::CONTROL_PLANE.map(|kind| (kind, &declared.cluster[section_name(kind)]));
-    let sections = sections
+    let sections: Vec<_> = sections
         .into_iter()
-        .chain([(ComponentKind::Etcd, &declared.cluster["etcd"]["local"])]);
-    let sections = Vec::from_iter(sections.filter(|(_, section)| !section.is_null()));
+        .chain([(ComponentKind::Etcd, &declared.cluster["etcd"]["local"])])
+        .filter(|(_, section)| !section.is_null())
+        .collect();
     if sections.is_empty() && kubelet == json!({}) {
         return Ok(Vec::new());
     }
+
     let remote = site.host(host).await?;
     let machine = read_machine(&remote).await?;
     let mut texts = Vec::new();
@@ -35,27 +38,36 @@ pub(super) async fn compare_host(
         let Some(state) = machine.component(kind) else {
             continue;
         };
-        let (program, config) = (kind.program(), state.current_config());
+        let program = kind.program();
+        let config = state.current_config();
         let missing = find_missing(section, &config, &state.config).into_iter();
         texts.extend(missing.map(|what| format!("{program} lacks {what}")));
-        let path = (config.flag("tls-cert-file")).and_then(|path| state.config.host_path(path));
-        if let Some(path) = path.filter(|_| !section["certSANs"].is_null()) {
+
+        let path = config
+            .flag("tls-cert-file")
+            .and_then(|path| state.config.host_path(path));
+        if !section["certSANs"].is_null()
+            && let Some(path) = path
+        {
             let names = find_missing_names(&remote, &path, &section["certSANs"]).await?;
             let describe = |name| format!("{program}'s certificate lacks {name}");
             texts.extend(names.iter().map(describe));
         }
     }
+
     let live = running_kubelet::read_file(&machine);
-    let found = settings::compare_documents(&live, &merge_settings(&live, &Json::Null, &kubelet));
-    texts.extend(
-        found
-            .iter()
-            .map(|one| format!("the kubelet lacks {}: {}", one.name(), one.to)),
-    );
+    let desired = merge_settings(&live, &Json::Null, &kubelet);
+    for setting in settings::compare_documents(&live, &desired) {
+        texts.push(format!(
+            "the kubelet lacks {}: {}",
+            setting.name(),
+            setting.to
+        ));
+    }
     Ok(texts)
 }
 
-/// The host's own variables over the `shared` settings.
+/// Returns the `shared` kubelet settings, overridden by the host's inventory variables.
 fn read_kubelet_variables(
     site: &ClusterSite,
     shared: &Json,
@@ -70,15 +82,19 @@ fn read_kubelet_variables(
             kubelet[key] = json!(value);
         }
     }
-    let own = site
+
+    let host_overrides = site
         .variable(host, variables::KUBELET_CONFIGURATION)?
         .filter(Json::is_object);
-    settings::merge_over(&mut kubelet, &own.unwrap_or_else(|| json!({})));
+    settings::merge_over(&mut kubelet, &host_overrides.unwrap_or_else(|| json!({})));
     Ok(kubelet)
 }
 
-/// The flags, variables and mounts of a section of the ClusterConfiguration that a component lacks. Only its manifest or unit, `written`,
-/// shows the last two. The value of a variable may be a password, and is not quoted.
+/// Describes the flags, environment variables and mounts of a ClusterConfiguration section that a
+/// component lacks.
+///
+/// Flags are looked up in `running`. Variables and mounts are visible only in the manifest or unit,
+/// `written`. The value of a variable may be a password, so it is not quoted.
 fn find_missing(
     section: &Json,
     running: &ComponentConfig,
@@ -86,12 +102,12 @@ fn find_missing(
 ) -> Vec<String> {
     let mut flags = settings::list_extra_flags(section);
     flags.retain(|flag| !running.flags.contains(flag));
-    let mut missing = Vec::from_iter(
-        flags
-            .iter()
-            .map(|(name, value)| format!("--{name}={value}")),
-    );
-    for variable in items(&section["extraEnvs"]).filter(|one| !one["value"].is_null()) {
+    let mut missing: Vec<_> = flags
+        .iter()
+        .map(|(name, value)| format!("--{name}={value}"))
+        .collect();
+
+    for variable in items(&section["extraEnvs"]).filter(|variable| !variable["value"].is_null()) {
         let name = to_text(&variable["name"]);
         if written.environment.get(&name) != Some(&to_text(&variable["value"])) {
             missing.push(format!(
@@ -99,9 +115,13 @@ fn find_missing(
             ));
         }
     }
+
     for volume in items(&section["extraVolumes"]) {
         let [from, to] = ["hostPath", "mountPath"].map(|key| to_text(&volume[key]));
-        if (written.host_path(&to)).is_none_or(|path| Path::new(&path) != Path::new(&from)) {
+        if written
+            .host_path(&to)
+            .is_none_or(|path| Path::new(&path) != Path::new(&from))
+        {
             missing.push(format!("a mount of {from} at {to}"));
         }
     }
@@ -122,10 +142,9 @@ mod tests {
         });
         let container = json!({ "command": ["etcd", "--v=4"], "env": section["extraEnvs"], "volumeMounts": [{ "name": "v", "mountPath": "/b" }] });
         let pod = json!({ "spec": { "containers": [container], "volumes": [{ "name": "v", "hostPath": { "path": "/a" } }] } });
-        let (config, empty) = (
-            read_config(&pod, ComponentKind::Etcd),
-            ComponentConfig::default(),
-        );
+        let config = read_config(&pod, ComponentKind::Etcd);
+        let empty = ComponentConfig::default();
+
         assert!(find_missing(&section, &config, &config).is_empty());
         let missing = find_missing(&section, &empty, &empty);
         assert!(

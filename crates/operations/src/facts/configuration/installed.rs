@@ -16,20 +16,22 @@ use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 
-/// The first line of a file that `apply` has written, before the checksum of the rest. While that fits, nothing in it is a hand edit.
+/// The start of the first line of a file that `apply` has written. The checksum of the other lines
+/// follows it. As long as the checksum matches, nobody has edited the file manually.
 const STAMP: &str = "# Written by kopsrun apply. SHA-256 of the lines below: ";
 
 pub(crate) fn add_stamp(text: &str) -> String {
     format!("{STAMP}{}\n{text}", hex::encode(Sha256::digest(text)))
 }
 
+/// Returns whether the content begins with a [`STAMP`] whose checksum matches.
 pub(crate) fn has_stamp(content: &[u8]) -> bool {
     let text = String::from_utf8_lossy(content);
     text.split_once('\n')
         .is_some_and(|(_, rest)| add_stamp(rest) == text)
 }
 
-/// Where kubeadm writes a component's settings.
+/// Returns the path of the file to which kubeadm writes a component's settings.
 pub(crate) fn settings_path(kind: ComponentKind) -> String {
     match kind {
         ComponentKind::Kubelet => KUBEADM_KUBELET_CONFIG.to_owned(),
@@ -37,13 +39,14 @@ pub(crate) fn settings_path(kind: ComponentKind) -> String {
     }
 }
 
+/// The settings files that are installed on one node.
 pub(crate) struct InstalledSettings {
     pub(crate) remote: RemoteHost,
     pub(crate) files: BTreeMap<String, HostFile>,
     documents: BTreeMap<ComponentKind, Json>,
 }
 
-/// A component's file as it should be, and what that changes.
+/// The desired content of a component's file, and its differences from the installed file.
 pub(crate) struct ComparedComponent {
     pub(crate) kind: ComponentKind,
     pub(crate) desired: Json,
@@ -51,7 +54,7 @@ pub(crate) struct ComparedComponent {
 }
 
 impl InstalledSettings {
-    /// `more`: further paths.
+    /// Reads the files of the node's components, kubeadm's patches, and the paths in `more`.
     pub(crate) async fn read(
         remote: RemoteHost,
         is_plane: bool,
@@ -65,12 +68,18 @@ impl InstalledSettings {
                     .chain([ComponentKind::Etcd]),
             );
         }
-        let own = Vec::from_iter(kinds.iter().map(|kind| settings_path(*kind)));
-        let paths = own.iter().map(String::as_str).chain([KUBEADM_PATCHES]);
-        let files =
-            host_files::files(&remote, &Vec::from_iter(paths.chain(more.iter().copied()))).await?;
+
+        let settings_paths: Vec<_> = kinds.iter().map(|kind| settings_path(*kind)).collect();
+        let paths: Vec<_> = settings_paths
+            .iter()
+            .map(String::as_str)
+            .chain([KUBEADM_PATCHES])
+            .chain(more.iter().copied())
+            .collect();
+        let files = host_files::files(&remote, &paths).await?;
+
         let mut documents = BTreeMap::new();
-        for (kind, path) in kinds.into_iter().zip(&own) {
+        for (kind, path) in kinds.into_iter().zip(&settings_paths) {
             if let Some(file) = files.get(path) {
                 let place = format!("{}: {path}", remote.name);
                 documents.insert(
@@ -79,6 +88,7 @@ impl InstalledSettings {
                 );
             }
         }
+
         Ok(Self {
             remote,
             files,
@@ -86,7 +96,7 @@ impl InstalledSettings {
         })
     }
 
-    /// Null: the node has no such file.
+    /// Returns the parsed file of a component, or `Json::Null` if the node has no such file.
     pub(crate) fn document(&self, kind: ComponentKind) -> &Json {
         self.documents.get(&kind).unwrap_or(&Json::Null)
     }
@@ -111,7 +121,8 @@ impl InstalledSettings {
             .collect()
     }
 
-    /// With the tags of the images that run: only `upgrade` changes those.
+    /// Renders the manifests with kubeadm, but keeps the image tags of the installed manifests:
+    /// only `upgrade` changes them.
     async fn render(
         &self,
         site: &ClusterSite,
@@ -120,7 +131,8 @@ impl InstalledSettings {
     ) -> Result<RenderedManifests, String> {
         let api_server = self.document(ComponentKind::ApiServer);
         let mut rendered =
-            kubeadm::render(site, &self.remote, (cluster, api_server), patches).await?;
+            kubeadm::render(site, &self.remote, cluster, api_server, patches).await?;
+
         for (kind, new) in ComponentKind::CONTROL_PLANE
             .into_iter()
             .zip(&mut rendered.pods)
@@ -133,15 +145,17 @@ impl InstalledSettings {
         Ok(rendered)
     }
 
-    /// Compares the manifests that the node has. `configured`: the ConfigMap's ClusterConfiguration.
+    /// Compares each installed manifest with the one that kubeadm renders from `desired` and
+    /// `patches`. `configured` is the ClusterConfiguration in kubeadm's ConfigMap.
     ///
     /// # Errors
-    /// kubeadm's reason why it can't render them.
+    /// kubeadm can't render the manifests. The text is its reason.
     pub(crate) async fn compare_manifests(
         &self,
         site: &ClusterSite,
         configured: &Json,
-        (desired, patches): (&Json, &PatchFiles),
+        desired: &Json,
+        patches: &PatchFiles,
     ) -> Result<Vec<ComparedComponent>, String> {
         let own_patches = self.list_patches();
         let before = self.render(site, configured, &own_patches).await?;
@@ -150,6 +164,7 @@ impl InstalledSettings {
         } else {
             self.render(site, desired, patches).await?
         };
+
         let all = ComponentKind::CONTROL_PLANE
             .into_iter()
             .zip(before.pods.iter().zip(after.pods));
@@ -171,23 +186,26 @@ impl InstalledSettings {
         Ok(compared.collect())
     }
 
-    /// The same for the kubelet. None: the node or the cluster lacks kubeadm's document.
+    /// Compares the kubelet's configuration file with the one that results from `desired` and
+    /// `patches`. Returns `None` if the node lacks that file, or the cluster lacks its ConfigMap.
     pub(crate) fn compare_kubelet(
         &self,
         configured: &Json,
-        (desired, patches): (&Json, &PatchFiles),
+        desired: &Json,
+        patches: &PatchFiles,
     ) -> Option<ComparedComponent> {
-        let (kind, live) = (
-            ComponentKind::Kubelet,
-            self.documents.get(&ComponentKind::Kubelet)?,
-        );
+        let kind = ComponentKind::Kubelet;
+        let live = self.documents.get(&kind)?;
         if configured.is_null() {
             return None;
         }
+
         let render =
             |shared, patches| changes::render_kubelet(shared, live, &select_patches(patches, kind));
         let own_patches = self.list_patches();
-        let (old, new) = (render(configured, &own_patches), render(desired, patches));
+        let old = render(configured, &own_patches);
+        let new = render(desired, patches);
+
         let changes = changes::compare_kubelet(
             ComponentDocuments {
                 live,

@@ -1,4 +1,5 @@
-//! Asks a node's kubeadm whether documents are valid, and which manifests it would write. Both work in a temporary directory.
+//! Asks a node's kubeadm whether documents are valid, and which manifests it would write. kubeadm
+//! runs in a temporary directory.
 
 use super::declared::PatchFiles;
 use super::documents::DocumentKind;
@@ -11,28 +12,32 @@ use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
 use serde_json::{Value as Json, json};
 use std::fmt::Write as _;
 
-/// Prints kubeadm's version, and each manifest behind a line `#kopsrun`, in the order of `ComponentKind::CONTROL_PLANE`.
+/// A script that prints kubeadm's version, then each manifest after a line `#kopsrun`, in the order
+/// of `ComponentKind::CONTROL_PLANE`.
 const RENDER: &str = r#"echo "$version"
 KUBEADM_INIT_DRYRUN_DIR=$d kubeadm init phase control-plane all --config config --dry-run >/dev/null
 for name in kube-apiserver kube-controller-manager kube-scheduler; do echo '#kopsrun'; find . -name $name.yaml -exec cat {} +; done"#;
 const VALIDATE: &str = "kubeadm config validate --config config --allow-experimental-api";
 
-/// Where `kubeadm upgrade` itself looks for the address of a node's API server.
+/// The annotation from which `kubeadm upgrade` reads the address of a node's API server.
 const ENDPOINT: &str = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint";
-/// The keys of the three documents, for "did you mean". Only kubeadm decides whether one is known.
+/// The keys of the cluster, kubelet and kube-proxy configurations, used only for "did you mean"
+/// hints. kubeadm decides whether a key is valid.
 const KNOWN_KEYS: &str = include_str!("known_keys.txt");
 
-/// What kubeadm would write on a control-plane node.
+/// The manifests that kubeadm would write on a control-plane node.
 #[derive(Clone)]
 pub(crate) struct RenderedManifests {
+    /// The version of the kubeadm that rendered the manifests.
     pub(crate) kubeadm: Option<ReleaseVersion>,
-    /// In the order of `ComponentKind::CONTROL_PLANE`.
+    /// The static pods, in the order of `ComponentKind::CONTROL_PLANE`.
     pub(crate) pods: Vec<Json>,
 }
 
-/// kubeadm's documents for one node. `api_server`: its manifest.
+/// Returns kubeadm's configuration file for one node.
 ///
-/// Without the node's own address, kubeadm would take that of the default route.
+/// The node's address is taken from `api_server`, the manifest of its API server. Without it,
+/// kubeadm would use the address of the default route.
 fn format_documents(cluster: &Json, api_server: &Json, others: &[&Json]) -> String {
     let endpoint = api_server["metadata"]["annotations"][ENDPOINT].as_str();
     let endpoint = endpoint.and_then(|text| text.parse::<std::net::SocketAddr>().ok());
@@ -40,14 +45,16 @@ fn format_documents(cluster: &Json, api_server: &Json, others: &[&Json]) -> Stri
         || json!({}),
         |at| json!({ "advertiseAddress": at.ip(), "bindPort": at.port() }),
     );
+
     let init = json!({
         "apiVersion": cluster["apiVersion"],
         "kind": "InitConfiguration",
         "localAPIEndpoint": endpoint,
-        // No manifest has these, and kubeadm would look for them.
+        // These values appear in no manifest. If they were unset, kubeadm would try to detect them.
         "nodeRegistration": { "name": "node", "criSocket": "unix:///none" },
         "patches": { "directory": "patches" },
     });
+
     let mut cluster = cluster.clone();
     cluster["kubernetesVersion"] = "KUBEADM_VERSION".into();
     let all = [&init, &cluster].into_iter().chain(others.iter().copied());
@@ -56,10 +63,15 @@ fn format_documents(cluster: &Json, api_server: &Json, others: &[&Json]) -> Stri
     })
 }
 
-/// The output of `script`, or kubeadm's last line. Documents and patches may have secrets, so all goes through standard input.
-async fn ask(
+/// Runs `script` in a temporary directory that holds the documents and patches, and returns its
+/// output. They may contain secrets, so everything is sent through standard input.
+///
+/// # Errors
+/// The script fails. The text is the last line of kubeadm's error.
+async fn run_script(
     remote: &RemoteHost,
-    (documents, patches): (&str, &PatchFiles),
+    documents: &str,
+    patches: &PatchFiles,
     script: &str,
 ) -> Result<String, String> {
     let mut input = format!(
@@ -72,6 +84,7 @@ async fn ask(
         let name = path.rsplit('/').next().unwrap_or_default();
         let _infallible = writeln!(input, "printf %s {} >patches/{}", quote(text), quote(name));
     }
+
     let args =
         json!({ "_raw_params": "sh", "stdin": format!("{{\n{input}{script}\n}} </dev/null") });
     let outcome = remote.run(remote.task("shell", args), indexmap::IndexMap::new());
@@ -88,30 +101,39 @@ async fn ask(
     }
 }
 
-/// After the first node of an upgrade, the ConfigMap may have a format that only the new kubeadm of that node reads.
+/// Renders the manifests of the node `own` with its kubeadm or, if that fails, with the kubeadm of
+/// another control-plane node. After the first node of an upgrade, the ConfigMap may have a format
+/// that only the new kubeadm of that node can read.
 ///
 /// # Errors
-/// No control-plane node's kubeadm renders them. The text is the last line of the node's own.
+/// No control-plane node's kubeadm can render them. The text is the last line of the error on
+/// `own`.
 pub(crate) async fn render(
     site: &ClusterSite,
     own: &RemoteHost,
-    (cluster, api_server): (&Json, &Json),
+    cluster: &Json,
+    api_server: &Json,
     patches: &PatchFiles,
 ) -> Result<RenderedManifests, String> {
     let documents = format_documents(cluster, api_server, &[]);
-    let mut output = ask(own, (&documents, patches), RENDER).await;
+    let mut output = run_script(own, &documents, patches, RENDER).await;
     for host in groups::control_plane_hosts(site) {
         if output.is_err()
             && host != own.name
             && let Ok(other) = site.host(&host).await
         {
-            output = ask(&other, (&documents, patches), RENDER).await.or(output);
+            output = run_script(&other, &documents, patches, RENDER)
+                .await
+                .or(output);
         }
     }
     let output = output?;
+
     let mut parts = output.split("#kopsrun\n");
     let kubeadm = ReleaseVersion::parse(parts.next().unwrap_or_default().trim());
-    let pods = Vec::from_iter(parts.map_while(|text| settings::parse_document(text.as_bytes())));
+    let pods: Vec<_> = parts
+        .map_while(|text| settings::parse_document(text.as_bytes()))
+        .collect();
     if pods.len() != 3
         || !pods
             .iter()
@@ -122,20 +144,23 @@ pub(crate) async fn render(
     Ok(RenderedManifests { kubeadm, pods })
 }
 
-/// `others`: a kubelet's and kube-proxy's documents.
+/// Validates the ClusterConfiguration with the node's kubeadm, together with `others`, the
+/// documents of a kubelet and of kube-proxy.
 ///
 /// # Errors
 /// kubeadm finds an unknown key, or a value that it doesn't accept.
 pub(crate) async fn validate(
     remote: &RemoteHost,
-    (cluster, api_server): (&Json, &Json),
+    cluster: &Json,
+    api_server: &Json,
     others: &[&Json],
 ) -> Result<(), StepFailure> {
     let documents = format_documents(cluster, api_server, others);
-    let answer = ask(remote, (&documents, &PatchFiles::new()), VALIDATE).await;
+    let answer = run_script(remote, &documents, &PatchFiles::new(), VALIDATE).await;
     answer.map(drop).map_err(|why| explain_invalid(&why))
 }
 
+/// Turns kubeadm's validation error into a failure that names the inventory variable.
 fn explain_invalid(why: &str) -> StepFailure {
     let kind = [
         ("KubeletConfiguration", DocumentKind::Kubelet),
@@ -145,14 +170,16 @@ fn explain_invalid(why: &str) -> StepFailure {
     let variable = kind
         .map_or(DocumentKind::Cluster, |found| found.1)
         .variable();
+
     let unknown = why.split_once("unknown field \"");
     let Some(path) = unknown.and_then(|(_, rest)| rest.split('"').next()) else {
         let why = why.split_once("}: ").map_or(why, |parts| parts.1);
         return StepFailure::new(format!("kubeadm refuses `{variable}`: {why}"));
     };
+
     let key = path.rsplit('.').next().unwrap_or(path);
-    StepFailure::new(format!("`{variable}` has the unknown key {path}"))
-        .suggest(key, &Vec::from_iter(KNOWN_KEYS.split_whitespace()))
+    let known_keys: Vec<_> = KNOWN_KEYS.split_whitespace().collect();
+    StepFailure::new(format!("`{variable}` has the unknown key {path}")).suggest(key, &known_keys)
 }
 
 #[cfg(test)]

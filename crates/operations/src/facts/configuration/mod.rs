@@ -33,35 +33,39 @@ use kopsrun_cluster::machine::layout::KUBESPRAY_PKI;
 use node::{ClusterSettings, NodeSettings};
 use serde_json::{Value as Json, json};
 
-/// Stands for a host where a difference is the whole cluster's.
+/// The name that is shown in place of a host if a difference concerns the whole cluster.
 pub(crate) const CLUSTER: &str = "cluster";
-/// An annotation of kube-proxy's ConfigMap, with its earlier text. It is there until all pods run with the new one.
+/// An annotation of kube-proxy's ConfigMap that holds the previous configuration. It stays until
+/// all pods run with the new one.
 pub(crate) const PREVIOUS_PROXY_CONFIGURATION: &str = "kopsrun.io/previous-configuration";
 
-/// How the settings of a cluster differ from the inventory.
+/// The differences between the settings of a cluster and the inventory.
 #[derive(Default)]
 pub(crate) struct SettingsDrift {
-    /// Why kopsrun writes nothing, if another tool does.
+    /// The reason why kopsrun writes no settings, if another tool manages them.
     pub(crate) foreign_owner: Option<&'static str>,
-    /// What no step changes: a host and a sentence each.
+    /// The differences that no step changes, as pairs of a host and a sentence.
     pub(crate) reported: Vec<(String, String)>,
+    /// The documents in the ConfigMaps.
     pub(crate) configured: SettingDocuments,
+    /// The `configured` documents with the inventory's settings merged in.
     pub(crate) desired: SettingDocuments,
-    /// An interrupted run has written settings for kube-proxy that `configured` doesn't count yet.
+    /// True if an interrupted run has written new settings for kube-proxy. `configured` then still
+    /// has the previous ones.
     pub(crate) is_proxy_begun: bool,
     /// The ConfigMaps that are to be written.
     pub(crate) uploads: Vec<DocumentKind>,
     /// Add-ons whose manifests have changed.
     pub(crate) manifests: Vec<ManifestText>,
     pub(crate) nodes: Vec<NodeSettings>,
-    /// What steps change: a host and a sentence each.
+    /// The differences that steps change, as pairs of a host and a sentence.
     pub(crate) differences: Vec<(String, String)>,
     /// Changes that are not safe, each with its reason.
     pub(crate) refusals: Vec<String>,
     pub(crate) notes: Vec<String>,
 }
 
-/// `hosts: text` for each text, however many hosts have it.
+/// Returns one line `hosts: text` for each distinct text, with all hosts that have it.
 pub(crate) fn group_by_text<'a>(all: impl IntoIterator<Item = (&'a str, String)>) -> Vec<String> {
     let mut hosts = IndexMap::<String, Vec<&str>>::new();
     for (host, text) in all {
@@ -71,7 +75,7 @@ pub(crate) fn group_by_text<'a>(all: impl IntoIterator<Item = (&'a str, String)>
     hosts.into_iter().map(line).collect()
 }
 
-/// The lines for the inventory that would keep the edits of these hosts.
+/// Returns hints with the inventory lines that would keep the manual edits of these hosts.
 pub(crate) fn advise_keeping<'a>(
     all: impl Iterator<Item = (&'a str, &'a [SettingChange])>,
 ) -> Vec<String> {
@@ -86,14 +90,17 @@ pub(crate) fn advise_keeping<'a>(
 }
 
 fn describe_setting(kind: DocumentKind, setting: &SettingDifference) -> String {
-    let (map, name) = (kind.config_map().0, setting.name());
+    let map = kind.config_map().0;
+    let name = setting.name();
     let show = |value: &Json| match value {
         _ if name.contains("extraEnvs") || name.starts_with("staticPodURLHeader") => {
             "a value".to_owned()
         }
         flags if name.contains(".extraArgs.") && flags.is_array() => {
-            Vec::from_iter(items(flags).map(|flag| format!("'{}'", to_text(&flag["value"]))))
-                .join(" and ")
+            let values: Vec<_> = items(flags)
+                .map(|flag| format!("'{}'", to_text(&flag["value"])))
+                .collect();
+            values.join(" and ")
         }
         other => settings::format_document(&json!([other]), true)
             .trim_end()
@@ -101,6 +108,7 @@ fn describe_setting(kind: DocumentKind, setting: &SettingDifference) -> String {
             .trim_end_matches(']')
             .to_owned(),
     };
+
     match (&setting.from, &setting.to) {
         (Json::Null, to) => format!("the ConfigMap {map} lacks {name}: {}", show(to)),
         (_, Json::Null) => format!("the ConfigMap {map} has {name}, which is no longer declared"),
@@ -112,6 +120,7 @@ fn describe_setting(kind: DocumentKind, setting: &SettingDifference) -> String {
     }
 }
 
+/// Returns why kopsrun must not write the cluster's settings, or `None` if it may.
 pub(crate) fn find_foreign_owner(
     site: &ClusterSite,
     spec: &ClusterSpec,
@@ -123,11 +132,12 @@ pub(crate) fn find_foreign_owner(
             "kubespray writes this cluster's settings, and its next run would undo a change: change them in its inventory",
         ));
     }
-    Ok((cluster.is_null()).then_some(
+    Ok(cluster.is_null().then_some(
         "kubeadm has not made this cluster, so apply writes no settings: change them on the nodes",
     ))
 }
 
+/// Returns the document in [`PREVIOUS_PROXY_CONFIGURATION`], or `None` if there is none.
 async fn read_previous_proxy(kube: &KubeClient) -> Result<Option<Json>, StepFailure> {
     let map = kube
         .config_map("kube-system", DocumentKind::Proxy.config_map().0)
@@ -141,7 +151,10 @@ async fn read_previous_proxy(kube: &KubeClient) -> Result<Option<Json>, StepFail
 }
 
 impl SettingsDrift {
-    /// `hosts`: the nodes to compare. With `discards_edits`, an edit by hand is a difference like any other.
+    /// Compares the ConfigMaps and the nodes `hosts` with the inventory.
+    ///
+    /// `is_limited` is true with `--limit`. With `discards_edits`, a manual edit is a difference
+    /// like any other.
     ///
     /// # Errors
     /// The inventory has a mistake, or a node can't be read.
@@ -149,10 +162,12 @@ impl SettingsDrift {
         site: &ClusterSite,
         kube: &KubeClient,
         spec: &ClusterSpec,
-        (hosts, is_limited): (&[String], bool),
+        hosts: &[String],
+        is_limited: bool,
         discards_edits: bool,
     ) -> Result<Self, StepFailure> {
         super::inventory_names::check_variable_names(site, hosts)?;
+
         let (mut configured, applied, previous) = tokio::try_join!(
             SettingDocuments::read(kube),
             AppliedSettings::read(kube),
@@ -160,6 +175,7 @@ impl SettingsDrift {
         )?;
         let is_proxy_begun = previous.is_some();
         configured.proxy = previous.unwrap_or(configured.proxy);
+
         let declared = SettingDocuments::from_inventory(spec, &configured);
         let mut drift = Self {
             foreign_owner: find_foreign_owner(site, spec, &configured.cluster)?,
@@ -171,6 +187,7 @@ impl SettingsDrift {
         if drift.foreign_owner.is_some() {
             return drift.report_only(site, &declared, hosts).await;
         }
+
         let flags = settings::list_extra_flags(&drift.desired.cluster["apiServer"]);
         if spec.encrypts_secrets == Some(true)
             && flags.iter().all(|flag| flag.0 != encryption::FLAG)
@@ -181,6 +198,7 @@ impl SettingsDrift {
                 &encryption::cluster_settings(),
             );
         }
+
         let all = ClusterSettings {
             site,
             spec,
@@ -188,7 +206,8 @@ impl SettingsDrift {
             desired: &drift.desired,
             discards_edits,
         };
-        // First, because a misspelt key would otherwise be refused for another reason.
+
+        // Validate first, because a misspelt key would otherwise be refused for another reason.
         let first = hosts
             .iter()
             .find(|host| spec.is_plane(host))
@@ -201,21 +220,19 @@ impl SettingsDrift {
                 .validate(site, first, &[&drift.desired.kubelet, &drift.desired.proxy])
                 .await?;
         }
-        let nodes = try_join_hosts(Vec::from_iter(
-            hosts.iter().map(|host| NodeSettings::read(&all, host)),
-        ))
-        .await?;
+
+        let reads = hosts.iter().map(|host| NodeSettings::read(&all, host));
+        let nodes = try_join_hosts(reads.collect::<Vec<_>>()).await?;
         let mut checked = vec![&drift.desired.kubelet];
         for node in nodes.iter().filter(|node| !node.updates.is_empty()) {
-            if let Some(own) = node
-                .desired
-                .get(&ComponentKind::Kubelet)
-                .filter(|own| !checked.contains(own))
+            if let Some(kubelet) = node.desired.get(&ComponentKind::Kubelet)
+                && !checked.contains(&kubelet)
             {
-                drift.validate(site, first, &[own]).await?;
-                checked.push(own);
+                drift.validate(site, first, &[kubelet]).await?;
+                checked.push(kubelet);
             }
         }
+
         drift.add_nodes(nodes);
         let has_planes = !is_limited
             || spec
@@ -223,6 +240,7 @@ impl SettingsDrift {
                 .iter()
                 .all(|host| hosts.contains(host));
         drift.add_documents(&declared, [has_planes, !is_limited, !is_limited]);
+
         if !is_limited {
             drift.manifests = read_manifests(spec.manifests())?;
             drift
@@ -243,6 +261,7 @@ impl SettingsDrift {
         settings::compare_documents(self.configured.get(kind), self.desired.get(kind))
     }
 
+    /// Validates the desired ClusterConfiguration and `others` with the kubeadm of `host`.
     async fn validate(
         &self,
         site: &ClusterSite,
@@ -251,15 +270,22 @@ impl SettingsDrift {
     ) -> Result<(), StepFailure> {
         let installed = InstalledSettings::read(site.host(host).await?, true, &[]).await?;
         let api_server = installed.document(ComponentKind::ApiServer);
-        let others = Vec::from_iter(others.iter().copied().filter(|one| !one.is_null()));
+        let others: Vec<_> = others
+            .iter()
+            .copied()
+            .filter(|document| !document.is_null())
+            .collect();
         kubeadm::validate(
             &installed.remote,
-            (&self.desired.cluster, api_server),
+            &self.desired.cluster,
+            api_server,
             &others,
         )
         .await
     }
 
+    /// Collects the differences of a cluster whose settings another tool writes. No step changes
+    /// them.
     async fn report_only(
         mut self,
         site: &ClusterSite,
@@ -267,15 +293,16 @@ impl SettingsDrift {
         hosts: &[String],
     ) -> Result<Self, StepFailure> {
         for kind in DocumentKind::ALL {
-            let mut found = self.compare_document(kind);
-            // kubespray's has a name for the local load balancer, and its kubelets don't read their ConfigMap.
-            found.retain(|one| {
-                kind != DocumentKind::Kubelet && one.name() != "controlPlaneEndpoint"
+            let mut differences = self.compare_document(kind);
+            // kubespray sets `controlPlaneEndpoint` to a name for the local load balancer, and its
+            // kubelets don't read their ConfigMap.
+            differences.retain(|setting| {
+                kind != DocumentKind::Kubelet && setting.name() != "controlPlaneEndpoint"
             });
             self.reported.extend(
-                found
+                differences
                     .iter()
-                    .map(|one| (CLUSTER.to_owned(), describe_setting(kind, one))),
+                    .map(|setting| (CLUSTER.to_owned(), describe_setting(kind, setting))),
             );
         }
         if self.configured.proxy.is_null() && declared.proxy != json!({}) {
@@ -283,16 +310,16 @@ impl SettingsDrift {
                 "kube_proxy_configuration can't be compared: there is no ConfigMap kube-proxy";
             self.reported.push((CLUSTER.to_owned(), text.to_owned()));
         }
-        let each = hosts
+
+        let comparisons: Vec<_> = hosts
             .iter()
-            .map(|host| foreign::compare_host(site, declared, host));
-        for (host, texts) in hosts
-            .iter()
-            .zip(try_join_hosts(Vec::from_iter(each)).await?)
-        {
+            .map(|host| foreign::compare_host(site, declared, host))
+            .collect();
+        for (host, texts) in hosts.iter().zip(try_join_hosts(comparisons).await?) {
             self.reported
                 .extend(texts.into_iter().map(|text| (host.clone(), text)));
         }
+
         if !self.reported.is_empty() {
             self.notes.extend(self.foreign_owner.map(str::to_owned));
         }
@@ -310,10 +337,12 @@ impl SettingsDrift {
                 .map(|edit| format!("{}, by an edit on the node", edit.describe()));
             self.reported.extend(edits.map(at_host));
         }
+
         let refusals = nodes
             .iter()
             .flat_map(|node| node.refusals.iter().map(|why| (&*node.host, why.clone())));
         self.refusals = group_by_text(refusals);
+
         self.notes = advise_keeping(nodes.iter().map(|node| (&*node.host, &*node.edits)));
         if !self.reported.is_empty() {
             self.notes
@@ -323,14 +352,21 @@ impl SettingsDrift {
             .iter()
             .flat_map(|node| node.notes.iter().map(|note| (&*node.host, note.clone())));
         self.notes.extend(group_by_text(notes));
+
         self.nodes = nodes;
     }
 
-    /// `is_selected`: for each kind, whether the nodes that it is for are among the hosts. Those that are left out would otherwise look edited.
+    /// Adds the differences and refusals of the ConfigMaps.
+    ///
+    /// `is_selected` says for each of `DocumentKind::ALL` whether all nodes that use the document
+    /// are selected. If not, its ConfigMap is not written: the other nodes would look manually
+    /// edited.
     fn add_documents(&mut self, declared: &SettingDocuments, is_selected: [bool; 3]) {
         let mut refusals = Vec::new();
         for (kind, is_selected) in DocumentKind::ALL.into_iter().zip(is_selected) {
-            let (name, found) = (kind.config_map().0, self.compare_document(kind));
+            let name = kind.config_map().0;
+            let differences = self.compare_document(kind);
+
             if self.configured.get(kind).is_null()
                 && !settings::list_settings(declared.get(kind)).is_empty()
             {
@@ -339,23 +375,26 @@ impl SettingsDrift {
                     kind.variable()
                 ));
             }
-            for setting in &found {
-                let why = rules::refuse_setting(kind, setting);
-                refusals.extend(why.map(|why| {
-                    format!(
+            for setting in &differences {
+                if let Some(why) = rules::refuse_setting(kind, setting) {
+                    refusals.push(format!(
                         "{}, and that can't be changed: {why}",
                         describe_setting(kind, setting)
-                    )
-                }));
+                    ));
+                }
             }
-            let mut texts =
-                Vec::from_iter(found.iter().map(|setting| describe_setting(kind, setting)));
+
+            let mut texts: Vec<_> = differences
+                .iter()
+                .map(|setting| describe_setting(kind, setting))
+                .collect();
             if kind == DocumentKind::Proxy && self.is_proxy_begun {
                 texts.push("a change of kube-proxy's settings is not finished".to_owned());
             }
             if texts.is_empty() {
                 continue;
             }
+
             if is_selected {
                 self.uploads.push(kind);
                 self.differences
@@ -366,15 +405,16 @@ impl SettingsDrift {
                 ));
             }
         }
-        // Each node would only say the same again.
+
+        // Replace the refusals of the nodes, which would only repeat these.
         if !refusals.is_empty() {
             self.refusals = refusals;
         }
     }
 
-    /// A static pod of the control plane restarts.
+    /// Returns whether an update restarts a static pod of the control plane.
     pub(crate) fn restarts_control_plane(&self) -> bool {
         let mut updates = self.nodes.iter().flat_map(|node| &node.updates);
-        updates.any(|one| one.restarts && one.kind != ComponentKind::Kubelet)
+        updates.any(|update| update.restarts && update.kind != ComponentKind::Kubelet)
     }
 }

@@ -1,4 +1,4 @@
-//! What one node of a kubeadm cluster needs to have the inventory's settings.
+//! Finds the updates that give one node of a kubeadm cluster the inventory's settings.
 
 use super::changes::SettingChange;
 use super::declared::{DeclaredFile, DeclaredNodeFiles, FILES, select_patches};
@@ -26,7 +26,7 @@ use std::path::Path;
 /// An annotation of etcd's manifest, with the names of the flags that `apply` has set.
 const ETCD_FLAGS: &str = "kopsrun.io/flags";
 
-/// What all nodes are compared with.
+/// The cluster-wide settings with which every node is compared.
 pub(super) struct ClusterSettings<'a> {
     pub(super) site: &'a ClusterSite,
     pub(super) spec: &'a ClusterSpec,
@@ -35,29 +35,34 @@ pub(super) struct ClusterSettings<'a> {
     pub(super) discards_edits: bool,
 }
 
+/// The result of comparing one node with the inventory.
 #[derive(Default)]
 pub(crate) struct NodeSettings {
     pub(crate) host: String,
-    /// In the order in which the components restart.
+    /// The updates, in the order in which the components restart.
     pub(crate) updates: Vec<ComponentUpdate>,
     /// A sentence for each thing that the updates change.
     pub(crate) differences: Vec<String>,
-    /// Those that are not discarded.
+    /// The manual edits on the node that are not discarded.
     pub(crate) edits: Vec<SettingChange>,
-    /// An update would overwrite one of them.
+    /// True if an update would overwrite one of the `edits`.
     pub(crate) has_edit_in_the_way: bool,
     pub(crate) refusals: Vec<String>,
     pub(crate) notes: Vec<String>,
     pub(crate) has_patches: bool,
     /// The manifests and the kubelet's document, as they should be.
     pub(crate) desired: BTreeMap<ComponentKind, Json>,
-    /// What the API server's certificate lacks.
+    /// The declared SANs that the API server's certificate lacks.
     pub(crate) missing_names: Vec<String>,
     /// Declared files that are newer than the process of a component.
     pub(crate) unloaded_files: Vec<(ComponentKind, String)>,
 }
 
-/// The directory of kubeadm's certificates is mounted for two components, so there only a flag shows which one reads a file.
+/// Returns whether a component reads the file at the host path `path`: a flag names it, or a mount
+/// contains it.
+///
+/// kubeadm's certificate directory is mounted for two components, so that mount counts only for the
+/// API server.
 fn reads_file(config: &ComponentConfig, kind: ComponentKind, path: &str) -> bool {
     let mut named = rules::list_flag_paths(config).into_iter();
     let mut mounts = config
@@ -72,7 +77,7 @@ fn reads_file(config: &ComponentConfig, kind: ComponentKind, path: &str) -> bool
         })
 }
 
-/// Those of the list `names` that the certificate at `path` lacks.
+/// Returns the entries of the list `names` that the certificate at `path` is not issued for.
 pub(super) async fn find_missing_names(
     remote: &RemoteHost,
     path: &str,
@@ -82,19 +87,28 @@ pub(super) async fn find_missing_names(
     let pem = pem.map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
     let certificate = pem.and_then(|pem| CertificateInfo::read(pem.expose()));
     let lacks = |name: &String| {
-        (certificate.as_ref())
-            .is_some_and(|own| !own.covers_host(name) && !own.sans.contains(&format!("DNS:{name}")))
+        certificate.as_ref().is_some_and(|certificate| {
+            !certificate.covers_host(name) && !certificate.sans.contains(&format!("DNS:{name}"))
+        })
     };
     Ok(items(names).map(to_text).filter(lacks).collect())
 }
 
 impl NodeSettings {
     pub(super) async fn read(all: &ClusterSettings<'_>, host: &str) -> Result<Self, StepFailure> {
-        let (site, is_plane) = (all.site, all.spec.is_plane(host));
+        let site = all.site;
+        let is_plane = all.spec.is_plane(host);
         let mut declared = DeclaredNodeFiles::read(site, all.spec, host)?;
-        let mut paths = Vec::from_iter(declared.files.iter().map(|file| file.path.as_str()));
-        paths.extend(is_plane.then_some(encryption::OWN_FILE));
+        let mut paths: Vec<_> = declared
+            .files
+            .iter()
+            .map(|file| file.path.as_str())
+            .collect();
+        if is_plane {
+            paths.push(encryption::OWN_FILE);
+        }
         let installed = InstalledSettings::read(site.host(host).await?, is_plane, &paths).await?;
+
         let mut node = Self {
             host: host.to_owned(),
             has_patches: !declared.patches.is_empty(),
@@ -102,9 +116,14 @@ impl NodeSettings {
         };
         if is_plane {
             node.compare_etcd(all, &installed);
-            let wanted = (&all.desired.cluster, &declared.patches);
+
             let compared = installed
-                .compare_manifests(site, &all.configured.cluster, wanted)
+                .compare_manifests(
+                    site,
+                    &all.configured.cluster,
+                    &all.desired.cluster,
+                    &declared.patches,
+                )
                 .await;
             let is_asked =
                 !settings::compare_documents(&all.configured.cluster, &all.desired.cluster)
@@ -113,7 +132,7 @@ impl NodeSettings {
                     || !declared.patches.is_empty();
             let compared = match compared {
                 Ok(compared) => compared,
-                // An old kubeadm is no reason to refuse a new label.
+                // An old kubeadm must not block unrelated changes, such as a new label.
                 Err(why) if !is_asked => {
                     node.notes.push(format!(
                         "the manifests are not compared, because kubeadm can't render them: {why}"
@@ -126,16 +145,21 @@ impl NodeSettings {
                     )));
                 }
             };
+
             node.find_unloaded_files(&installed, &declared).await?;
             node.check_files(&installed, &compared, &mut declared);
             for component in compared {
-                node.read_needs(all, &installed, &declared, &component)
+                node.check_volumes_and_names(all, &installed, &declared, &component)
                     .await?;
                 node.add_component(all, &installed, &declared, component);
             }
         }
-        let wanted = (&all.desired.kubelet, &declared.patches);
-        match installed.compare_kubelet(&all.configured.kubelet, wanted) {
+
+        match installed.compare_kubelet(
+            &all.configured.kubelet,
+            &all.desired.kubelet,
+            &declared.patches,
+        ) {
             Some(component) => node.add_component(all, &installed, &declared, component),
             None if all.desired.kubelet == all.configured.kubelet
                 && declared.patches.is_empty() => {}
@@ -146,7 +170,10 @@ impl NodeSettings {
         Ok(node)
     }
 
-    /// Another tool may have written the declared content already. A token that was removed from a file works until the restart.
+    /// Records the declared files that changed after a component that reads them was started.
+    ///
+    /// Another tool may have written the declared content already, but a restart is still needed: a
+    /// token that was removed from a file, for example, works until then.
     async fn find_unloaded_files(
         &mut self,
         installed: &InstalledSettings,
@@ -155,6 +182,7 @@ impl NodeSettings {
         if declared.files.is_empty() {
             return Ok(());
         }
+
         let machine = read_machine(&installed.remote).await?;
         for kind in ComponentKind::CONTROL_PLANE {
             let config = pod::read_config(installed.document(kind), kind);
@@ -170,21 +198,29 @@ impl NodeSettings {
         Ok(())
     }
 
-    /// Also adds the first encryption configuration. It has no key: `ops::rotate_secrets` brings that in the safe order.
+    /// Refuses declared files that no component reads, or that would replace the encryption keys.
+    ///
+    /// Also adds the first encryption configuration to `declared`, if one is needed. It has no key:
+    /// `ops::rotate_secrets` adds the key in a safe order.
     fn check_files(
         &mut self,
         installed: &InstalledSettings,
         compared: &[ComparedComponent],
         declared: &mut DeclaredNodeFiles,
     ) {
-        let configs = Vec::from_iter(
-            compared
-                .iter()
-                .map(|one| (one.kind, pod::read_config(&one.desired, one.kind))),
-        );
+        let configs: Vec<_> = compared
+            .iter()
+            .map(|component| {
+                (
+                    component.kind,
+                    pod::read_config(&component.desired, component.kind),
+                )
+            })
+            .collect();
         let keys = configs
             .first()
             .and_then(|(_, config)| encryption::find_file(config));
+
         for DeclaredFile { path, content } in &declared.files {
             if !configs
                 .iter()
@@ -200,6 +236,7 @@ impl NodeSettings {
                 ));
             }
         }
+
         let live = pod::read_config(
             installed.document(ComponentKind::ApiServer),
             ComponentKind::ApiServer,
@@ -215,18 +252,19 @@ impl NodeSettings {
         }
     }
 
-    /// Names of the certificate, and volumes without which a kubelet would wait for minutes instead of starting the pod.
-    async fn read_needs(
+    /// Refuses new volumes whose host path doesn't exist, and records the SANs that the API
+    /// server's certificate lacks. Without the path, the kubelet would wait for minutes and not
+    /// start the pod.
+    async fn check_volumes_and_names(
         &mut self,
         all: &ClusterSettings<'_>,
         installed: &InstalledSettings,
         declared: &DeclaredNodeFiles,
         component: &ComparedComponent,
     ) -> Result<(), StepFailure> {
-        let live = Vec::from_iter(items(
-            &installed.document(component.kind)["spec"]["volumes"],
-        ));
-        for volume in items(&component.desired["spec"]["volumes"]).filter(|one| !live.contains(one))
+        let live: Vec<_> = items(&installed.document(component.kind)["spec"]["volumes"]).collect();
+        for volume in
+            items(&component.desired["spec"]["volumes"]).filter(|volume| !live.contains(volume))
         {
             let path = to_text(&volume["hostPath"]["path"]);
             if (volume["hostPath"]["type"] == "File" || volume["hostPath"]["type"] == "Directory")
@@ -242,6 +280,7 @@ impl NodeSettings {
                 ));
             }
         }
+
         let names = &all.desired.cluster["apiServer"]["certSANs"];
         if component.kind == ComponentKind::ApiServer
             && !names.is_null()
@@ -252,6 +291,7 @@ impl NodeSettings {
         Ok(())
     }
 
+    /// Records the update, differences, manual edits and refusals of one component.
     fn add_component(
         &mut self,
         all: &ClusterSettings<'_>,
@@ -264,7 +304,9 @@ impl NodeSettings {
             desired,
             mut changes,
         } = component;
-        let (program, config) = (kind.program(), pod::read_config(&desired, kind));
+        let program = kind.program();
+        let config = pod::read_config(&desired, kind);
+
         if installed
             .content(&settings_path(kind))
             .is_some_and(has_stamp)
@@ -273,9 +315,11 @@ impl NodeSettings {
                 change.is_edit = false;
             }
         }
-        let edits =
-            Vec::from_iter(changes.extract_if(.., |one| one.is_edit && !all.discards_edits));
-        let mut texts = Vec::from_iter(changes.iter().map(SettingChange::describe));
+        let edits: Vec<_> = changes
+            .extract_if(.., |change| change.is_edit && !all.discards_edits)
+            .collect();
+        let mut texts: Vec<_> = changes.iter().map(SettingChange::describe).collect();
+
         let update = |path: &str, after: Option<&[u8]>| {
             FileUpdate::if_needed(path, installed.files.get(path), after)
         };
@@ -300,6 +344,7 @@ impl NodeSettings {
                 ));
             }
         }
+
         if kind == ComponentKind::ApiServer {
             texts.extend(
                 self.missing_names
@@ -308,6 +353,7 @@ impl NodeSettings {
             );
         }
         let restarts = !texts.is_empty();
+
         let [old, new] =
             [&installed.list_patches(), &declared.patches].map(|all| select_patches(all, kind));
         let paths = new
@@ -319,6 +365,7 @@ impl NodeSettings {
                 "kubeadm lacks the inventory's patches for {program}"
             ));
         }
+
         if restarts {
             let path = settings_path(kind);
             let mut document = desired.clone();
@@ -336,12 +383,16 @@ impl NodeSettings {
             files.extend(update(&path, Some(text.as_bytes())));
             self.has_edit_in_the_way |= !edits.is_empty();
         }
+
         for change in &changes {
-            let why = rules::refuse_change(change, &config);
-            self.refusals.extend(
-                why.map(|why| format!("{}, and that can't be changed: {why}", change.describe())),
-            );
+            if let Some(why) = rules::refuse_change(change, &config) {
+                self.refusals.push(format!(
+                    "{}, and that can't be changed: {why}",
+                    change.describe()
+                ));
+            }
         }
+
         if !files.is_empty() {
             self.updates.push(ComponentUpdate {
                 kind,
@@ -355,14 +406,16 @@ impl NodeSettings {
         self.desired.insert(kind, desired);
     }
 
-    /// Only the declared flags change. The rest of the manifest is the member's own, and no upgrade by kopsrun renders it again.
+    /// Adds an update that changes only the declared flags of etcd. The rest of the manifest is
+    /// specific to the member, and no upgrade by kopsrun renders it again.
     fn compare_etcd(&mut self, all: &ClusterSettings<'_>, installed: &InstalledSettings) {
-        let (kind, live) = (ComponentKind::Etcd, installed.document(ComponentKind::Etcd));
+        let kind = ComponentKind::Etcd;
+        let live = installed.document(kind);
         let flags_of = |cluster: &Json| settings::list_extra_flags(&cluster["etcd"]["local"]);
-        let (declared, kept) = (
-            flags_of(&all.spec.cluster_overrides),
-            flags_of(&all.desired.cluster),
-        );
+        let declared = flags_of(&all.spec.cluster_overrides);
+        let kept = flags_of(&all.desired.cluster);
+
+        // A flag that was set earlier and is no longer desired gets `None`, which removes it.
         let set_before = live["metadata"]["annotations"][ETCD_FLAGS]
             .as_str()
             .unwrap_or_default();
@@ -370,23 +423,25 @@ impl NodeSettings {
             .into_iter()
             .map(|flag| flag.0);
         let names = names.chain(set_before.split_terminator(',').map(str::to_owned));
-        let mut wanted = BTreeMap::from_iter(
-            names
-                .filter(|name| kept.iter().all(|flag| flag.0 != *name))
-                .map(|name| (name, None)),
-        );
+        let mut wanted: BTreeMap<_, _> = names
+            .filter(|name| kept.iter().all(|flag| flag.0 != *name))
+            .map(|name| (name, None))
+            .collect();
         wanted.extend(
             declared
                 .iter()
                 .map(|(name, value)| (name.clone(), Some(value.as_str()))),
         );
+
         let config = pod::read_config(live, kind);
         wanted.retain(|name, value| config.flag(name) != *value);
         if wanted.is_empty() || live.is_null() {
             return;
         }
-        let words = items(&live["spec"]["containers"][0]["command"]).map(to_text);
-        let mut words = Vec::from_iter(words);
+
+        let mut words: Vec<_> = items(&live["spec"]["containers"][0]["command"])
+            .map(to_text)
+            .collect();
         if !words.iter().skip(1).all(|word| word.starts_with("--"))
             || !live["spec"]["containers"][0]["args"].is_null()
             || words.is_empty()
@@ -395,11 +450,13 @@ impl NodeSettings {
                 .refusals
                 .push("etcd's manifest doesn't have its flags as kubeadm writes them".to_owned());
         }
+
         let mut changes = Vec::new();
         for (name, value) in &wanted {
             words.retain(|word| word.split('=').next() != Some(&format!("--{name}")));
             words.extend(value.map(|value| format!("--{name}={value}")));
-            let [from, to] = [config.flag(name), *value].map(|value| json!(value.map(|one| [one])));
+            let [from, to] =
+                [config.flag(name), *value].map(|value| json!(value.map(|text| [text])));
             let setting = SettingDifference {
                 path: vec![pod::FLAG.to_owned(), name.clone()],
                 from,
@@ -411,13 +468,15 @@ impl NodeSettings {
                 is_edit: false,
             });
         }
+
         let path = settings_path(kind);
         let mut new =
             pod::with_new_revision(live.clone(), installed.content(&path).unwrap_or_default());
         new["spec"]["containers"][0]["command"] = json!(words);
-        new["metadata"]["annotations"][ETCD_FLAGS] =
-            json!(Vec::from_iter(declared.iter().map(|flag| &*flag.0)).join(","));
+        let declared_names: Vec<_> = declared.iter().map(|flag| &*flag.0).collect();
+        new["metadata"]["annotations"][ETCD_FLAGS] = json!(declared_names.join(","));
         let text = settings::format_document(&new, false);
+
         self.differences
             .extend(changes.iter().map(SettingChange::describe));
         let files = vec![FileUpdate::new(

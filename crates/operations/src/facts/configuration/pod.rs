@@ -7,15 +7,17 @@ use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 
-/// The first key of a setting says what it is. The others begin with `container`, `pod` or `metadata`.
+/// The first key in the path of a flag's setting. `MOUNT`, `VARIABLE` and `IMAGE` mark their kinds
+/// in the same way. All other paths begin with `container`, `pod` or `metadata`.
 pub(crate) const FLAG: &str = "flag";
 pub(crate) const MOUNT: &str = "mount";
 pub(crate) const VARIABLE: &str = "variable";
 pub(crate) const IMAGE: &str = "image";
 
-/// An annotation that is new with each change. A kubelet restarts a static pod when its manifest changes, but not for its files.
+/// An annotation that gets a new value with each change. A kubelet restarts a static pod when its
+/// manifest changes, but not when a file that the pod reads changes.
 pub(crate) const REVISION: &str = "kopsrun.io/revision";
-/// What kubeadm mounts by itself, depending on its release and on what the machine has.
+/// The paths that kubeadm mounts by default, depending on its release and on which of them exist.
 const OWN_MOUNTS: [&str; 6] = [
     "/etc/ca-certificates",
     "/etc/pki",
@@ -29,7 +31,7 @@ pub(crate) fn read_config(pod: &Json, kind: ComponentKind) -> ComponentConfig {
     ComponentConfig::from_pod(&pod.to_string(), kind.program()).unwrap_or_default()
 }
 
-/// The name and the tag.
+/// Splits an image reference into its name and its tag, which may be empty. Drops a digest.
 pub(crate) fn split_image(image: &str) -> (&str, &str) {
     let image = image.split('@').next().unwrap_or(image);
     let parts = image.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
@@ -55,7 +57,7 @@ pub(crate) struct HttpProbe {
     pub(crate) has_tls: bool,
 }
 
-/// Each once.
+/// Returns the distinct HTTP probes of the pod's first container.
 pub(crate) fn list_probes(pod: &Json) -> BTreeSet<HttpProbe> {
     let container = &pod["spec"]["containers"][0];
     let read = |name: &str| {
@@ -75,7 +77,7 @@ pub(crate) fn list_probes(pod: &Json) -> BTreeSet<HttpProbe> {
         .collect()
 }
 
-/// The pod with a [`REVISION`] that the manifest `before` doesn't have.
+/// Returns the pod with a [`REVISION`] that differs from the one in the manifest `before`.
 pub(crate) fn with_new_revision(mut pod: Json, before: &[u8]) -> Json {
     let revision = hex::encode(&Sha256::digest(before)[..8]);
     let annotation = json!({ "metadata": { "annotations": { REVISION: revision } } });
@@ -83,8 +85,11 @@ pub(crate) fn with_new_revision(mut pod: Json, before: &[u8]) -> Json {
     pod
 }
 
-/// A flag has the list of its values. A mount is known by its path in the container, because names of volumes mean nothing.
-/// `with_probes`: also what each release of kubeadm writes in its own way.
+/// Flattens a manifest into settings that can be compared.
+///
+/// The value of a flag is the list of all its values. A mount is identified by its path in the
+/// container, because volume names are arbitrary. `with_probes` includes the probes and ports,
+/// which differ between releases of kubeadm.
 pub(crate) fn list_settings(pod: &Json, kind: ComponentKind, with_probes: bool) -> SettingMap {
     let mut spec = pod["spec"].as_object().cloned().unwrap_or_default();
     let volumes = spec.remove("volumes").unwrap_or_default();
@@ -93,6 +98,7 @@ pub(crate) fn list_settings(pod: &Json, kind: ComponentKind, with_probes: bool) 
         "containers".to_owned(),
         items(&containers).skip(1).cloned().collect(),
     );
+
     let first = &containers[0];
     let mut container = first.as_object().cloned().unwrap_or_default();
     container.retain(|key, _| {
@@ -100,11 +106,13 @@ pub(crate) fn list_settings(pod: &Json, kind: ComponentKind, with_probes: bool) 
         !["args", "command", "env", "image", "volumeMounts"].contains(&key.as_str())
             && (with_probes || !is_of_release)
     });
+
     let metadata = json!({ "labels": pod["metadata"]["labels"], "annotations": pod["metadata"]["annotations"] });
     let image = split_image(image_of(pod)).0;
     let rest = json!({ "container": container, "pod": spec, "metadata": metadata, IMAGE: image });
     let mut all = settings::list_settings(&rest);
     all.retain(|path, _| path.last().is_none_or(|key| key != REVISION));
+
     let path = |group: &str, name: &str| vec![group.to_owned(), name.to_owned()];
     let flags = read_config(pod, kind).flags;
     for (name, _) in &flags {
@@ -114,14 +122,16 @@ pub(crate) fn list_settings(pod: &Json, kind: ComponentKind, with_probes: bool) 
             values.map(|(_, value)| json!(value)).collect(),
         );
     }
+
     for variable in items(&first["env"]) {
         all.insert(
             path(VARIABLE, &to_text(&variable["name"])),
             variable.clone(),
         );
     }
+
     for mount in items(&first["volumeMounts"]) {
-        let volume = items(&volumes).find(|one| one["name"] == mount["name"]);
+        let volume = items(&volumes).find(|volume| volume["name"] == mount["name"]);
         let from = volume.map_or(&Json::Null, |volume| &volume["hostPath"]["path"]);
         let inside = to_text(&mount["mountPath"]);
         if *from != *inside || !OWN_MOUNTS.iter().any(|own| inside.starts_with(own)) {
@@ -132,7 +142,7 @@ pub(crate) fn list_settings(pod: &Json, kind: ComponentKind, with_probes: bool) 
     all
 }
 
-/// Where the host has the serving certificate of the API server with this manifest.
+/// Returns the host path of the serving certificate that an API server's manifest names.
 pub(crate) fn find_certificate(manifest: &Json) -> Option<String> {
     let config = read_config(manifest, ComponentKind::ApiServer);
     config.host_path(config.flag("tls-cert-file")?)

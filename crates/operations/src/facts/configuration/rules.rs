@@ -22,7 +22,7 @@ const CHANGEABLE: [&str; 6] = [
     "imageRepository",
     "scheduler",
 ];
-/// Beginnings of names, each with its reason.
+/// The name prefixes of settings that can't change, each with the reason.
 const FIXED_SETTINGS: [(&str, &str); 13] = [
     ("networking.dnsDomain", DOMAIN),
     ("networking", ADDRESSES),
@@ -56,6 +56,7 @@ const FIXED_SETTINGS: [(&str, &str); 13] = [
         "kube-proxy's pod has only this file",
     ),
 ];
+/// The flags that can't change, each with the reason.
 const FIXED_FLAGS: [(&str, &str); 5] = [
     ("advertise-address", ENDPOINT),
     ("cluster-cidr", ADDRESSES),
@@ -63,7 +64,7 @@ const FIXED_FLAGS: [(&str, &str); 5] = [
     ("secure-port", ENDPOINT),
     ("service-cluster-ip-range", ADDRESSES),
 ];
-/// Parts of the names of etcd's flags that say who a member is, where it is, and where its data are.
+/// Substrings of the etcd flags that set a member's identity, addresses and paths.
 const ETCD_IDENTITY: [&str; 9] = [
     "-dir",
     "-file",
@@ -75,7 +76,8 @@ const ETCD_IDENTITY: [&str; 9] = [
     "name",
     "peer-urls",
 ];
-/// Their managers keep assignments in a file, and refuse to start with other settings:
+/// The settings of the kubelet's CPU and memory managers. These managers keep their assignments in
+/// a file, and refuse to start with other settings:
 /// <https://kubernetes.io/docs/tasks/administer-cluster/cpu-management-policies/#changing-the-cpu-manager-policy>.
 const RESOURCE_MANAGERS: [&str; 7] = [
     "cpuManagerPolicy",
@@ -86,7 +88,8 @@ const RESOURCE_MANAGERS: [&str; 7] = [
     "reservedSystemCPUs",
     "systemReserved",
 ];
-/// A kubelet admits its pods again when it starts, and ends those that no longer fit.
+/// The kubelet settings that affect pod admission. A kubelet admits its pods again when it starts,
+/// and terminates those that no longer fit.
 const ADMISSION: [&str; 9] = [
     "allowedUnsafeSysctls",
     "cgroupRoot",
@@ -99,7 +102,7 @@ const ADMISSION: [&str; 9] = [
     "topologyManagerScope",
 ];
 
-/// Why a setting of a document can't change; none: it can.
+/// Returns why a setting of a document can't change, or `None` if it can.
 pub(crate) fn refuse_setting(
     kind: DocumentKind,
     setting: &SettingDifference,
@@ -109,26 +112,32 @@ pub(crate) fn refuse_setting(
         let is_identity = ETCD_IDENTITY.iter().any(|part| flag.contains(part));
         return is_identity.then_some("it belongs to each etcd member, and is no tunable");
     }
+
     let fixed = FIXED_SETTINGS
         .iter()
         .find(|(start, _)| name.starts_with(start));
     let is_unknown =
         kind == DocumentKind::Cluster && !CHANGEABLE.iter().any(|start| name.starts_with(start));
-    (fixed.map(|found| found.1))
+    fixed
+        .map(|(_, why)| *why)
         .or(is_unknown.then_some("kubeadm reads it only for a new cluster or an upgrade"))
 }
 
-/// The same for what a node has. `desired`: how the component would be started.
+/// Returns why a setting on a node can't change, or `None` if it can. `desired` is the
+/// configuration with which the component would start.
 pub(crate) fn refuse_change(change: &SettingChange, desired: &ComponentConfig) -> Option<String> {
     if change.kind == ComponentKind::Kubelet {
         return refuse_setting(DocumentKind::Kubelet, &change.setting).map(str::to_owned);
     }
-    let (flag, SettingDifference { from, to, .. }) = (change.flag()?, &change.setting);
+
+    let flag = change.flag()?;
+    let SettingDifference { from, to, .. } = &change.setting;
     let has_word = |values: &Json, word: &str| {
         items(values)
             .filter_map(Json::as_str)
-            .any(|list| list.split(',').any(|one| one == word))
+            .any(|list| list.split(',').any(|entry| entry == word))
     };
+
     Some(match flag {
         encryption::FLAG if *to == serde_json::json!([encryption::OWN_FILE]) && from.is_null() => return None,
         encryption::FLAG if from.is_null() => {
@@ -136,11 +145,12 @@ pub(crate) fn refuse_change(change: &SettingChange, desired: &ComponentConfig) -
         }
         encryption::FLAG => "the Secrets in etcd can be read only with that file's keys; declare the flag and the volume that the node has".to_owned(),
         "api-audiences" => {
-            // Without the flag, the issuers are the audiences. A token needs one that is left.
+            // Without the flag, the issuers are the audiences. One of the old audiences must
+            // remain.
             let issuers = desired.flags.iter().filter(|(name, _)| name == "service-account-issuer");
-            let issuers = Json::from_iter(issuers.map(|(_, value)| value.as_str()));
+            let issuers: Json = issuers.map(|(_, value)| value.as_str()).collect();
             let [old, new] = [from, to].map(|lists| if lists.is_null() { &issuers } else { lists });
-            let old = Vec::from_iter(items(old).filter_map(Json::as_str).flat_map(|list| list.split(',')));
+            let old: Vec<_> = items(old).filter_map(Json::as_str).flat_map(|list| list.split(',')).collect();
             let first = old.first()?;
             if old.iter().any(|audience| has_word(new, audience)) {
                 return None;
@@ -163,7 +173,7 @@ pub(crate) fn refuse_change(change: &SettingChange, desired: &ComponentConfig) -
     })
 }
 
-/// The files that the flags name, each with its flag.
+/// Returns the files that the flags name, as pairs of a flag and a path.
 pub(crate) fn list_flag_paths(config: &ComponentConfig) -> Vec<(&str, &str)> {
     let flags = config.flags.iter();
     flags
@@ -178,7 +188,8 @@ pub(crate) fn list_flag_paths(config: &ComponentConfig) -> Vec<(&str, &str)> {
         .collect()
 }
 
-/// A sentence for each file that the component's container would not have. What it lacks today is no reason.
+/// Returns a sentence for each file that a desired flag names and no volume provides. A file that
+/// the same flag already names without a volume is not reported.
 pub(crate) fn find_unmounted(live: &ComponentConfig, desired: &ComponentConfig) -> Vec<String> {
     let before = list_flag_paths(live);
     let mut paths = list_flag_paths(desired);
@@ -194,21 +205,27 @@ pub(crate) fn find_unmounted(live: &ComponentConfig, desired: &ComponentConfig) 
     paths.into_iter().map(describe).collect()
 }
 
-/// The kubelet's flag for this setting, if it has one. Feature gates of both places are merged.
+/// Returns the kubelet flag that overrides the changed setting with another value, if there is one.
+/// `--feature-gates` overrides nothing, because the kubelet merges it with the file's gates.
 pub(crate) fn find_overriding_flag<'a>(
     change: &SettingChange,
     config: &'a ComponentConfig,
 ) -> Option<&'a str> {
     let SettingDifference { path, to, .. } = &change.setting;
-    let is_same = |(flag, value): &&(String, String)| {
+    if change.kind != ComponentKind::Kubelet || to.is_null() {
+        return None;
+    }
+
+    let overrides = |(flag, value): &&(String, String)| {
         flag != "feature-gates"
             && flag.replace('-', "").eq_ignore_ascii_case(&path[0])
             && *value != to_text(to)
     };
-    let found = config.flags.iter().find(is_same);
-    found
-        .filter(|_| change.kind == ComponentKind::Kubelet && !to.is_null())
-        .map(|flag| flag.0.as_str())
+    config
+        .flags
+        .iter()
+        .find(overrides)
+        .map(|(flag, _)| flag.as_str())
 }
 
 pub(crate) fn resets_resource_managers(change: &SettingChange) -> bool {

@@ -8,15 +8,15 @@ use kopsrun_safe_types::secret::Secret;
 #[derive(Clone)]
 pub(crate) struct FileUpdate {
     pub(crate) path: String,
-    /// What the plan has found there. Anything else is not overwritten.
+    /// The content at the time of planning. A file with any other content is not overwritten.
     pub(crate) before: Option<Secret<Vec<u8>>>,
-    /// None: the file is removed.
+    /// The new content, or `None` to remove the file.
     pub(crate) after: Option<Secret<Vec<u8>>>,
     pub(crate) rights: FileRights,
 }
 
 impl FileUpdate {
-    /// A file keeps its rights. Only root reads a new one.
+    /// Creates an update that keeps the file's mode and owner. Only root can read a new file.
     pub(crate) fn new(path: &str, found: Option<&HostFile>, after: Option<&[u8]>) -> Self {
         Self {
             path: path.to_owned(),
@@ -26,7 +26,7 @@ impl FileUpdate {
         }
     }
 
-    /// None: the file is as it should be.
+    /// Returns an update, or `None` if the file is already in the desired state.
     pub(crate) fn if_needed(
         path: &str,
         found: Option<&HostFile>,
@@ -40,9 +40,9 @@ impl FileUpdate {
 #[derive(Clone)]
 pub(crate) struct ComponentUpdate {
     pub(crate) kind: ComponentKind,
-    /// In the order in which they are written: a manifest comes after the files that it names.
+    /// The files in the order of writing: a manifest comes after the files that it names.
     pub(crate) files: Vec<FileUpdate>,
-    /// False where the component reads none of the files.
+    /// True if the component restarts. False if it reads none of the files.
     pub(crate) restarts: bool,
     pub(crate) changes: Vec<SettingChange>,
 }

@@ -1,10 +1,13 @@
-//! Members whose data differ, with or without a CORRUPT alarm: the quorum's data count. The member that an alarm names may be a sound
-//! one, because the leader compares the others with itself (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
+//! Finds etcd members whose data differ from the quorum's, with or without a CORRUPT alarm.
+//!
+//! The member that an alarm names may have correct data, because the leader compares the others
+//! with itself (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
 
 use crate::engine::StepFailure;
 use kopsrun_cluster::{ClusterView, DataComparison, EtcdCluster, EtcdMember};
 
-/// Before members change: a new one copies the leader's data, and one that leaves takes its vote along.
+/// Checks that all healthy voters have the same data. This matters before a membership change: a
+/// new member copies the leader's data, and a removed one no longer counts in the comparison.
 ///
 /// # Errors
 /// The healthy voters differ, or can't be compared.
@@ -15,17 +18,19 @@ pub(crate) async fn require_equal_data(
     check_comparison(etcd, view, &etcd.compare_voters(view).await?).await
 }
 
-/// The error names the members that differ, and the way out.
+/// Refuses a comparison in which members differ. The error names them and the way to repair them.
 pub(crate) async fn check_comparison(
     etcd: &EtcdCluster,
     view: &ClusterView,
-    found: &DataComparison,
+    comparison: &DataComparison,
 ) -> Result<(), StepFailure> {
-    let outliers = select_outliers(etcd, view, found).await?;
+    let outliers = select_outliers(etcd, view, comparison).await?;
     if outliers.is_empty() {
         return Ok(());
     }
-    let names = Vec::from_iter(outliers.iter().map(EtcdMember::label)).join(", ");
+
+    let names: Vec<_> = outliers.iter().map(EtcdMember::label).collect();
+    let names = names.join(", ");
     Err(StepFailure::new(format!(
         "the etcd data of {names} differs from the quorum's"
     ))
@@ -35,18 +40,19 @@ pub(crate) async fn check_comparison(
 async fn select_outliers(
     etcd: &EtcdCluster,
     view: &ClusterView,
-    found: &DataComparison,
+    comparison: &DataComparison,
 ) -> Result<Vec<EtcdMember>, StepFailure> {
-    match found.list_outliers(view.voters().quorum()) {
+    match comparison.list_outliers(view.voters().quorum()) {
         Some(outliers) => Ok(outliers),
         None => Err(refuse_without_majority(
-            &etcd.describe_difference(found).await,
+            &etcd.describe_difference(comparison).await,
             view,
         )),
     }
 }
 
-/// Only a person can say whose data are right.
+/// Returns the failure for the case that no quorum has the same data. Only the operator can decide
+/// whose data are right.
 pub(crate) fn refuse_without_majority(difference: &str, view: &ClusterView) -> StepFailure {
     let mut failure = StepFailure::new(format!("no quorum has the same data: {difference}"));
     if view.voters().dead() > 0 {
@@ -60,7 +66,7 @@ pub(crate) fn refuse_without_majority(difference: &str, view: &ClusterView) -> S
         .hint("or stop all members, then restore a backup from before the damage: kopsrun restore etcd SET")
 }
 
-/// Ids of the members that have to go. Empty: the data are equal.
+/// Returns the sorted IDs of the members that must be replaced. It is empty if all data are equal.
 ///
 /// # Errors
 /// No quorum has the same data, or there is an alarm and a member can't be compared.
@@ -70,14 +76,14 @@ pub(crate) async fn outliers(
 ) -> Result<Vec<u64>, StepFailure> {
     let mut ids = Vec::new();
     if view.has_alarm("CORRUPT") {
-        let named = etcd.alarmed_members(true).await?;
+        let alarmed = etcd.alarmed_members(true).await?;
         for seen in view
             .members
             .iter()
             .filter(|seen| !seen.member.learner && !seen.healthy())
         {
             let member = &seen.member;
-            if !named.contains(&member.id) {
+            if !alarmed.contains(&member.id) {
                 return Err(StepFailure::new(format!(
                     "etcd member {} doesn't answer, so its data can't be compared",
                     member.label()
@@ -90,9 +96,10 @@ pub(crate) async fn outliers(
             ids.push(member.id);
         }
     }
-    let found = etcd.compare_voters(view).await?;
+
+    let comparison = etcd.compare_voters(view).await?;
     ids.extend(
-        select_outliers(etcd, view, &found)
+        select_outliers(etcd, view, &comparison)
             .await?
             .iter()
             .map(|member| member.id),

@@ -1,4 +1,4 @@
-//! Whether the cluster has its quorum, or may be about to have it.
+//! Detects whether etcd has a quorum, or may be about to get one.
 
 use crate::engine;
 use crate::engine::StepFailure;
@@ -13,34 +13,38 @@ use kopsrun_cluster::{
 };
 use std::time::{Duration, Instant};
 
-/// How long members may take to elect a leader before their quorum counts as lost.
+/// The time that members may take to elect a leader before their quorum counts as lost.
 const ELECTION: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What a member that still answers says: its name, revision, raft index.
+/// The name, revision and Raft index of a member that still answers.
 pub(crate) type LiveMember = (String, i64, u64);
 
-/// Who is there.
+/// The etcd members that answer.
 #[derive(Debug, Default)]
 pub(crate) struct MemberCensus {
-    /// A majority that answers.
+    /// The quorum, if there is one.
     pub(crate) quorum: Option<AnsweringMajority>,
-    /// Without one, whoever still answers.
+    /// The members that still answer. Meaningful only without a quorum.
     pub(crate) alive: Vec<LiveMember>,
-    /// All members, as whoever answers lists them.
+    /// All members, as listed by a member that answers. Meaningful only without a quorum.
     pub(crate) members: Vec<ObservedMember>,
 }
 
-/// Asks until there is a majority, or there can't be one: with fewer processes than that, nobody is elected.
+/// Polls the members until they have a quorum, too few processes run to elect a leader, or
+/// `ELECTION` has passed.
 ///
 /// # Errors
-/// etcd denies access, or runs on enough hosts and answers on none. Either way it may well have a quorum.
+/// etcd denies access, or runs on enough hosts but answers on none. In both cases it may have a
+/// quorum.
 pub(crate) async fn majority(
     site: &ClusterSite,
     remotes: &[RemoteHost],
 ) -> Result<MemberCensus, StepFailure> {
     let begin = Instant::now();
-    let (mut roll, mut first) = (MemberCensus::default(), None);
+    let mut census = MemberCensus::default();
+    let mut first = None;
+
     loop {
         let is_last = begin.elapsed() > ELECTION;
         let (opened, activities) = tokio::join!(
@@ -53,36 +57,38 @@ pub(crate) async fn majority(
             .zip(&activities)
             .filter(|(_, now)| now.may_run);
         let running: Vec<&str> = running.map(|(remote, _)| remote.name.as_str()).collect();
+
         let possible = match opened {
             Ok((etcd, view)) => {
-                roll.quorum = quorum(&view);
-                if let Some(quorum) = &mut roll.quorum {
+                census.quorum = quorum(&view);
+                if let Some(quorum) = &mut census.quorum {
                     quorum.has = etcd.count().await.ok();
-                    return Ok(roll);
+                    return Ok(census);
                 }
-                roll.alive = alive(&view);
-                let possible = roll.alive.len() + count_starting(&view, &running);
+                census.alive = alive(&view);
+                let possible = census.alive.len() + count_starting(&view, &running);
                 let enough = possible >= view.voters().quorum();
-                roll.members = view.members;
+                census.members = view.members;
                 enough
             }
             Err(error @ EtcdError::Denied(_)) => return Err(error.into()),
             Err(why) if is_last => {
-                // A process that crashes again and again serves nobody.
+                // Count only processes whose PID is unchanged: one in a crash loop serves nobody.
                 let all = remotes.iter().zip(first.iter().zip(&activities));
                 let steady =
                     all.filter(|(_, (first, now))| now.pid.is_some() && first.pid == now.pid);
-                let steady = Vec::from_iter(steady.map(|(remote, _)| remote.name.as_str()));
+                let steady: Vec<_> = steady.map(|(remote, _)| remote.name.as_str()).collect();
                 if steady.len() >= quorum::quorum(list_group(site)?.len()) {
                     return Err(refuse_silent_members(&steady, &why));
                 }
                 false
             }
-            // One that is starting may know the others.
+            // A member that is still starting may be able to list the others later.
             Err(_) => !running.is_empty(),
         };
+
         if !possible || is_last {
-            return Ok(roll);
+            return Ok(census);
         }
         engine::pause("etcd members that are starting", PAUSE).await;
     }
@@ -106,12 +112,14 @@ fn refuse_silent_members(hosts: &[&str], why: &EtcdError) -> StepFailure {
 
 fn quorum(view: &ClusterView) -> Option<AnsweringMajority> {
     let voters = view.voters();
-    let unwell = view.members.iter().filter(|s| !s.healthy());
+    let unhealthy = view.members.iter().filter(|seen| !seen.healthy());
     (!view.stale && voters.has_quorum()).then(|| AnsweringMajority {
         cluster_id: view.cluster_id,
         healthy: voters.healthy,
         voters: voters.total,
-        unwell: unwell.map(|s| s.member.label().to_owned()).collect(),
+        unwell: unhealthy
+            .map(|seen| seen.member.label().to_owned())
+            .collect(),
         has: None,
     })
 }
@@ -127,7 +135,7 @@ fn alive(view: &ClusterView) -> Vec<LiveMember> {
         .collect()
 }
 
-/// Hosts on which an etcd runs that doesn't answer yet.
+/// Counts the hosts on which etcd runs but doesn't answer yet.
 fn count_starting(view: &ClusterView, running: &[&str]) -> usize {
     let answers = |host: &str| {
         view.member_configured_on(host)
@@ -139,7 +147,7 @@ fn count_starting(view: &ClusterView, running: &[&str]) -> usize {
 #[derive(Clone)]
 struct EtcdActivity {
     may_run: bool,
-    /// Of its process, if it has one now.
+    /// The ID of the etcd process, if one runs now.
     pid: Option<u32>,
 }
 
@@ -151,19 +159,20 @@ async fn read_activity(remote: &RemoteHost) -> EtcdActivity {
     }
 }
 
-/// An etcd runs there, or systemd is about to start it again. Where that is unknown, one may.
+/// Returns whether etcd runs on the host, or systemd is about to restart it. Also returns true if
+/// that can't be determined.
 pub(crate) async fn may_run_etcd(remote: &RemoteHost) -> bool {
     read_activity(remote).await.may_run
 }
 
-/// A majority that answers.
+/// The state of an etcd cluster in which a quorum answers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AnsweringMajority {
     pub cluster_id: u64,
     pub healthy: usize,
     pub voters: usize,
-    /// Members that are unwell.
+    /// The names of the unhealthy members.
     pub unwell: Vec<String>,
-    /// Its revision and number of keys; none: it didn't say.
+    /// The revision and the number of keys, or `None` if they could not be read.
     pub has: Option<(i64, u64)>,
 }

@@ -1,4 +1,5 @@
-//! What operations need to stop, start and copy a member, whatever supervises it. The role `etcd_service` has the other half.
+//! The facts that operations need to stop, start and copy an etcd member, however it is
+//! supervised. The tasks that act on the host are in the role `etcd_service`.
 
 use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::vars;
@@ -14,7 +15,7 @@ use serde_json::json;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EtcdService {
-    /// A kubelet runs it.
+    /// True if a kubelet runs the member as a static pod.
     pub(crate) pod: bool,
     pub(crate) instance: EtcdInstance,
 }
@@ -34,7 +35,7 @@ impl EtcdService {
         }
     }
 
-    /// None: no etcd was set up there.
+    /// Reads the host's etcd service. Returns `None` if no etcd was set up on the host.
     pub(crate) async fn read(host_access: &dyn HostAccess) -> Result<Option<Self>, StepFailure> {
         let member = read_instances(host_access).await?.into_member();
         let member =
@@ -50,20 +51,21 @@ impl EtcdService {
         self.instance.state.config.image.as_deref()
     }
 
-    /// A unit runs it with `docker run`.
+    /// Returns whether a systemd unit runs etcd with `docker run`.
     pub(crate) fn is_in_docker(&self) -> bool {
         !self.pod && self.image().is_some()
     }
 
-    /// The etcd binary on the host. None: it lies in an image.
+    /// Returns the path of the etcd binary on the host, or `None` if it is in an image.
     pub(crate) fn binary(&self) -> Option<String> {
-        self.instance
-            .state
-            .program_on_host()
-            .filter(|_| self.image().is_none())
+        if self.image().is_some() {
+            return None;
+        }
+        self.instance.state.program_on_host()
     }
 
-    /// What a unit starts in the end: the binary, or the script that calls Docker. `etcdctl` and `etcdutl` lie beside it.
+    /// Returns the path of the program that the unit starts: the binary, or the script that calls
+    /// Docker. `etcdctl` and `etcdutl` are in the same directory.
     pub(crate) fn program(&self) -> String {
         let script = || self.instance.state.script.clone();
         let usual = || (!self.pod).then(|| "/usr/local/bin/etcd".to_owned());
@@ -77,7 +79,8 @@ impl EtcdService {
         self.instance.settings.data_dir().unwrap_or(ETCD_DATA)
     }
 
-    /// None: the write-ahead log is at its usual place in the data directory.
+    /// Returns the directory of the write-ahead log, or `None` if it is at its default place in the
+    /// data directory.
     pub(crate) fn own_wal_dir(&self) -> Option<&str> {
         let usual = format!("{}/member/wal", self.data_dir());
         self.instance
@@ -91,13 +94,14 @@ impl EtcdService {
         self.own_wal_dir().map_or_else(usual, str::to_owned)
     }
 
-    /// What its image is called after.
+    /// Returns the version in the image's tag, or `None` if there is no image or no such tag.
     pub(crate) fn version(&self) -> Option<ReleaseVersion> {
         let name = self.image()?.split('@').next()?;
         ReleaseVersion::parse(name.rsplit_once(':')?.1)
     }
 
-    /// The files that start and configure it, without those that hold for all services or only until a reboot.
+    /// Returns the path and content of each file that starts or configures the member. Omits files
+    /// that apply to all services, or that last only until a reboot.
     pub(crate) fn files(&self) -> Vec<(String, String)> {
         let files = self.instance.state.files.iter();
         files
@@ -106,7 +110,8 @@ impl EtcdService {
             .collect()
     }
 
-    /// `files` with these settings, named as variables (`ETCD_NAME`), and without those that were meant for one start.
+    /// Returns `files` with `settings` applied, and without the settings that were meant for one
+    /// start only. The settings are named as environment variables (`ETCD_NAME`).
     pub(crate) fn edit_files<'a>(
         &self,
         host: &str,
@@ -124,6 +129,7 @@ impl EtcdService {
             .one_start_settings()
             .map(|name| (name.clone(), None));
         let wanted: Vec<_> = set.chain(removed).collect();
+
         self.instance.edit_files(files, &wanted).map_err(|flag| {
             StepFailure::new(format!(
                 "{host}: etcd's setting {flag} can't be changed where it is set"
@@ -135,26 +141,34 @@ impl EtcdService {
         })
     }
 
-    /// Refuses by name what would go wrong when this member stops and starts.
+    /// Refuses a member that can't be stopped and started safely, and names the obstacle.
     pub(crate) fn check_restart(&self, host: &str) -> Result<(), StepFailure> {
         refuse_obstacles(host, self.instance.obstacles())
     }
 
-    /// The same for making a new member like this one.
+    /// Refuses a member that can't be the template for a new member, and names the obstacle.
     pub(crate) fn check_copy(&self, host: &str) -> Result<(), StepFailure> {
         let all = self.instance.obstacles().into_iter();
-        refuse_obstacles(host, all.filter(|one| one.spoils_copy).collect())
+        refuse_obstacles(host, all.filter(|obstacle| obstacle.spoils_copy).collect())
     }
 
-    /// The same for stopping it for good.
+    /// Refuses a member that can't be stopped permanently, and names the obstacle.
     pub(crate) fn check_stop(&self, host: &str) -> Result<(), StepFailure> {
         let all = self.instance.obstacles().into_iter();
-        refuse_obstacles(host, all.filter(|one| one.prevents_stop).collect())
+        refuse_obstacles(
+            host,
+            all.filter(|obstacle| obstacle.prevents_stop).collect(),
+        )
     }
 
-    /// The variables of the role `etcd_service`.
+    /// Returns the variables of the role `etcd_service`.
     pub(crate) fn vars(&self) -> IndexMap<String, Value> {
-        let container = self.instance.state.config.container.as_deref();
+        let container = if self.pod {
+            None
+        } else {
+            self.instance.state.config.container.as_deref()
+        };
+
         vars([
             ("etcd_pod", json!(self.pod)),
             (
@@ -162,10 +176,7 @@ impl EtcdService {
                 json!(self.instance.cluster_kind() == EtcdClusterKind::Events),
             ),
             ("etcd_unit_name", json!(self.unit())),
-            (
-                "etcd_container",
-                json!(container.filter(|_| !self.pod).unwrap_or_default()),
-            ),
+            ("etcd_container", json!(container.unwrap_or_default())),
             ("etcd_user", json!(self.instance.state.user)),
             ("etcd_data_dir", json!(self.data_dir())),
             (
@@ -176,7 +187,7 @@ impl EtcdService {
         ])
     }
 
-    /// Adds hints: where to look, and the last lines of its log on that host.
+    /// Adds hints to `failure`: where to find etcd's log, and its last lines on the host.
     pub(crate) async fn add_log(&self, remote: &RemoteHost, failure: StepFailure) -> StepFailure {
         let log = if self.pod {
             read_pod_log(remote).await
@@ -193,12 +204,13 @@ impl EtcdService {
             ];
             remote.command(&argv).await.ok()
         };
+
         let log = log.unwrap_or_default();
         let hints = log.lines().map(|line| format!("etcd log: {line:.500}"));
         hints.fold(failure.hint(self.advice()), StepFailure::hint)
     }
 
-    /// Where a person looks when it doesn't start or end.
+    /// Returns a hint on where to look if etcd doesn't start or stop.
     pub(crate) fn advice(&self) -> String {
         if self.pod {
             return "etcd is a static pod, so check the kubelet and the container: journalctl -u kubelet; crictl ps -a --name etcd; crictl logs ID".to_owned();
@@ -209,7 +221,7 @@ impl EtcdService {
         )
     }
 
-    /// For a host that lacks what would run this etcd.
+    /// Returns the failure for a host that lacks the Docker or the kubelet that this etcd needs.
     pub(crate) fn refuse_missing_runtime(&self, host: &str) -> StepFailure {
         if self.is_in_docker() {
             return StepFailure::new(format!("{host} has no Docker to run etcd"))
@@ -219,7 +231,7 @@ impl EtcdService {
     }
 }
 
-/// The last lines of the newest container of etcd's static pod.
+/// Returns the last log lines of the newest container of etcd's static pod.
 async fn read_pod_log(remote: &RemoteHost) -> Option<String> {
     let pattern = "*/kube-system_etcd-*/etcd/*.log";
     let argv = [
@@ -238,7 +250,7 @@ async fn read_pod_log(remote: &RemoteHost) -> Option<String> {
         .ok()
 }
 
-/// Without one, nobody runs a static pod.
+/// Returns the failure for a host that has no kubelet to run etcd's static pod.
 pub(crate) fn no_kubelet(host: &str) -> StepFailure {
     StepFailure::new(format!(
         "{host} has no kubelet to run etcd as a static pod"
@@ -247,7 +259,8 @@ pub(crate) fn no_kubelet(host: &str) -> StepFailure {
     .hint(format!("a kubelet counts only if its staticPodPath is {MANIFESTS}"))
 }
 
-/// A sentence for each etcd of the host that belongs to another cluster, such as a network add-on's.
+/// Returns a sentence for each etcd on the host that belongs to another cluster, such as that of a
+/// network add-on.
 pub(crate) fn describe_other_instances(instances: &EtcdInstances) -> Vec<String> {
     let describe = |other: &EtcdInstance| {
         format!(

@@ -1,6 +1,8 @@
-//! kubespray's second etcd, for events. Its members live on the hosts of the main ones, and go through the same steps after them.
+//! kubespray's second etcd cluster, which stores events. Its members run on the hosts of the main
+//! members, and go through the same steps after them.
 //!
-//! Events expire after an hour, so its data are in no backup, and its troubles never keep a main member from being replaced.
+//! Events expire after an hour, so its data are in no backup, and its failures never block the
+//! replacement of a main member.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{OperationStep, PlanPart, SharedStep, StepCheck, StepFailure};
@@ -10,10 +12,10 @@ use futures::future::{LocalBoxFuture, join_all};
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstance, EtcdInstances};
 use kopsrun_cluster::{EtcdCluster, RemoteHost};
 
-/// What messages call it.
+/// The name of the etcd for events in messages.
 pub(crate) const NAME: &str = "the etcd for events";
 
-/// The same site, whose etcd is that for events.
+/// Returns a copy of the site that addresses the etcd for events.
 pub(crate) fn select_site(site: &ClusterSite) -> ClusterSite {
     ClusterSite {
         etcd_cluster: EtcdClusterKind::Events,
@@ -21,7 +23,7 @@ pub(crate) fn select_site(site: &ClusterSite) -> ClusterSite {
     }
 }
 
-/// The same host, whose member is that for events.
+/// Returns a copy of the host that addresses its member of the etcd for events.
 pub(crate) fn select_host(remote: &RemoteHost) -> RemoteHost {
     RemoteHost {
         etcd_cluster: EtcdClusterKind::Events,
@@ -29,32 +31,39 @@ pub(crate) fn select_host(remote: &RemoteHost) -> RemoteHost {
     }
 }
 
-/// A host's member for events, if it is in use.
+/// Returns a host's member of the etcd for events, if it has one that is in use.
 pub(crate) fn find_member(instances: &EtcdInstances) -> Option<&EtcdInstance> {
     let mut all = instances.member.iter().chain(&instances.others);
-    all.find(|one| one.cluster_kind() == EtcdClusterKind::Events && one.state.is_in_use())
+    all.find(|instance| {
+        instance.cluster_kind() == EtcdClusterKind::Events && instance.state.is_in_use()
+    })
 }
 
-/// None: none of these hosts has a member for events.
+/// Connects to the etcd for events. Returns `None` if none of these hosts has a member of it.
 pub(crate) async fn open_through(
     remotes: &[RemoteHost],
 ) -> Result<Option<EtcdCluster>, StepFailure> {
     let remotes: Vec<RemoteHost> = remotes.iter().map(select_host).collect();
-    let found = join_all(remotes.iter().map(|remote| read_instances(remote))).await;
-    if found.iter().flatten().all(|one| find_member(one).is_none()) {
+    let per_host = join_all(remotes.iter().map(|remote| read_instances(remote))).await;
+    if per_host
+        .iter()
+        .flatten()
+        .all(|instances| find_member(instances).is_none())
+    {
         return Ok(None);
     }
     let etcd = status::open_through(&remotes).await;
     Ok(Some(etcd.map_err(|error| label_failure(error.into()))?))
 }
 
-/// A refusal that is about this etcd. Its hints are dropped: the commands that they name act on the main one.
+/// Marks a failure as one of the etcd for events. Replaces its hints, because the commands that
+/// they name act on the main etcd.
 pub(crate) fn label_failure(why: StepFailure) -> StepFailure {
     StepFailure::new(format!("{NAME}: {}", why.message))
         .hint("read its log on the etcd hosts: journalctl -u 'etcd*events*'")
 }
 
-/// The id of a step for this etcd.
+/// Returns the ID that a step has when it acts on the etcd for events.
 pub(crate) fn label_step_id(id: &str) -> String {
     format!("events-{id}")
 }
@@ -67,7 +76,8 @@ fn label_sentence(sentence: &str) -> String {
     format!("in {NAME}: {sentence}")
 }
 
-/// Steps for this etcd, with ids and titles that differ from those for the main one. A plan shows only the main one's quorum.
+/// Marks a part of a plan as acting on the etcd for events, so that its IDs and titles differ from
+/// those for the main etcd. Clears the failure tolerance: a plan shows only that of the main etcd.
 pub(crate) fn label_part(mut part: PlanPart) -> PlanPart {
     for note in &mut part.notes {
         *note = format!("{NAME}: {note}");
@@ -78,6 +88,7 @@ pub(crate) fn label_part(mut part: PlanPart) -> PlanPart {
         step.sentence = label_sentence(&step.sentence);
         step.tolerance = None;
     }
+
     let label = |step: SharedStep| -> SharedStep {
         let id = label_step_id(step.id());
         std::sync::Arc::new(EventsStep { id, step })
@@ -86,6 +97,7 @@ pub(crate) fn label_part(mut part: PlanPart) -> PlanPart {
     part
 }
 
+/// A step with the ID and the labels of the etcd for events.
 struct EventsStep {
     id: String,
     step: SharedStep,

@@ -1,4 +1,4 @@
-//! Which etcd member belongs to which host of the inventory.
+//! Matches etcd members with the hosts of the inventory.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 type MatchRule<'a> = dyn Fn(&DeclaredMember, &EtcdMember) -> bool + 'a;
 
-/// What the inventory says about the member of a host.
+/// The addresses and the name that the inventory gives the member of a host.
 struct DeclaredMember {
     host: String,
     addresses: BTreeSet<String>,
@@ -47,7 +47,8 @@ pub(crate) fn is_named_after(name: &str, host: &str) -> bool {
 
 /// Returns the id of each host's member. No member is given to two hosts.
 ///
-/// An address counts before a host's own settings, because a machine that was cloned from a disk has the settings of another.
+/// An address takes precedence over a host's own settings, because a machine that was cloned from
+/// a disk has the settings of another.
 fn match_members(hosts: &[DeclaredMember], view: &ClusterView) -> BTreeMap<String, u64> {
     let is_configured = |declared: &DeclaredMember, member: &EtcdMember| {
         view.configured_on.get(&declared.host) == Some(&member.id)
@@ -140,7 +141,8 @@ fn identify<'a>(
 /// Returns the host of a member, among the hosts of the group `etcd`.
 pub fn find_member_host(site: &ClusterSite, view: &ClusterView, id: u64) -> Option<String> {
     let mut ids = match_group(site, view, None).into_iter();
-    ids.find(|(_, own)| *own == id).map(|(host, _)| host)
+    ids.find(|(_, member_id)| *member_id == id)
+        .map(|(host, _)| host)
 }
 
 #[cfg(test)]
@@ -148,7 +150,8 @@ mod tests {
     use super::*;
     use crate::test_cluster::view_of;
 
-    /// The hosts node1, node2…, each with one address. The members are etcd1, etcd2… at 10.0.0.1, 10.0.0.2…
+    /// Declares the hosts node1, node2…, each with one address. The members of `view_of` are etcd1,
+    /// etcd2… at 10.0.0.1, 10.0.0.2…
     fn declare(addresses: &[&str]) -> Vec<DeclaredMember> {
         let hosts = (1..)
             .zip(addresses)

@@ -1,26 +1,28 @@
-//! The machine of a member: what runs and lies there now.
+//! Inspects the machine of an etcd member: its process, programs and data directory.
 
 use crate::engine::StepFailure;
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
 use base64::Engine as _;
 use kopsrun_cluster::{RemoteHost, etcd::wal, quote};
 
-/// What one look at a machine gives.
+/// The result of one inspection of a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MachineInspection {
     pub running: bool,
     pub data: Option<DataDirState>,
-    /// First line of `etcd --version`, when the program is there; of a container, while it runs.
+    /// The first line of `etcd --version`, or `None` if the program is missing. For etcd in a
+    /// container, it is known only while the container runs.
     pub program: Option<String>,
-    /// The service's unit file is there.
+    /// True if the host has the service's systemd unit.
     pub unit: bool,
-    /// A kubelet is there for a static pod, or Docker for a container.
+    /// True if the host has the runtime that the service needs, if any: a kubelet or Docker.
     pub has_runtime: bool,
     /// The host's own etcd.
     pub(crate) member: Option<EtcdService>,
-    /// The data directory is there, empty or not.
+    /// True if the data directory exists, even if it is empty.
     pub directory: bool,
-    /// It has no member's data, but something else, such as the `fixtures` of `--peer-auto-tls`.
+    /// True if the data directory has no member's data but other files, such as the `fixtures` of
+    /// `--peer-auto-tls`.
     pub has_only_other_files: bool,
 }
 
@@ -37,18 +39,19 @@ impl MachineInspection {
     }
 }
 
-/// Looks at the places that `service` has, which may be another host's. Changes nothing.
+/// Inspects `remote` at the paths of `service`, which may be from another host. Changes nothing.
 pub(crate) async fn inspect_machine(
     remote: &RemoteHost,
     service: &EtcdService,
 ) -> Result<MachineInspection, StepFailure> {
     let instances = read_instances(remote).await?;
-    let own = instances.member.as_ref().map(|member| &member.state);
-    let in_container = own.filter(|own| own.config.image.is_some());
+    let state = instances.member.as_ref().map(|member| &member.state);
+    let in_container = state.filter(|state| state.config.image.is_some());
     let program = match in_container {
-        Some(own) => own.program_on_host(),
+        Some(state) => state.program_on_host(),
         None => service.binary(),
     };
+
     let script = format!(
         r#"d={}; w={}; p={}
 [ -x "$p" ] && echo "program $("$p" --version 2>/dev/null | head -n 1)"
@@ -64,64 +67,67 @@ exit 0"#,
         quote(&program.unwrap_or_default()),
         wal::ENOUGH
     );
+
     let machine = &instances.machine;
     Ok(MachineInspection {
         running: instances.may_run(),
-        unit: own.is_some_and(|own| own.supervisor.unit() == Some(service.unit())),
+        unit: state.is_some_and(|state| state.supervisor.unit() == Some(service.unit())),
         has_runtime: if service.pod {
-            // For a member that is there, another directory is an obstacle with its own words.
-            machine.has_kubelet() && (own.is_some() || machine.unusual_pod_path().is_none())
+            // For an existing member, an unusual static pod path is reported as a separate
+            // obstacle.
+            machine.has_kubelet() && (state.is_some() || machine.unusual_pod_path().is_none())
         } else {
             machine.has_docker || !service.is_in_docker()
         },
         member: instances.member.clone().map(EtcdService::new),
-        ..read(&remote.script(&script).await?)
+        ..parse_inspection(&remote.script(&script).await?)
     })
 }
 
-fn read(text: &str) -> MachineInspection {
-    let mut look = MachineInspection::default();
+/// Parses the output of the script in [`inspect_machine`].
+fn parse_inspection(text: &str) -> MachineInspection {
+    let mut inspection = MachineInspection::default();
     for line in text.lines().map(str::trim) {
         match line.split_once(' ').unwrap_or((line, "")) {
-            ("directory", _) => look.directory = true,
-            ("unrelated", _) => look.has_only_other_files = true,
-            ("program", version) => look.program = Some(version.to_owned()),
-            ("empty", _) => look.data = Some(DataDirState::None),
+            ("directory", _) => inspection.directory = true,
+            ("unrelated", _) => inspection.has_only_other_files = true,
+            ("program", version) => inspection.program = Some(version.to_owned()),
+            ("empty", _) => inspection.data = Some(DataDirState::None),
             ("log", bytes) => {
                 let identity = base64::engine::general_purpose::STANDARD
                     .decode(bytes)
                     .ok()
                     .and_then(|bytes| wal::identity(&bytes));
-                look.data = Some(identity.map_or(DataDirState::Unreadable, DataDirState::Of));
+                inspection.data = Some(identity.map_or(DataDirState::Unreadable, DataDirState::Of));
             }
-            ("other", _) => look.data = Some(DataDirState::Unreadable),
+            ("other", _) => inspection.data = Some(DataDirState::Unreadable),
             _ => {}
         }
     }
-    look
+    inspection
 }
 
-/// What is known of a machine.
+/// The observed state of an etcd member's machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MachineState {
     Unreachable(StepFailure),
-    /// It shows a host key that nobody has confirmed yet.
+    /// The machine presents an SSH host key that nobody has confirmed yet.
     NewKey,
     Reachable {
-        /// An etcd process runs there.
+        /// True if an etcd process runs on the machine.
         running: bool,
         data: DataDirState,
     },
 }
 
-/// What lies in the data directory.
+/// The content of etcd's data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DataDirState {
     /// No directory, or an empty one.
     None,
-    /// Written by this member.
+    /// The data of the member with this identity.
     Of(wal::WalIdentity),
-    /// Something, and its owner is unknown.
+    /// Files whose member can't be identified.
     Unreadable,
 }
 
@@ -131,13 +137,16 @@ mod tests {
 
     #[test]
     fn looks_are_read() {
-        let look = read("program etcd Version: 3.4.23\nempty\n");
-        assert_eq!(look.program.as_deref(), Some("etcd Version: 3.4.23"));
-        assert_eq!(look.data(), DataDirState::None);
-        assert_eq!(read("other\n").data(), DataDirState::Unreadable);
-        assert_eq!(read("log AAAA\n").data(), DataDirState::Unreadable);
+        let inspection = parse_inspection("program etcd Version: 3.4.23\nempty\n");
+        assert_eq!(inspection.program.as_deref(), Some("etcd Version: 3.4.23"));
+        assert_eq!(inspection.data(), DataDirState::None);
+        assert_eq!(parse_inspection("other\n").data(), DataDirState::Unreadable);
         assert_eq!(
-            read("").data(),
+            parse_inspection("log AAAA\n").data(),
+            DataDirState::Unreadable
+        );
+        assert_eq!(
+            parse_inspection("").data(),
             DataDirState::Unreadable,
             "silence is not emptiness"
         );

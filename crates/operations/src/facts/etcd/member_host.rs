@@ -1,4 +1,4 @@
-//! One host on which a member is to live: what runs and lies there.
+//! Inspects a host on which an etcd member is to be restored: its processes, programs and data.
 
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::control_plane;
@@ -14,71 +14,88 @@ use kopsrun_cluster::{RemoteHost, RemoteHostError, quote};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// A host and how its member is set up.
+/// A host, and the setup of its etcd member.
 pub(crate) struct RestoreHost {
     pub(crate) remote: RemoteHost,
     pub(crate) settings: EtcdSettings,
-    /// The settings aren't on the host: they come from the set, as everything else does.
+    /// True if the host has no etcd settings. They then come from the backup set, like all else.
     pub(crate) bare: bool,
     pub(crate) data_dir: String,
     pub(crate) service: EtcdService,
-    /// What its unit starts in the end; empty where etcd is a static pod, whose image has it.
+    /// The path of the program that the unit starts. Empty if etcd is a static pod.
     pub(crate) program: String,
-    /// Of the etcd that lies or runs there.
+    /// The version of the etcd that is installed or runs on the host.
     pub(crate) version: Option<ReleaseVersion>,
-    /// Where the programs that restore are on the host.
+    /// The directory of the restore programs on the host.
     pub(crate) beside: String,
-    /// `etcdutl` or `etcdctl` there.
+    /// The path of `etcdutl` or `etcdctl` on the host. Empty if neither is available.
     pub(crate) restorer: String,
-    /// Programs of this machine and their places there.
+    /// The programs to upload, as pairs of a path on the controller and a path on the host.
     pub(crate) bring: Vec<(PathBuf, String)>,
-    /// Whose data lie there.
+    /// The content of the data directory.
     pub(crate) data: Option<DataDirState>,
     pub(crate) machine: RestoreMachine,
 }
 
-/// Something that still runs there, or has a manifest: a kubelet may start that at any moment, also when it pauses after a crash.
-/// An etcd on a host without a member is another cluster's.
+/// Describes a component that still runs on the host or still has an active manifest, or returns
+/// `None` if there is none.
+///
+/// A manifest counts because the kubelet may start its pod at any moment, also during a crash
+/// back-off. Without `has_member`, an etcd on the host belongs to another cluster and is ignored.
 pub(crate) fn describe_running(instances: &EtcdInstances, has_member: bool) -> Option<String> {
     if has_member && instances.may_run() {
         return Some("etcd is running".to_owned());
     }
+
     let machine = &instances.machine;
     let kinds = ComponentKind::CONTROL_PLANE.into_iter();
     let is_running = |kind: &ComponentKind| {
-        machine.instances(*kind).any(|one| one.process.is_some())
+        machine
+            .instances(*kind)
+            .any(|state| state.process.is_some())
             || machine
                 .unsupervised
                 .iter()
-                .any(|one| one.program == kind.program())
+                .any(|process| process.program == kind.program())
     };
     if let Some(kind) = kinds.clone().find(is_running) {
         return Some(format!("{} is running", kind.program()));
     }
-    let member = instances.member.iter().filter(|_| has_member);
+
+    let member = if has_member {
+        instances.member.as_ref()
+    } else {
+        None
+    };
     let mut all = member
-        .map(|one| &one.state)
+        .into_iter()
+        .map(|instance| &instance.state)
         .chain(kinds.flat_map(|kind| machine.instances(kind)));
-    let pod = all.find(|one| one.is_pod() && (one.is_enabled || !one.copies.is_empty()))?;
+    let pod = all.find(|state| state.is_pod() && (state.is_enabled || !state.copies.is_empty()))?;
     Some(format!("the {} manifest is active", pod.kind.program()))
 }
 
+/// Inspects a host whose member is set up as `service`. For `bare`, see [`RestoreHost::bare`].
 pub(crate) async fn read_member_host(
     remote: &RemoteHost,
     service: EtcdService,
     bare: bool,
 ) -> Result<RestoreHost, StepFailure> {
-    let (settings, program) = (service.instance.settings.clone(), service.program());
+    let settings = service.instance.settings.clone();
+    let program = service.program();
     let data_dir = service.data_dir().to_owned();
-    let there = inspect_machine::inspect_machine(remote, &service).await?;
-    // What a pod's image has can't be used while the pod stands still: it is brought, as on a host that lacks it.
+    let inspection = inspect_machine::inspect_machine(remote, &service).await?;
+
+    // The programs in a pod's image can't be used while the pod is stopped, so they are uploaded
+    // as for a host that lacks them.
     let beside = if service.pod {
         MANIFESTS_ASIDE
     } else {
         program.rsplit_once('/').map_or("", |(dir, _)| dir)
     }
     .to_owned();
-    let tools = tools(remote, &beside, &data_dir).await?;
+    let tools = find_tools(remote, &beside, &data_dir).await?;
+
     let member = settings.name().unwrap_or(&remote.name).to_owned();
     let peer_urls = settings.peer_urls();
     if peer_urls.is_empty() {
@@ -88,7 +105,11 @@ pub(crate) async fn read_member_host(
             remote.name, settings.file
         )));
     }
-    let version = there.program.as_deref().and_then(ReleaseVersion::parse);
+
+    let version = inspection
+        .program
+        .as_deref()
+        .and_then(ReleaseVersion::parse);
     let version = version.or_else(|| service.version());
     Ok(RestoreHost {
         machine: RestoreMachine {
@@ -97,13 +118,17 @@ pub(crate) async fn read_member_host(
                 member,
                 peer_urls,
             },
-            version: version.filter(|_| !tools.restorer.is_empty()),
+            version: if tools.restorer.is_empty() {
+                None
+            } else {
+                version
+            },
             bumps: tools.bumps,
-            can_run: there.has_runtime,
+            can_run: inspection.has_runtime,
             free: tools.free,
-            data: there.data,
+            data: inspection.data,
         },
-        data: there.data,
+        data: inspection.data,
         remote: remote.clone(),
         service,
         version,
@@ -124,8 +149,8 @@ struct RestoreTools {
     free: Option<u64>,
 }
 
-/// What turns a snapshot into data, and how much room there is.
-async fn tools(
+/// Finds the program in `beside` that restores a snapshot, and the free space for `data_dir`.
+async fn find_tools(
     remote: &RemoteHost,
     beside: &str,
     data_dir: &str,
@@ -161,13 +186,14 @@ fn read_tools(text: &str) -> RestoreTools {
 }
 
 impl RestoreHost {
-    /// Whose data lie there now. Other files in the directory are not in the way of a restore.
+    /// Reads the current state of the data directory. One with only unrelated files counts as
+    /// empty, because they don't hinder a restore.
     pub(crate) async fn data_now(&self) -> Result<DataDirState, StepFailure> {
-        let look = inspect_machine::inspect_machine(&self.remote, &self.service).await?;
-        Ok(if look.has_only_other_files {
+        let inspection = inspect_machine::inspect_machine(&self.remote, &self.service).await?;
+        Ok(if inspection.has_only_other_files {
             DataDirState::None
         } else {
-            look.data()
+            inspection.data()
         })
     }
 
@@ -175,9 +201,10 @@ impl RestoreHost {
         Ok(read_instances(&self.remote).await?.may_run())
     }
 
-    /// Ports of the member on which somebody still listens, as this host sees it.
+    /// Returns the member's client and peer URLs that still accept connections from this host.
     pub(crate) async fn open_ports(&self) -> Vec<String> {
         use kopsrun_cluster::host_access::HostAccess;
+
         let urls = self.settings.client_urls().into_iter();
         let mut open = Vec::new();
         for url in urls.chain(self.settings.peer_urls()) {
@@ -201,8 +228,8 @@ impl RestoreHost {
     }
 }
 
-/// Done: no part of the control plane is kept from starting, and all that should run do. One that others have set up anew since
-/// isn't kept.
+/// Returns `Done` if no control-plane component is still disabled by a restore, and all that should
+/// run do. A component that another tool has set up again in the meantime is not disabled.
 pub(crate) async fn check_control_plane(remotes: &[RemoteHost]) -> Result<StepCheck, StepFailure> {
     for remote in remotes {
         if has_stopped_components(remote).await?
@@ -216,7 +243,7 @@ pub(crate) async fn check_control_plane(remotes: &[RemoteHost]) -> Result<StepCh
     ))
 }
 
-/// The hosts of members, and the control-plane nodes apart from them.
+/// Returns the hosts of the members, followed by the control-plane nodes that have no member.
 pub(crate) fn all_remotes(
     hosts: &[RestoreHost],
     control_plane_hosts: &[RemoteHost],
@@ -229,7 +256,8 @@ pub(crate) fn all_remotes(
         .collect()
 }
 
-/// A restore has stopped them, and left a manifest or a unit's name aside.
+/// Returns whether a restore has stopped components on the host, and their manifest or unit name is
+/// still in `MANIFESTS_ASIDE`.
 async fn has_stopped_components(remote: &RemoteHost) -> Result<bool, StepFailure> {
     for path in list_matching(remote, MANIFESTS_ASIDE, "*").await? {
         let name = path.rsplit('/').next().unwrap_or_default();
@@ -243,7 +271,7 @@ async fn has_stopped_components(remote: &RemoteHost) -> Result<bool, StepFailure
     Ok(false)
 }
 
-/// Old data that restores have moved aside there, and how many bytes each holds.
+/// Returns the path and size in bytes of each old data directory that a restore has moved aside.
 pub(crate) async fn list_old_data(remote: &RemoteHost) -> Result<Vec<(String, u64)>, StepFailure> {
     let settings = etcd_settings::settings(remote).await;
     let settings = settings.map_err(|e| StepFailure::from_host_io(&remote.name, e))?;
@@ -257,10 +285,12 @@ pub(crate) async fn list_old_data(remote: &RemoteHost) -> Result<Vec<(String, u6
     if paths.is_empty() {
         return Ok(Vec::new());
     }
-    let argv = ["du", "-sk", "--"]
+
+    let argv: Vec<_> = ["du", "-sk", "--"]
         .into_iter()
-        .chain(paths.iter().map(String::as_str));
-    let text = remote.query(&Vec::from_iter(argv)).await?.output;
+        .chain(paths.iter().map(String::as_str))
+        .collect();
+    let text = remote.query(&argv).await?.output;
     Ok(text
         .lines()
         .filter_map(|line| line.split_once('\t'))
@@ -268,29 +298,30 @@ pub(crate) async fn list_old_data(remote: &RemoteHost) -> Result<Vec<(String, u6
         .collect())
 }
 
-/// A member of the cluster to be.
+/// A member of the cluster that a restore creates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FutureMember {
-    /// Name in the inventory.
+    /// The name of the host in the inventory.
     pub host: String,
     /// Name of the member.
     pub member: String,
     pub peer_urls: Vec<String>,
 }
 
-/// A host on which a member is to live.
+/// The facts about a host that decide whether a member can be restored on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreMachine {
     pub place: FutureMember,
-    /// Of the program there, or of the one that will be brought.
+    /// The version of the etcd on the host, or of the one that will be uploaded.
     pub version: Option<ReleaseVersion>,
-    /// The program there, or the one that will be brought, can raise the revision while restoring.
+    /// True if the host's restore program, or the one that will be uploaded, can raise the
+    /// revision.
     pub bumps: bool,
-    /// What runs etcd is there: for a static pod, a kubelet.
+    /// True if the host has the runtime that etcd needs, such as a kubelet for a static pod.
     pub can_run: bool,
-    /// Free bytes where the data go; none: not known.
+    /// The free bytes on the file system of the data directory, or `None` if unknown.
     pub free: Option<u64>,
-    /// Whose data lie there.
+    /// The content of the data directory.
     pub data: Option<DataDirState>,
 }
 

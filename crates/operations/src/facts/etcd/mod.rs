@@ -1,4 +1,4 @@
-//! The members of etcd: what they answer, what runs on their hosts, and what lies on their disks.
+//! Facts about etcd members: their answers, the processes on their hosts, and the data on disk.
 
 pub(crate) mod corruption;
 pub(crate) mod detect_quorum;
@@ -16,13 +16,14 @@ use crate::engine::cluster_site::ClusterSite;
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 
-/// The hosts that can be reached, and the others with the reason.
+/// Connects to the hosts. Returns the reachable ones, and the others with the reason.
 pub(crate) async fn connect_hosts(
     site: &ClusterSite,
     names: Vec<String>,
 ) -> (Vec<RemoteHost>, Vec<(String, StepFailure)>) {
     let connected = join_all(names.iter().map(|name| site.host(name))).await;
-    let (mut remotes, mut unreachable) = (Vec::new(), Vec::new());
+    let mut remotes = Vec::new();
+    let mut unreachable = Vec::new();
     for (name, result) in names.into_iter().zip(connected) {
         match result {
             Ok(remote) => remotes.push(remote),

@@ -1,4 +1,5 @@
-//! Control-plane nodes that have no member of etcd. They stop and start with it all the same: their caches are of the cluster of before.
+//! Control-plane nodes that have no etcd member. A restore stops and starts them too, because their
+//! caches hold the cluster's state from before the restore.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -9,7 +10,8 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
 use serde_json::json;
 
-/// Those that can be reached, and the names of the others.
+/// Connects to the control-plane nodes that have no etcd member. Returns the reachable ones, and
+/// the names of the others.
 pub(crate) async fn connect(site: &ClusterSite) -> (Vec<RemoteHost>, Vec<String>) {
     let mut names = groups::control_plane_hosts(site);
     names.retain(|name| !crate::engine::groups::is_member(site, name));
@@ -20,7 +22,7 @@ pub(crate) async fn connect(site: &ClusterSite) -> (Vec<RemoteHost>, Vec<String>
     )
 }
 
-/// A part of the step file of restores, on all of them at once.
+/// Runs one part of the restore's step file on all `remotes` concurrently.
 pub(crate) async fn run_part(
     file: StepFileRun<'_>,
     remotes: &[RemoteHost],

@@ -1,4 +1,4 @@
-//! What `etcd status` shows.
+//! Connects to etcd, and reads the status that `etcd status` shows.
 
 use crate::engine;
 use crate::engine::StepFailure;
@@ -14,29 +14,29 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A host may be off if it lets us in so much later than the others.
+/// The delay after the other hosts' SSH logins beyond which a host is suspected to be powered off.
 const LAG: Duration = Duration::from_millis(150);
 
-/// The cluster now, and what kept it from being seen better.
+/// The current state of etcd, and the hosts through which it could not be reached.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct EtcdStatus {
     pub view: ClusterView,
     /// Hosts of the group through which the cluster can't be reached, and why.
     pub closed: Vec<(String, String)>,
-    /// Who works on the cluster.
+    /// The holder of the cluster lock.
     pub lock: Option<LockHolder>,
-    /// Bytes of a database at which etcd takes no more writes.
+    /// The database size in bytes at which etcd accepts no more writes.
     #[serde(default)]
     pub quota: i64,
-    /// The hosts have different member lists, and `view` is only one of them.
+    /// A description of the split if the hosts have different member lists. `view` shows only one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split: Option<String>,
 }
 
-/// Only a person can say whose writes count.
+/// The hint for a split cluster. Only the operator can decide whose writes are kept.
 pub const SPLIT_ADVICE: &str = "each side takes its own writes: stop etcd on the side whose writes may be lost, then for each of its hosts: kopsrun replace-node NODE --discard-data";
 
-/// Before members change.
+/// Refuses a cluster whose hosts have different member lists. Needed before a membership change.
 pub(crate) async fn require_no_split(etcd: &EtcdCluster) -> Result<(), StepFailure> {
     let split = etcd.describe_split().await;
     split.map_or(Ok(()), |split| {
@@ -44,12 +44,12 @@ pub(crate) async fn require_no_split(etcd: &EtcdCluster) -> Result<(), StepFailu
     })
 }
 
-/// Look at the cluster through all hosts of the group `etcd`. Changes nothing and needs no lock.
+/// Reads the status through all hosts of the group `etcd`. Changes nothing and needs no lock.
 pub async fn etcd(site: &ClusterSite) -> Result<EtcdStatus, StepFailure> {
     Ok(open_with_status(site).await?.1)
 }
 
-/// [`etcd`], and the client that has seen it.
+/// Reads the status like [`etcd`], and also returns the client that was used.
 pub(crate) async fn open_with_status(
     site: &ClusterSite,
 ) -> Result<(EtcdCluster, EtcdStatus), StepFailure> {
@@ -59,27 +59,32 @@ pub(crate) async fn open_with_status(
             let site = site.clone();
             async move { site.host(&host).await.ok() }
         });
-    let logins = Vec::from_iter(logins);
+    let logins: Vec<_> = logins.collect();
     let count = logins.len();
-    // A host may be off. etcd's time limits then run beside that of SSH, not after it.
+
+    // A host may be powered off. Reading early through the other hosts lets etcd's timeouts run in
+    // parallel with the SSH timeout, not after it.
     let early = async {
         if !(1..count).contains(&collect_answers(logins, LAG).await.len()) {
             return None;
         }
-        read_status(open_within(site, LAG).await.ok()?).await.ok()
+        let (etcd, closed) = open_within(site, LAG).await.ok()?;
+        read_status(etcd, closed).await.ok()
     };
+
     let (early, all) = tokio::join!(early, open(site));
     let (etcd, closed) = all?;
     match early {
         Some((client, early)) if early.closed.len() == closed.len() => {
             Ok((client, EtcdStatus { closed, ..early }))
         }
-        _ => read_status((etcd, closed)).await,
+        _ => read_status(etcd, closed).await,
     }
 }
 
 async fn read_status(
-    (etcd, closed): (EtcdCluster, Vec<(String, String)>),
+    etcd: EtcdCluster,
+    closed: Vec<(String, String)>,
 ) -> Result<(EtcdCluster, EtcdStatus), StepFailure> {
     let (view, split) = tokio::join!(after_election(&etcd), etcd.describe_split());
     let mut view = view?;
@@ -87,14 +92,16 @@ async fn read_status(
         None => etcd.describe_other_clusters(&view).await,
         split => split,
     };
-    let name = |s: &ObservedMember| s.member.label().to_owned();
+    let name = |seen: &ObservedMember| seen.member.label().to_owned();
     view.members.sort_by_cached_key(name);
+
     let held = if view.stale {
-        // Without a majority nobody can hold it, and asking takes its time.
+        // Without a quorum nobody can hold the lock, and the request would be slow.
         None
     } else {
         holder(&etcd).await.unwrap_or_default()
     };
+
     let status = EtcdStatus {
         quota: quota(&etcd),
         view,
@@ -105,7 +112,7 @@ async fn read_status(
     Ok((etcd, status))
 }
 
-/// A number in the settings of each member; `usual` where it has none, or 0.
+/// Returns a numeric setting of each member, or `usual` for a member where it is unset or 0.
 fn setting(etcd: &EtcdCluster, name: &str, usual: i64) -> impl Iterator<Item = i64> {
     etcd.gates().map(move |gate| {
         gate.settings
@@ -116,14 +123,16 @@ fn setting(etcd: &EtcdCluster, name: &str, usual: i64) -> impl Iterator<Item = i
     })
 }
 
-/// In bytes. The smallest counts: one member's alarm stops all.
+/// Returns the smallest backend quota of all members, in bytes: one member's alarm stops all
+/// writes.
 pub(crate) fn quota(etcd: &EtcdCluster) -> i64 {
     setting(etcd, "QUOTA_BACKEND_BYTES", 2 << 30)
         .min()
         .unwrap_or_default()
 }
 
-/// While a majority runs without a leader, it gets two election timeouts: raft begins to vote after one to two.
+/// Returns a view of the cluster. If a quorum runs but has no leader, waits for one for up to two
+/// election timeouts: Raft starts an election after one to two.
 pub(crate) async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, StepFailure> {
     // etcd itself allows no more than 50 s.
     let milliseconds = setting(etcd, "ELECTION_TIMEOUT", 1000)
@@ -131,6 +140,7 @@ pub(crate) async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, St
         .unwrap_or_default()
         .min(50_000);
     let until = Instant::now() + Duration::from_millis(milliseconds.unsigned_abs()) * 2;
+
     loop {
         let is_last = Instant::now() > until;
         let view = etcd.cluster_view().await?;
@@ -148,26 +158,28 @@ pub(crate) async fn remotes(site: &ClusterSite) -> Vec<RemoteHost> {
     super::connect_hosts(site, group).await.0
 }
 
-/// A way into the cluster through these hosts.
+/// Connects to etcd through these hosts.
 pub(crate) async fn open_through(remotes: &[RemoteHost]) -> Result<EtcdCluster, EtcdError> {
     let access = |remote: &RemoteHost| Arc::new(remote.clone()) as Arc<dyn HostAccess>;
     let accesses = remotes.iter().map(access).collect();
     EtcdCluster::open(accesses).await
 }
 
-/// A way into the cluster through the hosts of the group `etcd`, and the hosts that gave none, with the reason.
+/// Connects to etcd through the hosts of the group `etcd`. Also returns the hosts that gave no
+/// access, each with the reason.
 pub async fn open(site: &ClusterSite) -> Result<(EtcdCluster, Vec<(String, String)>), StepFailure> {
     open_within(site, Duration::MAX).await
 }
 
-/// One warning for each cause, however many hosts have it.
+/// Warns of the hosts that gave no access to etcd, with one warning for each distinct cause.
 pub(crate) fn warn_of_closed_hosts(closed: &[(String, String)], sink: &dyn EventSink) {
     for cause in describe_causes(closed) {
         sink.warn(None, format!("no access to etcd through {cause}"));
     }
 }
 
-/// [`open`] for those who share it, and want a sentence where it fails.
+/// Connects like [`open_within`] with a limit of four seconds, for callers that share the client
+/// and need the error as a sentence.
 pub async fn connect_shared(site: ClusterSite) -> Result<Arc<EtcdCluster>, String> {
     let opened = open_within(&site, Duration::from_secs(4)).await;
     opened
@@ -175,14 +187,16 @@ pub async fn connect_shared(site: ClusterSite) -> Result<Arc<EtcdCluster>, Strin
         .map_err(|why| why.message)
 }
 
-/// The same without hosts that take longer than `each` to let us in: one that is off keeps nobody waiting.
+/// Connects like [`open`], but skips hosts whose SSH login takes longer than `each`, so that a
+/// powered-off host causes no long wait.
 pub async fn open_within(
     site: &ClusterSite,
     each: Duration,
 ) -> Result<(EtcdCluster, Vec<(String, String)>), StepFailure> {
     let group = crate::engine::groups::list_group(site)?;
     let connected = join_all(group.iter().map(|name| site.host_within(name, each))).await;
-    let (mut remotes, mut closed) = (Vec::new(), Vec::new());
+    let mut remotes = Vec::new();
+    let mut closed = Vec::new();
     for (name, result) in group.into_iter().zip(connected) {
         match result {
             Some(Ok(remote)) => remotes.push(remote),
@@ -190,6 +204,7 @@ pub async fn open_within(
             None => closed.push((name, StepFailure::new("the host didn't answer in time"))),
         }
     }
+
     let etcd = open_through(&remotes).await;
     let mut etcd = etcd.map_err(|error| StepFailure::from_etcd(error, &closed))?;
     etcd.skips_silent_members = site.is_for_report && !closed.is_empty();

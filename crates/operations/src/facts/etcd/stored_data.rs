@@ -1,4 +1,4 @@
-//! What lies on the disk of a member, whether or not its etcd answers.
+//! Reads the data on the disk of an etcd member, whether or not the member answers.
 
 use super::etcd_service::EtcdService;
 use super::member_host::{self, RestoreHost};
@@ -14,7 +14,7 @@ use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
 use kopsrun_cluster::etcd::wal::WalIdentity;
 use kopsrun_cluster::{ObservedMember, RemoteHost};
 
-/// The host, when etcd is set up there.
+/// Inspects the host. Returns `None` if no etcd is set up on it.
 pub(crate) async fn member_host(remote: &RemoteHost) -> Result<Option<RestoreHost>, StepFailure> {
     let Some(service) = EtcdService::read(remote).await? else {
         return Ok(None);
@@ -23,7 +23,7 @@ pub(crate) async fn member_host(remote: &RemoteHost) -> Result<Option<RestoreHos
     Ok(Some(host))
 }
 
-/// The host, when it has the data of a member.
+/// Inspects the host and identifies its data. Returns `None` if it has no identifiable member data.
 pub(crate) async fn member_with_data(
     remote: &RemoteHost,
 ) -> Result<Option<(RestoreHost, WalIdentity)>, StepFailure> {
@@ -36,7 +36,10 @@ pub(crate) async fn member_with_data(
     })
 }
 
-/// Its database, read from a copy here that goes at once. The inner error: it is damaged; the outer: nobody knows.
+/// Reads the member's database from a temporary copy on the controller.
+///
+/// The inner error means that the database is missing or damaged. The outer error means that its
+/// state is unknown.
 pub(crate) async fn database(
     site: &ClusterSite,
     host: &RestoreHost,
@@ -45,6 +48,7 @@ pub(crate) async fn database(
     if host.remote.stat(&path).await?.is_none() {
         return Ok(Err(format!("{path} is missing")));
     }
+
     let (copy, file) = PlainFile::create(&site.backups)?;
     let task = host
         .remote
@@ -52,25 +56,28 @@ pub(crate) async fn database(
     host.remote
         .fetch(task, &mut tokio::fs::File::from_std(file))
         .await?;
+
     let read = tokio::task::spawn_blocking(move || snapshot::read_database(copy.path())).await;
     Ok(read
         .map_err(|error| StepFailure::new(error.to_string()))?
         .map_err(|damage| damage.to_string()))
 }
 
-/// Who counts for the quorum. The inventory may have been edited since the cluster stopped, so it is asked last.
+/// The members that count for the quorum. The inventory is the last resort, because it may have
+/// been edited since the cluster stopped.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum KnownMembers {
     Ids {
         voters: Vec<u64>,
         learners: Vec<u64>,
     },
-    /// So many hosts are in the inventory's group.
+    /// The number of hosts in the inventory's group `etcd`.
     Count(usize),
 }
 
 impl KnownMembers {
-    /// As a member that runs lists them, else as the database of this host does, which should be the newest.
+    /// Takes the members that a running member has `listed`, else those in the `stored` database,
+    /// which should be the newest one, else the number of hosts in the inventory.
     pub(crate) fn new(
         site: &ClusterSite,
         listed: &[ObservedMember],
@@ -83,10 +90,12 @@ impl KnownMembers {
                 .map(|member| member.id)
                 .collect()
         };
-        // A restore by etcd 3.4 leaves the members of before in the database.
+
+        // A restore by etcd 3.4 leaves the previous members in the database.
         let stored = stored.filter(|(host, stored)| {
             host.version.is_some_and(|version| version.minor >= 5) && !stored.voters.is_empty()
         });
+
         match stored {
             _ if !listed.is_empty() => Self::Ids {
                 voters: ids(false),
@@ -111,7 +120,7 @@ impl KnownMembers {
         }
     }
 
-    /// The disk of a learner, or of a member that was removed, makes no majority.
+    /// Counts the disks of voters. That of a learner or a removed member adds nothing to a quorum.
     pub(crate) fn count_voters(&self, disks: impl Iterator<Item = WalIdentity>) -> usize {
         match self {
             Self::Ids { voters, .. } => disks.filter(|disk| voters.contains(&disk.member)).count(),
@@ -119,7 +128,8 @@ impl KnownMembers {
         }
     }
 
-    /// etcd can't make a cluster of its own from a learner's data (`--force-new-cluster` removes all voters, and panics).
+    /// Returns whether the member is a learner. etcd can't start a new cluster from a learner's
+    /// data: `--force-new-cluster` removes all voters, and panics.
     pub(crate) fn is_learner(&self, id: u64) -> bool {
         matches!(self, Self::Ids { learners, .. } if learners.contains(&id))
     }
@@ -129,14 +139,15 @@ impl KnownMembers {
     }
 }
 
-/// A new machine: no etcd is set up there, none runs, and no data lie at the usual place.
+/// Returns whether the machine is new: no etcd is set up or runs, and the default path has no data.
 pub(crate) async fn is_empty(remote: &RemoteHost) -> bool {
     matches!(etcd_settings::settings(remote).await, Ok(None))
         && !super::detect_quorum::may_run_etcd(remote).await
         && remote.stat("/var/lib/etcd/member").await == Ok(None)
 }
 
-/// Its etcd is to listen at an address that the machine has no more, so it can't start.
+/// Returns whether etcd can't start because it listens on an address that the machine no longer
+/// has.
 pub(crate) async fn has_moved(
     site: &ClusterSite,
     remote: &RemoteHost,
@@ -146,7 +157,8 @@ pub(crate) async fn has_moved(
     !former.await.is_empty()
 }
 
-/// As [`has_moved`], whatever the inventory says. Enough to leave a machine out, not to erase its data.
+/// Checks like [`has_moved`], but ignores the inventory. The result is reliable enough to skip a
+/// machine, but not to erase its data.
 pub(crate) async fn lacks_listen_address(remote: &RemoteHost, settings: &EtcdSettings) -> bool {
     former_address::lacks_all(remote, &listen_addresses(settings)).await
 }
@@ -161,7 +173,8 @@ fn listen_addresses(settings: &EtcdSettings) -> Vec<String> {
         .collect()
 }
 
-/// For a host that [`has_moved`], where the cluster can't do without it or would stop with it.
+/// Returns the failure for a host that [`has_moved`], if the cluster can't do without it or would
+/// stop with it.
 pub(crate) fn refuse_moved_host(host: &str) -> StepFailure {
     StepFailure::new(format!(
         "{host} no longer has the address of its etcd member, so etcd can't start there"

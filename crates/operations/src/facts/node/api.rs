@@ -1,4 +1,4 @@
-//! The API server of one host: not any that answers, but this one.
+//! Access to the API server of one specific host, as opposed to any API server that answers.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, WaitControl};
@@ -9,48 +9,48 @@ use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The API server that runs on this host.
+/// Connects to the API server that runs on the host.
 pub async fn plane(site: &ClusterSite, host: &str) -> Result<KubeClient, StepFailure> {
     let remote = site.host(host).await?;
     Ok(KubeClient::open(vec![Arc::new(remote) as Arc<dyn HostAccess>]).await?)
 }
 
-/// The API server of the host says that it is ready.
+/// Returns whether the host's API server reports that it is ready.
 pub async fn answers(site: &ClusterSite, host: &str) -> bool {
     readiness(site, host).await.is_ok()
 }
 
-/// The same, or why not.
+/// Checks that the host's API server is ready. The error says why it is not.
 pub async fn readiness(site: &ClusterSite, host: &str) -> Result<(), String> {
     let kube = plane(site, host).await.map_err(|error| error.message)?;
     readiness_of(&kube).await
 }
 
-/// Whether the API server that this client speaks to is ready, or why not.
+/// Checks that the client's API server is ready. The error says why it is not.
 pub async fn readiness_of(kube: &KubeClient) -> Result<(), String> {
     let ready = kube.readyz().await;
     ready.map_err(|error| unready(&error.to_string()))
 }
 
-/// An API server lists everything that it looks at: only what isn't ready counts.
+/// Shortens a `/readyz` report, which lists every check, to the names of the failing checks.
 fn unready(report: &str) -> String {
-    let waits = report.split("[-]").skip(1);
-    let waits: Vec<&str> = waits.filter_map(|rest| rest.split(' ').next()).collect();
-    if waits.is_empty() {
+    let failing = report.split("[-]").skip(1);
+    let failing: Vec<&str> = failing.filter_map(|rest| rest.split(' ').next()).collect();
+    if failing.is_empty() {
         report.to_owned()
     } else {
-        format!("failing checks: {}", waits.join(", "))
+        format!("failing checks: {}", failing.join(", "))
     }
 }
 
-/// Returns when the API server of the host says that it is ready.
+/// Waits until the host's API server reports that it is ready.
 pub(crate) async fn wait_for_apiserver(
     site: &ClusterSite,
     host: &str,
     limit: Duration,
     wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
-    let look = async || Ok(readiness(site, host).await);
+    let probe = async || Ok(readiness(site, host).await);
     let late = |why| {
         StepFailure::new(format!(
             "the API server on {host} isn't ready after {} s: {why}",
@@ -61,7 +61,7 @@ pub(crate) async fn wait_for_apiserver(
     wait.until(
         &format!("the API server on {host}"),
         (PAUSE, limit),
-        look,
+        probe,
         late,
     )
     .await

@@ -1,5 +1,7 @@
-//! How many nodes may be out of service at once. Pure: nodes in, the next wave out. What runs on them is guarded by its own
-//! budgets, which evictions keep to.
+//! Limits how many nodes may be out of service at once, and groups nodes into waves. Pure.
+//!
+//! The pods on these nodes are protected by their own PodDisruptionBudgets, which evictions
+//! respect.
 
 use crate::engine::StepFailure;
 use crate::wording::list_some;
@@ -7,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 
-/// `3`, or `10%` of all nodes.
+/// A number of nodes (`3`) or a percentage of all nodes (`10%`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BudgetShare {
@@ -32,7 +34,7 @@ impl FromStr for BudgetShare {
 }
 
 impl BudgetShare {
-    /// At least one: a budget of none would end nothing.
+    /// Returns the share as a number of nodes. It is at least 1, so that the work can finish.
     pub fn count_out_of(self, nodes: usize) -> usize {
         match self {
             Self::Nodes(count) => count,
@@ -44,7 +46,7 @@ impl BudgetShare {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DisruptionLimit {
     pub total: BudgetShare,
-    /// In one zone; nodes without a label are one zone of their own.
+    /// The limit for each zone. Nodes without a zone label count as one zone.
     pub zone: Option<usize>,
 }
 
@@ -57,18 +59,18 @@ impl Default for DisruptionLimit {
     }
 }
 
-/// A node as the budget sees it.
+/// The state of a node that matters for the disruption limit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BudgetNode {
     pub name: String,
     pub zone: String,
-    /// It serves now.
+    /// True if the node is in service now.
     pub serves: bool,
-    /// It is to be worked on.
+    /// True if the node still has to be worked on.
     pub waits: bool,
 }
 
-/// Why no further node may go out of service.
+/// Returns a sentence that explains why no further node may go out of service.
 pub(crate) fn describe_exhausted(nodes: &[BudgetNode]) -> String {
     let out = nodes.iter().filter(|node| !node.serves);
     format!(
@@ -78,8 +80,10 @@ pub(crate) fn describe_exhausted(nodes: &[BudgetNode]) -> String {
 }
 
 impl DisruptionLimit {
-    /// The nodes that may be worked on next, together. Those that are out of service already come first: they cost nothing.
-    /// None although some wait: others that are out use up the budget.
+    /// Returns the nodes that may be worked on next, together. Those that are already out of
+    /// service come first, because they cause no further disruption.
+    ///
+    /// An empty wave although nodes wait means that other unavailable nodes use up the limit.
     pub fn wave(&self, nodes: &[BudgetNode]) -> Vec<String> {
         let most = self.total.count_out_of(nodes.len());
         let mut out = nodes.iter().filter(|node| !node.serves).count();
@@ -87,19 +91,21 @@ impl DisruptionLimit {
         for node in nodes.iter().filter(|node| !node.serves) {
             *zones.entry(&node.zone).or_default() += 1;
         }
+
         let waiting = |serves| nodes.iter().filter(move |n| n.waits && n.serves == serves);
         let mut wave: Vec<String> = waiting(false).map(|n| n.name.clone()).take(most).collect();
         for node in waiting(true) {
-            let here = zones.entry(&node.zone).or_default();
-            if out < most && self.zone.is_none_or(|most| *here < most) {
-                (out, *here) = (out + 1, *here + 1);
+            let out_in_zone = zones.entry(&node.zone).or_default();
+            if out < most && self.zone.is_none_or(|most| *out_in_zone < most) {
+                out += 1;
+                *out_in_zone += 1;
                 wave.push(node.name.clone());
             }
         }
         wave
     }
 
-    /// All waves until nobody waits. What was worked on serves from then on.
+    /// Returns all waves until no node waits, assuming that a node is in service after its wave.
     pub fn waves(&self, mut nodes: Vec<BudgetNode>) -> Result<Vec<Vec<String>>, StepFailure> {
         let mut waves = Vec::new();
         while nodes.iter().any(|node| node.waits) {
@@ -110,7 +116,8 @@ impl DisruptionLimit {
                 ));
             }
             for node in nodes.iter_mut().filter(|node| wave.contains(&node.name)) {
-                (node.serves, node.waits) = (true, false);
+                node.serves = true;
+                node.waits = false;
             }
             waves.push(wave);
         }
@@ -176,7 +183,8 @@ mod tests {
     #[test]
     fn nodes_that_are_out_for_good_stop_it() {
         let mut all = nodes(3);
-        (all[0].serves, all[0].waits) = (false, false);
+        all[0].serves = false;
+        all[0].waits = false;
         let why = budget("1", None).waves(all.clone()).expect_err("no budget");
         assert!(why.message.contains("node0"));
         assert!(budget("2", None).waves(all).is_ok());

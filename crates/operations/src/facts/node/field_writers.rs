@@ -1,8 +1,9 @@
-//! Who has written a label or an annotation of a Node, by its managed fields.
+//! Finds the writer of a Node's label or annotation in its managed fields.
 
 use kopsrun_cluster::kube::Node;
 
-/// How the field managers of the tools begin with which people and their installers change nodes. A controller's is the name of its program.
+/// The prefixes of the field manager names of tools with which people and their installers change
+/// nodes. The field manager of a Kubernetes controller is the name of its program.
 const TOOLS_OF_PEOPLE: [&str; 15] = [
     "kubectl",
     "kopsrun",
@@ -21,7 +22,7 @@ const TOOLS_OF_PEOPLE: [&str; 15] = [
     "curl",
 ];
 
-/// How the keys of the labels begin that say where or what a machine is.
+/// The key prefixes of labels that describe a machine's location or hardware.
 const OF_THE_MACHINE: [&str; 5] = [
     "topology.",
     "failure-domain.beta.kubernetes.io/",
@@ -33,16 +34,18 @@ const OF_THE_MACHINE: [&str; 5] = [
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FieldWriter {
     Person,
-    /// From its flag `--node-labels`, or for a storage driver.
+    /// The kubelet, from its flag `--node-labels` or for a storage driver.
     Kubelet,
-    /// The API server keeps ten managers for an object, and merges the oldest into one. People and controllers may be among them.
+    /// Several old managers, which may be people or controllers. The API server keeps ten managers
+    /// for an object, and merges the oldest into one.
     Merged,
     Controller,
     /// The field is older than the managed fields, or the Node was read without them.
     Unknown,
 }
 
-/// `section` is `labels` or `annotations`. Of several writers, a person counts first.
+/// Returns the writer of `key` in `section`, which is `labels` or `annotations`. If there are
+/// several, a person takes precedence.
 pub(crate) fn find_writer(node: &Node, section: &str, key: &str) -> FieldWriter {
     let section = format!("f:{section}");
     let key = format!("f:{key}");
@@ -73,7 +76,7 @@ pub(crate) fn describes_machine(key: &str) -> bool {
 pub(crate) fn without_machine_labels(flags: &str) -> String {
     const FLAG: &str = "--node-labels=";
     let mut parts = flags.split(FLAG);
-    let mut made = parts.next().unwrap_or_default().to_owned();
+    let mut result = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let is_quote = |letter: char| letter == '"' || letter == '\'';
         let start = part.find(|letter| !is_quote(letter)).unwrap_or(part.len());
@@ -85,9 +88,9 @@ pub(crate) fn without_machine_labels(flags: &str) -> String {
             .split(',')
             .filter(|label| !describes_machine(label))
             .collect();
-        made.extend([FLAG, quotes, &kept.join(","), rest]);
+        result.extend([FLAG, quotes, &kept.join(","), rest]);
     }
-    made
+    result
 }
 
 #[cfg(test)]

@@ -1,21 +1,23 @@
-//! Files that give a machine access to the cluster: a kubelet's own, and the one that kubeadm starts with. Pure.
+//! Reads and builds the files that give a machine access to the cluster: the kubelet's kubeconfig,
+//! and the files with which `kubeadm join` starts. Pure.
 
 use crate::facts::urls::host_and_port;
 use base64::Engine as _;
 
-/// Where kubelets keep the certificate that they renew by themselves.
+/// The path of the client certificate that a kubelet renews by itself.
 pub(crate) const CERTIFICATE: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
 
-/// How a kubeconfig names a cluster.
+/// The cluster entry of a kubeconfig.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct KubeconfigCluster {
     pub(crate) server: String,
-    /// The certificate of the authority, PEM in base64.
+    /// The CA certificate, as base64-encoded PEM.
     pub(crate) authority: String,
 }
 
 impl KubeconfigCluster {
-    /// Of the first cluster in a kubeconfig. `read` gives the files that it names.
+    /// Reads the first cluster of a kubeconfig, or returns `None` if its server or CA is missing.
+    /// `read` returns the content of a file that the kubeconfig names.
     pub(crate) fn read(kubeconfig: &str, read: impl Fn(&str) -> Option<Vec<u8>>) -> Option<Self> {
         let value = |key: &str| value(kubeconfig, key);
         let authority = value("certificate-authority-data").or_else(|| {
@@ -28,7 +30,7 @@ impl KubeconfigCluster {
         })
     }
 
-    /// A kubeconfig for this user, whose credentials are lines of YAML.
+    /// Returns a kubeconfig for this cluster and `user`. `credentials` are lines of YAML.
     pub(crate) fn kubeconfig(&self, user: &str, credentials: &[String]) -> String {
         let credentials: String = credentials
             .iter()
@@ -43,8 +45,11 @@ impl KubeconfigCluster {
     }
 }
 
-/// The kubeconfig for a worker that is made as a peer is: `adopted`, where the peer's names have become its own. But a control plane may
-/// speak to the API server on itself, or name itself as that of the whole cluster, and a worker has none: it goes where the peer does.
+/// Chooses the kubeconfig for a worker that is set up like a peer.
+///
+/// This is normally `adopted`: the peer's kubeconfig with the worker's names and addresses. But a
+/// control-plane peer may name itself as the API server, and `adopted` then points at `own`, the
+/// worker's address. A worker has no API server, so it gets `of_peer` in that case.
 pub(crate) fn of_worker<'a>(of_peer: &'a str, adopted: &'a str, own: &str) -> &'a str {
     let server = value(adopted, "server").and_then(|url| host_and_port(&url));
     if server.is_some_and(|(host, _)| host == own) {
@@ -54,13 +59,15 @@ pub(crate) fn of_worker<'a>(of_peer: &'a str, adopted: &'a str, own: &str) -> &'
     }
 }
 
-/// A URL, a path or base64: it means nothing to YAML or to sed, wherever it is put.
+/// Returns whether the text has only characters of a URL, a path or base64, so that it has no
+/// special meaning to YAML or sed wherever it is put.
 pub(crate) fn is_plain(text: &str) -> bool {
     text.chars()
         .all(|c| c.is_ascii_alphanumeric() || "+/=:.-_@%[]".contains(c))
 }
 
-/// The first value of this key in a kubeconfig, if it is plain.
+/// Returns the first value of `key` in a kubeconfig, or `None` if it is missing or not
+/// [`is_plain`].
 pub(crate) fn value(kubeconfig: &str, key: &str) -> Option<String> {
     let lines = kubeconfig.lines();
     let mut lines = lines.map(|line| line.trim_start_matches([' ', '-']));
@@ -68,7 +75,7 @@ pub(crate) fn value(kubeconfig: &str, key: &str) -> Option<String> {
     Some(value.trim().trim_matches(['"', '\'']).to_owned()).filter(|value| is_plain(value))
 }
 
-/// 34 of `v1.34.3`. One that can't be read counts as new.
+/// Returns the minor version, such as 34 for `v1.34.3`. An unreadable version counts as the newest.
 pub(crate) fn minor_version(version: &str) -> u32 {
     version
         .split('.')
@@ -77,7 +84,8 @@ pub(crate) fn minor_version(version: &str) -> u32 {
         .unwrap_or(u32::MAX)
 }
 
-/// kubeadm's configuration, in the newest form that it reads: each is read by some versions only.
+/// Returns a JoinConfiguration in the newest API version that the kubeadm of the version `kubelet`
+/// reads. Each API version is supported by some releases only.
 /// <https://kubernetes.io/docs/reference/config-api/kubeadm-config.v1beta4/>
 pub(crate) fn join_configuration(
     kubelet: &str,
@@ -128,7 +136,8 @@ mod tests {
     #[test]
     fn a_worker_never_asks_itself_for_the_api() {
         let at = |address: &str| format!("    server: https://{address}:6443\n");
-        let (peer, own) = (at("10.0.0.1"), at("10.0.0.4"));
+        let peer = at("10.0.0.1");
+        let own = at("10.0.0.4");
         assert_eq!(of_worker(&peer, &own, "10.0.0.4"), peer);
         let local = at("127.0.0.1");
         assert_eq!(of_worker(&local, &local, "10.0.0.4"), local);

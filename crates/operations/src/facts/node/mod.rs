@@ -1,4 +1,4 @@
-//! The way into Kubernetes, and the nodes that the inventory's hosts are.
+//! Connects to Kubernetes, and matches the inventory's hosts with nodes.
 
 pub mod disruption_budget;
 pub(crate) mod field_writers;
@@ -29,7 +29,8 @@ use std::sync::Arc;
 pub const HEALING_CONFIG_MAP: &str = "kopsrun-heal";
 pub const HEALING_KEY: &str = "ledger";
 
-/// What a kubelet leaves. The machine ID alone says too little: images are copied together with it.
+/// The paths that show that a kubelet has run on a machine. The machine ID alone is not enough,
+/// because it is copied together with a disk image.
 const KUBELET_TRACES: [&str; 3] = [
     KUBELET_KUBECONFIG,
     "/var/lib/kubelet/pki",
@@ -42,7 +43,7 @@ impl From<KubeError> for StepFailure {
     }
 }
 
-/// Connects to the control-plane hosts, and says why the others are unreachable.
+/// Connects to the control-plane hosts. Returns the reachable ones, and the others with the reason.
 pub async fn accesses(
     site: &ClusterSite,
 ) -> Result<(Vec<Arc<dyn HostAccess>>, Vec<(String, StepFailure)>), StepFailure> {
@@ -55,8 +56,10 @@ pub async fn accesses(
         .hint("the older names 'kube_master' and 'kube-master' work too")
         .hint("add the control-plane hosts to it, or use a kubeconfig on the controller: --kubeconfig FILE"));
     }
+
     let connected = join_all(control_plane_hosts.iter().map(|name| site.host(name))).await;
-    let (mut accesses, mut closed) = (Vec::new(), Vec::new());
+    let mut accesses = Vec::new();
+    let mut closed = Vec::new();
     for (name, result) in control_plane_hosts.into_iter().zip(connected) {
         match result {
             Ok(remote) => accesses.push(Arc::new(remote) as Arc<dyn HostAccess>),
@@ -66,7 +69,7 @@ pub async fn accesses(
     Ok((accesses, closed))
 }
 
-/// Any API server that lives.
+/// Connects to any API server that answers.
 pub async fn open(site: &ClusterSite) -> Result<KubeClient, StepFailure> {
     if let Some(path) = &site.kubeconfig {
         return Ok(KubeClient::direct(path).await?);
@@ -76,7 +79,8 @@ pub async fn open(site: &ClusterSite) -> Result<KubeClient, StepFailure> {
     opened.map_err(|error| StepFailure::from_kube(error, &closed))
 }
 
-/// The same, where the inventory's hosts run Kubernetes at all: without a control plane there, or a kubeconfig on it, there is none.
+/// Connects like [`open`], but returns `None` if the hosts don't seem to run Kubernetes: the
+/// inventory has no control-plane host, or none of them provides a kubeconfig.
 pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, StepFailure> {
     if site.kubeconfig.is_some() {
         return open(site).await.map(Some);
@@ -91,9 +95,12 @@ pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, Ste
     }
 }
 
-/// By its labels and taints it is of the control plane.
+/// Returns whether the node has a control-plane label or taint.
 pub fn is_plane(node: &Node) -> bool {
-    has_plane_label(node) || kube::taints(node).iter().any(|t| is_plane_role(&t.key))
+    has_plane_label(node)
+        || kube::taints(node)
+            .iter()
+            .any(|taint| is_plane_role(&taint.key))
 }
 
 pub(crate) fn has_plane_label(node: &Node) -> bool {
@@ -108,7 +115,8 @@ pub(crate) fn is_plane_role(key: &str) -> bool {
     matches!(role, Some("control-plane" | "master"))
 }
 
-/// Groups say what a host is. One that is of the control plane and isn't in its group would be handled as a worker.
+/// Refuses a control-plane node whose host is not in the control-plane group. The groups decide a
+/// host's role, so it would be treated as a worker.
 pub fn check_inventory_groups(
     site: &ClusterSite,
     node: &Node,
@@ -124,7 +132,7 @@ pub fn check_inventory_groups(
     .hint("add it to that group, and to 'etcd' if it is an etcd member; to generate both groups: kopsrun init --from kubeadm"))
 }
 
-/// Where a node is, as clouds and operators label it; empty without a label.
+/// Returns the node's zone label, or an empty string if it has none.
 pub fn zone(node: &Node) -> String {
     let zone = kube::labels(node)
         .take_for_own_node()
@@ -132,14 +140,15 @@ pub fn zone(node: &Node) -> String {
     zone.cloned().unwrap_or_default()
 }
 
-/// The IP address of a host among its peers.
+/// Returns the IP address of a host within the cluster.
 pub fn address(site: &ClusterSite, host: &str) -> Option<String> {
     site.addresses(host).in_cluster()
 }
 
-/// The node that a host of the inventory is: by its name, or by its address where nodes are called otherwise.
+/// Returns the node of an inventory host: by name, or by address if no node has the host's name.
 ///
-/// A kubelet writes its addresses itself, and its name it can't choose. So an address that two nodes claim belongs to neither.
+/// A kubelet reports its addresses itself, but can't choose its name. So an address that two nodes
+/// claim matches neither.
 pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a Node> {
     match list_candidates(site, nodes, host)[..] {
         [only] => Some(only),
@@ -147,7 +156,7 @@ pub fn find<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Option<&'a
     }
 }
 
-/// The node with the name of the host. Without one, the nodes that claim its address.
+/// Returns the node with the host's name or, if there is none, the nodes that claim its address.
 pub fn list_candidates<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) -> Vec<&'a Node> {
     if let Some(named) = nodes
         .iter()
@@ -161,16 +170,20 @@ pub fn list_candidates<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) ->
         own.in_cluster().unwrap_or_else(|| own.for_ssh().to_owned())
     };
     let address = address_of(host);
-    // An inventory may list one machine twice. Otherwise a node with the name of another host is that host.
+    // A node with the name of another host is that host, unless the inventory lists one machine
+    // twice.
     let is_other_host =
         |node: &Node| site.inventory.has_host(name(node)) && address_of(name(node)) != address;
-    let claiming = nodes
-        .iter()
-        .filter(|node| addresses(node).take_to_confirm().any(|one| one == address));
+    let claiming = nodes.iter().filter(|node| {
+        addresses(node)
+            .take_to_confirm()
+            .any(|claimed| claimed == address)
+    });
     claiming.filter(|node| !is_other_host(node)).collect()
 }
 
-/// For callers that would take a host without a node for one that needs no drain, or for none of the cluster.
+/// Refuses a host whose node is ambiguous. [`find`] returns `None` for it, and a caller could
+/// conclude that the host needs no drain, or is not in the cluster.
 ///
 /// # Errors
 /// Several nodes claim the address of the host.
@@ -192,7 +205,7 @@ pub(crate) fn refuse_contested(
     )))
 }
 
-/// The nodes that [`find`] finds for no host of the inventory.
+/// Returns the nodes that [`find`] matches with no host of the inventory.
 pub(crate) fn list_unlisted<'a>(site: &ClusterSite, nodes: &'a [Node]) -> Vec<&'a Node> {
     let hosts = crate::engine::groups::planes_and_workers(site);
     let listed: BTreeSet<&str> = hosts
@@ -206,10 +219,11 @@ pub(crate) fn list_unlisted<'a>(site: &ClusterSite, nodes: &'a [Node]) -> Vec<&'
         .collect()
 }
 
-/// For a host for which [`find`] has found no node.
+/// Confirms that a host for which [`find`] returned `None` really has no node.
 ///
 /// # Errors
-/// The host may be a node that no host of the inventory is. Its name is then another one, and its address in the cluster is unknown.
+/// The host may be one of the nodes that match no host: that node would have another name, and the
+/// host's address in the cluster is unknown.
 pub(crate) fn require_absent(
     site: &ClusterSite,
     nodes: &[Node],
@@ -217,23 +231,26 @@ pub(crate) fn require_absent(
 ) -> Result<(), StepFailure> {
     refuse_contested(site, nodes, host)?;
     let hosts = crate::engine::groups::planes_and_workers(site);
-    if !hosts.iter().any(|one| one == host) || site.declared_addresses(host)?.has_cluster_address()
+    if !hosts.iter().any(|listed| listed == host)
+        || site.declared_addresses(host)?.has_cluster_address()
     {
         return Ok(());
     }
 
     let mut unlisted = list_unlisted(site, nodes);
-    // Where all other hosts have the names of their nodes, one that works and isn't listed is somebody else's, such as an autoscaler's.
+    // If all other hosts have the names of their nodes, an unlisted node that is Ready belongs to
+    // something else, such as an autoscaler.
     let names: BTreeSet<&str> = nodes.iter().map(name).collect();
     if hosts
         .iter()
-        .all(|one| one == host || names.contains(one.to_ascii_lowercase().as_str()))
+        .all(|other| other == host || names.contains(other.to_ascii_lowercase().as_str()))
     {
         unlisted.retain(|node| !kube::is_ready(node));
     }
     if unlisted.is_empty() {
         return Ok(());
     }
+
     unlisted.sort_by_key(|node| kube::is_ready(node));
     let described = unlisted.iter().map(|node| {
         format!(
@@ -257,28 +274,33 @@ pub(crate) fn require_absent(
     )))
 }
 
-/// From hosts to the names of their nodes, for a change that every node needs.
+/// Returns the node name of each host, for a change that every node needs.
 ///
 /// # Errors
-/// A node is not in the inventory, or has a control plane and is not in that group.
+/// A node is not in the inventory, or is a control-plane node outside the control-plane group.
 pub(crate) fn map_all_hosts(
     site: &ClusterSite,
     nodes: &[Node],
 ) -> Result<BTreeMap<String, String>, StepFailure> {
-    let (planes, hosts) = (
-        control_plane_hosts(site),
-        crate::engine::groups::planes_and_workers(site).into_iter(),
-    );
-    let found = hosts.filter_map(|host| {
-        let node = find(site, nodes, &host)
-            .filter(|node| !has_plane_label(node) || planes.contains(&host))?;
-        Some((host, name(node).to_owned()))
-    });
-    let found = BTreeMap::from_iter(found);
-    let known = BTreeSet::from_iter(found.values().map(String::as_str));
-    let others = Vec::from_iter(nodes.iter().map(name).filter(|node| !known.contains(node)));
+    let planes = control_plane_hosts(site);
+    let hosts = crate::engine::groups::planes_and_workers(site);
+    let node_names: BTreeMap<_, _> = hosts
+        .into_iter()
+        .filter_map(|host| {
+            let node = find(site, nodes, &host)
+                .filter(|node| !has_plane_label(node) || planes.contains(&host))?;
+            Some((host, name(node).to_owned()))
+        })
+        .collect();
+
+    let known: BTreeSet<_> = node_names.values().map(String::as_str).collect();
+    let others: Vec<_> = nodes
+        .iter()
+        .map(name)
+        .filter(|node| !known.contains(node))
+        .collect();
     if others.is_empty() {
-        return Ok(found);
+        return Ok(node_names);
     }
     Err(StepFailure::new(format!(
         "these nodes are not in their group of the inventory, and would lose the cluster: {}",
@@ -287,10 +309,11 @@ pub(crate) fn map_all_hosts(
     .hint("add them to the inventory, or remove them from the cluster"))
 }
 
-/// The node that has the name of this host. None says nothing: the host may be a node with another name.
+/// Reads the node that has the host's name. `None` proves nothing: the request may have failed, or
+/// the host's node may have another name.
 pub(crate) async fn read_namesake(kube: &KubeClient, host: &str) -> Option<Node> {
     let name = host.to_ascii_lowercase();
-    // It becomes a part of a URL.
+    // The name becomes part of a URL.
     if !name
         .chars()
         .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
@@ -300,10 +323,10 @@ pub(crate) async fn read_namesake(kube: &KubeClient, host: &str) -> Option<Node>
     kube.node(&name).await.ok()?
 }
 
-/// The host of the inventory that the node with this name is.
+/// Returns the inventory host of the node with this name.
 pub fn host(site: &ClusterSite, nodes: &[Node], node: &str) -> Option<String> {
-    let own = std::slice::from_ref(nodes.iter().find(|one| name(one) == node)?);
-    // Only a host that fits this node is compared with all nodes.
+    let own = std::slice::from_ref(nodes.iter().find(|candidate| name(candidate) == node)?);
+    // Compare a host with all nodes only if it matches this node alone.
     let hosts = site.inventory.hosts().into_iter();
     let mut fitting = hosts.filter(|host| find(site, own, host).is_some());
     let found =
@@ -311,20 +334,20 @@ pub fn host(site: &ClusterSite, nodes: &[Node], node: &str) -> Option<String> {
     found.map(|host| host.to_string())
 }
 
-/// Whether the machine is set up as a node. A kubelet without a kubeconfig only runs static pods,
-/// as on an external etcd host of kubeadm.
+/// Returns whether the machine is set up as a node. A kubelet without a kubeconfig only runs static
+/// pods, as on an external etcd host of kubeadm.
 pub(crate) async fn is_node(remote: &RemoteHost) -> Result<bool, StepFailure> {
     let kubeconfig = read_machine(remote).await?.kubelet_kubeconfig();
     Ok(remote.stat(&kubeconfig).await?.is_some())
 }
 
-/// The node lives on this machine, not on an earlier one at its address.
+/// Returns whether the node runs on this machine, and not on an earlier one at the same address.
 pub async fn runs_on_machine(node: &Node, machine: &RemoteHost) -> Result<bool, StepFailure> {
     let id = read_kubelet_machine_id(machine).await?;
     Ok(id.is_some_and(|id| is_on(node, &id)))
 }
 
-/// None: the machine has no kubelet.
+/// Returns the machine ID, or `None` if the machine has none of the [`KUBELET_TRACES`].
 pub(crate) async fn read_kubelet_machine_id(
     machine: &RemoteHost,
 ) -> Result<Option<String>, StepFailure> {
@@ -336,7 +359,7 @@ pub(crate) async fn read_kubelet_machine_id(
     Ok((!traces.output.is_empty()).then(|| id.output.trim().to_owned()))
 }
 
-/// The same, or who there is instead.
+/// Returns the host's node like [`find`], or fails with a list of the cluster's nodes.
 pub fn require_node<'a>(
     site: &ClusterSite,
     nodes: &'a [Node],
@@ -354,7 +377,8 @@ pub fn require_node<'a>(
 /// # Errors
 /// The kubelet reports something that is no version.
 pub(crate) fn parse_kubelet_version(node: &Node) -> Result<ReleaseVersion, StepFailure> {
-    let (name, reported) = (name(node), kube::kubelet_version(node).take_to_hold_up());
+    let name = name(node);
+    let reported = kube::kubelet_version(node).take_to_hold_up();
     ReleaseVersion::parse(reported).ok_or_else(|| {
         StepFailure::new(format!(
             "{name}: '{reported}' is not a valid kubelet version"
@@ -370,18 +394,18 @@ pub fn name(node: &Node) -> &str {
 }
 
 pub fn addresses(node: &Node) -> WrittenBy<Kubelet, impl Iterator<Item = &str>> {
-    kube::addresses(node).map(|all| all.iter().map(|one| one.address.as_str()))
+    kube::addresses(node).map(|all| all.iter().map(|entry| entry.address.as_str()))
 }
 
-/// Those by which the cluster reaches it.
+/// Returns the node's `InternalIP` addresses, by which the cluster reaches it.
 pub fn internal_addresses(node: &Node) -> WrittenBy<Kubelet, impl Iterator<Item = &str>> {
     kube::addresses(node).map(|all| {
-        let internal = all.iter().filter(|one| one.type_ == "InternalIP");
-        internal.map(|one| one.address.as_str())
+        let internal = all.iter().filter(|entry| entry.type_ == "InternalIP");
+        internal.map(|entry| entry.address.as_str())
     })
 }
 
-/// Facts of the machine that is gone would mislead the next play.
+/// Clears the host's cached facts, because those of its old machine would mislead the next play.
 pub(crate) fn forget_facts(cx: &RunContext, host: &str) {
     let Some(cache) = FactCache::from_settings(&cx.site.request.facts) else {
         return;
@@ -394,16 +418,16 @@ pub(crate) fn forget_facts(cx: &RunContext, host: &str) {
     }
 }
 
-/// The host should be a node and isn't, as after a restore of etcd onto a new machine.
+/// Returns whether the host should be a node but isn't, as after a restore of etcd onto a new
+/// machine. Returns false if that can't be determined.
 pub(crate) async fn lacks_node(site: &ClusterSite, host: &str) -> bool {
-    let look = async {
+    let check = async {
         let Some(kube) = open_if_there(site).await? else {
             return Ok::<_, StepFailure>(false);
         };
-        let (all, control_plane_hosts) = (
-            kube.nodes().await?,
-            crate::engine::groups::control_plane_hosts(site),
-        );
+        let all = kube.nodes().await?;
+        let control_plane_hosts = crate::engine::groups::control_plane_hosts(site);
+
         Ok(match find(site, &all, host) {
             Some(node) => !runs_on_machine(node, &site.host(host).await?).await?,
             None => {
@@ -414,7 +438,7 @@ pub(crate) async fn lacks_node(site: &ClusterSite, host: &str) -> bool {
             }
         })
     };
-    look.await.unwrap_or(false)
+    check.await.unwrap_or(false)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Kubernetes is addressed by a node's name, and its machine by the inventory's address. This checks that both lead to one machine.
+//! Checks that a node and its inventory host are the same machine. kopsrun addresses the node by
+//! its name, but the machine by the address in the inventory.
 
 use super::{internal_addresses, name};
 use crate::engine::StepFailure;
@@ -7,16 +8,18 @@ use crate::facts::kubelet;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, Node, is_on, machine_id};
 
+/// The node to which a machine belongs, relative to the node that is expected on it.
 #[derive(Debug, PartialEq, Eq)]
 enum MachineOwner<'a> {
     Own,
     OtherNode(&'a str),
-    /// It has the node's address, and another machine id.
+    /// The machine has the node's address, but another machine ID.
     Successor,
     Unknown,
 }
 
-/// Cloned machines share their id, so among them the addresses decide.
+/// Finds the node of the machine with this `id` and these `addresses`. Cloned machines share their
+/// ID, so the addresses decide among them.
 fn find_owner<'a>(
     own: &Node,
     nodes: &'a [Node],
@@ -48,7 +51,8 @@ async fn read_owner<'a>(
     Ok(find_owner(own, nodes, id, &list_addresses(remote).await?))
 }
 
-/// True needs no look at other nodes. False is only a doubt.
+/// Returns whether the machine has the node's machine ID and address. True is final. False is not
+/// conclusive without a comparison with the other nodes.
 pub(crate) async fn has_id_and_address(own: &Node, remote: &RemoteHost) -> bool {
     let read = tokio::try_join!(read_machine_id(remote), list_addresses(remote));
     read.is_ok_and(|(id, addresses)| is_on(own, &id) && has_any_address(own, &addresses))
@@ -57,7 +61,7 @@ pub(crate) async fn has_id_and_address(own: &Node, remote: &RemoteHost) -> bool 
 fn has_any_address(node: &Node, addresses: &[String]) -> bool {
     internal_addresses(node)
         .take_to_confirm()
-        .any(|one| addresses.iter().any(|own| own == one))
+        .any(|reported| addresses.iter().any(|address| address == reported))
 }
 
 fn refuse_address(own: &Node, remote: &RemoteHost, whose: &str) -> StepFailure {
@@ -75,10 +79,10 @@ fn refuse_address(own: &Node, remote: &RemoteHost, whose: &str) -> StepFailure {
     ))
 }
 
-/// For operations that expect a new machine.
+/// Checks a machine for operations that accept a new one in place of the node's own.
 ///
 /// # Errors
-/// The machine is that of another node.
+/// The machine belongs to another node.
 pub(crate) async fn refuse_other_node(
     own: &Node,
     nodes: &[Node],
@@ -94,18 +98,22 @@ pub(crate) async fn refuse_other_node(
     }
 }
 
+/// Checks that `remote` is the machine of the node `own`.
+///
 /// # Errors
-/// The machine is not that of this node.
+/// The machine doesn't belong to this node.
 pub(crate) async fn check_machine(
     kube: &KubeClient,
-    (own, nodes): (&Node, &[Node]),
+    own: &Node,
+    nodes: &[Node],
     remote: &RemoteHost,
 ) -> Result<(), StepFailure> {
     let whose = match read_owner(own, nodes, remote).await? {
         MachineOwner::Own => return Ok(()),
         MachineOwner::OtherNode(other) => format!("the machine of the node {other}"),
         MachineOwner::Successor => {
-            // A kubelet reports a new machine id only after its restart.
+            // The machine ID may just have changed: a kubelet reports a new one only after a
+            // restart.
             let authority = kubelet::read_authority(remote).await?;
             if kubelet::is_of_another_cluster(&authority, kube.authorities()) {
                 "a node of another cluster".to_owned()

@@ -1,4 +1,5 @@
-//! Labels and taints as kubectl takes them: `key=value`, `key=value:NoSchedule`, and with a `-` behind what is to go.
+//! Parses labels and taints in kubectl's syntax: `key=value`, `key=value:NoSchedule`, and a
+//! trailing `-` for removal.
 
 use crate::engine::StepFailure;
 use kopsrun_cluster::kube::NodeTaint;
@@ -6,7 +7,7 @@ use std::collections::BTreeMap;
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
-/// Labels to set, and those to take away.
+/// Parses label arguments into a map from key to new value. `None` removes the label.
 pub fn labels(words: &[String]) -> Result<BTreeMap<String, Option<String>>, StepFailure> {
     let mut labels = BTreeMap::new();
     for word in words {
@@ -26,7 +27,8 @@ pub fn labels(words: &[String]) -> Result<BTreeMap<String, Option<String>>, Step
     Ok(labels)
 }
 
-/// Kubernetes' rule for labels and taints: <https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#syntax-and-character-set>.
+/// Returns whether Kubernetes accepts the key and value of a label or taint:
+/// <https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#syntax-and-character-set>.
 pub(crate) fn is_valid(key: &str, value: &str) -> bool {
     let is_word = |text: &str, longest: usize, marks: &str| {
         let is_edge = |c: char| c.is_ascii_alphanumeric();
@@ -43,24 +45,26 @@ pub(crate) fn is_valid(key: &str, value: &str) -> bool {
         && (value.is_empty() || is_word(value, 63, "-_."))
 }
 
-/// What the taints become. One of the same key and effect is replaced.
+/// Returns the taints `now` after the changes in `words`. A new taint replaces one with the same
+/// key and effect.
 pub fn taints(now: &[NodeTaint], words: &[String]) -> Result<Vec<NodeTaint>, StepFailure> {
     let mut taints = now.to_vec();
     for word in words {
-        let (word, goes) = match word.strip_suffix('-') {
+        let (word, is_removal) = match word.strip_suffix('-') {
             Some(word) => (word, true),
             None => (word.as_str(), false),
         };
         let (pair, effect) = word.split_once(':').unwrap_or((word, ""));
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let known = EFFECTS.contains(&effect) || goes && effect.is_empty();
+        let known = EFFECTS.contains(&effect) || is_removal && effect.is_empty();
         if key.is_empty() || !known {
             return Err(StepFailure::new(format!("'{word}' is not a valid taint"))
                 .hint("key=value:NoSchedule sets a taint, key- or key:NoSchedule- removes it")
                 .hint(format!("valid effects: {}", EFFECTS.join(", "))));
         }
-        taints.retain(|t| t.key != key || !effect.is_empty() && t.effect != effect);
-        if !goes {
+
+        taints.retain(|taint| taint.key != key || !effect.is_empty() && taint.effect != effect);
+        if !is_removal {
             taints.push(NodeTaint {
                 key: key.to_owned(),
                 value: value.to_owned(),
@@ -80,10 +84,10 @@ mod tests {
     }
 
     fn format_taints(taints: &[NodeTaint]) -> String {
-        let each = taints
+        let texts = taints
             .iter()
-            .map(|t| format!("{}={}:{}", t.key, t.value, t.effect));
-        each.collect::<Vec<_>>().join(" ")
+            .map(|taint| format!("{}={}:{}", taint.key, taint.value, taint.effect));
+        texts.collect::<Vec<_>>().join(" ")
     }
 
     #[test]
@@ -92,6 +96,7 @@ mod tests {
             let now = taints(&[], &words(now)).expect("taints");
             taints(&now, &words(change)).map(|t| format_taints(&t))
         };
+
         assert_eq!(
             change("a=1:NoSchedule", "a=2:NoSchedule").unwrap(),
             "a=2:NoSchedule"

@@ -1,28 +1,28 @@
-//! The settings of one host for another: the other's names and addresses take the place of its own. Pure.
+//! Rewrites the settings of one host for another, by replacing its names and addresses. Pure.
 
 use crate::facts::node;
 use crate::facts::urls::short_name;
 use kopsrun_cluster::kube::Node;
 use std::net::IpAddr;
 
-/// A host as settings name it.
+/// The name and addresses by which settings refer to a host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeNames {
-    /// In the inventory, and in Kubernetes.
+    /// The name in the inventory and in Kubernetes.
     pub name: String,
     pub address: String,
-    /// That of the other family in a dual-stack cluster; else empty.
+    /// The address of the other IP family in a dual-stack cluster. Otherwise empty.
     pub second_address: String,
 }
 
-/// Whose settings they are, and whose they become.
+/// The host whose settings are copied, and the host that gets them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostSubstitution {
     pub from: NodeNames,
     pub to: NodeNames,
 }
 
-/// Lists of servers, which stay as they are although the host may be one of them.
+/// The keys of server lists. Their values are not rewritten, even if the host is in the list.
 pub(crate) const SERVERS: &[&str] = &[
     "etcd-servers",
     "api-servers",
@@ -30,7 +30,7 @@ pub(crate) const SERVERS: &[&str] = &[
     "_PROXY",
     "_proxy",
 ];
-/// Keys and flags behind which the name of the host stands.
+/// The keys and flags whose value is the name of the host.
 const NAMES: &[&str] = &[
     "hostnameOverride:",
     "nodeName:",
@@ -42,11 +42,15 @@ const NAMES: &[&str] = &[
 ];
 
 impl HostSubstitution {
-    /// A name or an address, or a text that consists of them: `etcd-member-node1`, `system:node:node1`.
+    /// Replaces the host's name and addresses in a text that consists of them, such as
+    /// `etcd-member-node1` or `system:node:node1`.
     pub fn name(&self, text: &str) -> String {
         let text = self.addresses(text);
-        let (old, new) = (&self.from.name, &self.to.name);
-        // Certificates may have a name in small letters, or without its domain. Without a number that may be a word like any other.
+        let old = &self.from.name;
+        let new = &self.to.name;
+
+        // Certificates may have the name in lower case, or without its domain. A short name is
+        // replaced only if it has a digit, because otherwise it may be an ordinary word.
         let is_numbered =
             old.starts_with(char::is_alphabetic) && short_name(old).contains(char::is_numeric);
         let short = is_numbered.then(|| (short_name(old), short_name(new)));
@@ -54,12 +58,13 @@ impl HostSubstitution {
             (old.clone(), new.clone()),
             (old.to_lowercase(), new.to_lowercase()),
         ];
+
         let mut replaced = forms
             .into_iter()
             .chain(short)
             .map(|(old, new)| replace_whole_word(&text, &old, &new));
         replaced
-            .find(|made| *made != text)
+            .find(|result| *result != text)
             .unwrap_or_else(|| text.clone())
     }
 
@@ -68,36 +73,42 @@ impl HostSubstitution {
         replace_whole_word(&text, &self.from.second_address, &self.to.second_address)
     }
 
-    /// The path of a file that is called after the host: `/x/member-node1-key.pem` → `/x/member-node6-key.pem`. Others stay.
+    /// Rewrites the path of a file that is named after the host: `/x/member-node1-key.pem` becomes
+    /// `/x/member-node6-key.pem`. Other paths are returned unchanged.
     pub fn path(&self, path: &str) -> String {
         certificate(path, &self.from.name, &self.to.name)
     }
 
-    /// A unit, an environment file, a manifest, a kubeconfig. A host may be called `master`, which other things are called too:
-    /// names count only where a host's is expected, addresses everywhere.
+    /// Rewrites a unit, an environment file, a manifest or a kubeconfig.
+    ///
+    /// Addresses are replaced everywhere, but the name only where a host name is expected: a host
+    /// may be called `master`, like other things.
     pub fn settings(&self, text: &str) -> String {
-        let mut made = String::with_capacity(text.len());
+        let mut result = String::with_capacity(text.len());
         let mut before = "";
         let mut is_filter = false;
         for piece in text.split_inclusive([' ', '\t', '\n', '"', '\'']) {
             let word = piece.trim_end_matches([' ', '\t', '\n', '"', '\'']);
-            // systemd's filter lists the peers, and the template stays one of them.
+
+            // systemd's IP filter lists the peers, and the template remains one of them.
             is_filter |= word.starts_with("IPAddressAllow=");
             if is_filter {
-                made.push_str(word);
+                result.push_str(word);
             } else {
-                made.push_str(&self.word(word, before));
+                result.push_str(&self.word(word, before));
             }
             is_filter &= !piece.ends_with('\n') || word.ends_with('\\');
-            made.push_str(&piece[word.len()..]);
-            // A variable of a pod has its name in the line before.
+            result.push_str(&piece[word.len()..]);
+
+            // In a pod's `env`, the variable's name is on the line before `value:`.
             if !word.is_empty() && word != "value:" {
                 before = word;
             }
         }
-        made
+        result
     }
 
+    /// Rewrites one word of a settings file. `before` is the previous word, which may be its key.
     fn word(&self, word: &str, before: &str) -> String {
         let (key, value) = match word.rsplit_once('=') {
             Some((key, value)) => (&word[..=key.len()], value),
@@ -109,6 +120,7 @@ impl HostSubstitution {
         {
             return word.to_owned();
         }
+
         let named = |name: &&str| key.contains(*name) || before.ends_with(*name);
         let named = NAMES.iter().any(named);
         let value = if value == self.from.name && named {
@@ -120,27 +132,31 @@ impl HostSubstitution {
     }
 }
 
-/// Replaces `old` where it doesn't go on before or behind: `10.0.0.1` isn't in `10.0.0.11`, nor `node1` in `node10`.
+/// Replaces `old` only where it is a whole word: `10.0.0.1` doesn't match in `10.0.0.11`, nor
+/// `node1` in `node10`.
 pub fn replace_whole_word(text: &str, old: &str, new: &str) -> String {
     if old.is_empty() || new.is_empty() {
         return text.to_owned();
     }
-    // Colons belong to an address of IPv6, and end one of IPv4.
+
+    // A colon continues an IPv6 address, but ends an IPv4 address.
     let inner = |c: char| c.is_ascii_alphanumeric() || (c == ':' && old.contains(':'));
-    let (mut made, mut rest) = (String::new(), text);
+    let mut result = String::new();
+    let mut rest = text;
     while let Some(at) = rest.find(old) {
-        let (before, after) = (&rest[..at], &rest[at + old.len()..]);
-        let goes_on = made.chars().last().filter(|_| before.is_empty());
-        let first = before.chars().last().or(goes_on);
-        let free = !first.is_some_and(inner) && !after.chars().next().is_some_and(inner);
-        made.push_str(before);
-        made.push_str(if free { new } else { old });
+        let before = &rest[..at];
+        let after = &rest[at + old.len()..];
+        let previous = before.chars().last().or_else(|| result.chars().last());
+        let is_whole = !previous.is_some_and(inner) && !after.chars().next().is_some_and(inner);
+        result.push_str(before);
+        result.push_str(if is_whole { new } else { old });
         rest = after;
     }
-    made + rest
+    result + rest
 }
 
-/// `/etc/ssl/etcd/ssl/member-node1-key.pem` → `…/member-node3-key.pem`; names that don't hold the host stay.
+/// Replaces the host name in the path of a certificate or key: `…/member-node1-key.pem` becomes
+/// `…/member-node3-key.pem`. A path without the name `old` is returned unchanged.
 pub fn certificate(path: &str, old: &str, new: &str) -> String {
     let (dir, file) = path.rsplit_once('/').unwrap_or(("", path));
     for end in ["-key.pem", ".pem", ".crt", ".key"] {
@@ -164,9 +180,10 @@ pub(crate) fn read_node_names(node: &Node) -> NodeNames {
     let mut addresses = node::internal_addresses(node)
         .take_to_confirm()
         .chain(node::addresses(node).take_to_confirm());
-    // A kubelet can report any text, and comparisons of files leave out what they take for its address.
+    // Accept only an IP address: a kubelet can report any text, and file comparisons ignore what
+    // they take for the node's address.
     let address = addresses
-        .find(|one| one.parse::<IpAddr>().is_ok())
+        .find(|address| address.parse::<IpAddr>().is_ok())
         .unwrap_or_default();
     let second = node::addresses(node)
         .take_to_confirm()
@@ -197,7 +214,8 @@ mod tests {
     #[test]
     fn a_name_is_found_in_small_letters_and_without_its_domain() {
         let mut names = adoption();
-        (names.from.name, names.to.name) = ("Node1.Corp.test".into(), "Node3.Corp.test".into());
+        names.from.name = "Node1.Corp.test".into();
+        names.to.name = "Node3.Corp.test".into();
         for text in ["etcd-Node1.Corp.test", "node1.corp.test", "etcd-node1"] {
             assert_eq!(names.name(text), text.replace('1', "3"));
         }

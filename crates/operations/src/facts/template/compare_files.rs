@@ -1,11 +1,13 @@
-//! How the same file differs on two nodes, apart from what each has of its own. Pure.
+//! Compares the same file on two nodes, ignoring the values that are specific to each node. Pure.
 
 use crate::facts::configuration::pod::REVISION;
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
 use constcat::concat;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
+use std::collections::BTreeSet;
 
-/// What each of the two has, in words that are safe to print. None: they are alike. `names` leads from the first node to the second.
+/// Describes how each of the two contents differs, in words that are safe to print. Returns `None`
+/// if they are equivalent. `names` maps the first node to the second.
 pub(crate) fn compare_contents(
     [here, there]: [&[u8]; 2],
     names: &HostSubstitution,
@@ -13,15 +15,21 @@ pub(crate) fn compare_contents(
     if here == there {
         return None;
     }
+
     let opaque = Some(["one content", "another content"].map(str::to_owned));
     let (Ok(text), Ok(other)) = (str::from_utf8(here), str::from_utf8(there)) else {
         return opaque;
     };
     if is_pem(text) && is_pem(other) {
-        // Each node has certificates and keys of its own, and the same authorities.
-        let is_authority = |bytes| IssuedCertificate::read(bytes).is_some_and(|issued| issued.ca);
-        return opaque.filter(|_| is_authority(here) || is_authority(there));
+        // Each node has its own leaf certificates and keys, but all have the same CAs.
+        let is_ca = |bytes| IssuedCertificate::read(bytes).is_some_and(|issued| issued.ca);
+        return if is_ca(here) || is_ca(there) {
+            opaque
+        } else {
+            None
+        };
     }
+
     let exact = [
         list_significant_parts(text, &names.from),
         list_significant_parts(other, &names.to),
@@ -33,22 +41,38 @@ pub(crate) fn compare_contents(
 
     let left = split_settings(text, &names.from);
     let right = split_settings(other, &names.to);
-    // A host may send a megabyte of lines.
-    let only_left = Vec::from_iter(left.iter().take(500).filter(|one| {
-        let renamed = names.name(&one.1);
-        !right.iter().any(|two| two.1 == one.1 || two.1 == renamed)
-    }));
-    let known = std::collections::BTreeSet::from_iter(
-        left.iter()
-            .flat_map(|one| [one.1.clone(), names.name(&one.1)]),
-    );
-    let only_right = Vec::from_iter(right.iter().filter(|two| !known.contains(&two.1)));
+    // Limit the work, because a host may send a megabyte of lines.
+    let only_left: Vec<_> = left
+        .iter()
+        .take(500)
+        .filter(|(_, setting)| {
+            let renamed = names.name(setting);
+            !right
+                .iter()
+                .any(|(_, other)| other == setting || *other == renamed)
+        })
+        .collect();
+    let known: BTreeSet<_> = left
+        .iter()
+        .flat_map(|(_, setting)| [setting.clone(), names.name(setting)])
+        .collect();
+    let only_right: Vec<_> = right
+        .iter()
+        .filter(|(_, setting)| !known.contains(setting))
+        .collect();
     if only_left.is_empty() && only_right.is_empty() {
         return opaque;
     }
+
     Some([only_left, only_right].map(|settings| {
-        let mut shown = Vec::from_iter(settings.iter().take(4).map(|one| describe_setting(one)));
-        shown.extend((settings.len() > 4).then(|| format!("{} more", settings.len() - 4)));
+        let mut shown: Vec<_> = settings
+            .iter()
+            .take(4)
+            .map(|(number, text)| describe_setting(*number, text))
+            .collect();
+        if settings.len() > 4 {
+            shown.push(format!("{} more", settings.len() - 4));
+        }
         if shown.is_empty() {
             "not set".to_owned()
         } else {
@@ -57,10 +81,12 @@ pub(crate) fn compare_contents(
     }))
 }
 
-/// All bytes of a file that any parser may give a meaning to, cut before each flag and after each line.
+/// Returns all text of a file that any parser may give a meaning to, split before each flag and
+/// after each line.
 ///
-/// A new node gets the template's file as it is. So what is left out here is taken on the word of one node, and has to be harmless to
-/// systemd, a shell, YAML and TOML alike: a plain comment between two statements, and plain values that each node has of its own.
+/// A new node gets the template's file unchanged, so whatever is omitted here is confirmed by no
+/// second node. It must be harmless to systemd, a shell, YAML and TOML alike: a plain comment
+/// between two statements, or a plain value that is specific to each node.
 fn list_significant_parts(text: &str, own: &NodeNames) -> Vec<String> {
     let mut parts = Vec::new();
     let mut open_quote = None;
@@ -91,7 +117,7 @@ fn list_significant_parts(text: &str, own: &NodeNames) -> Vec<String> {
     parts
 }
 
-/// An empty line, or a comment of plain characters.
+/// Returns whether the line is empty, or a comment with only harmless characters.
 fn is_plain_comment(line: &str) -> bool {
     let is_plain = |text: &str| {
         text.chars()
@@ -101,7 +127,8 @@ fn is_plain_comment(line: &str) -> bool {
     content.is_empty() || content.strip_prefix("# ").is_some_and(is_plain)
 }
 
-/// kopsrun restarts a static pod by an annotation, which may be the only one that it has.
+/// Returns whether the line is the annotation by which kopsrun restarts a static pod. The line
+/// `annotations:` counts too, because that annotation may be the only one.
 fn is_revision(line: &str) -> bool {
     let value = line.strip_prefix(concat!("    ", REVISION, ": "));
     let is_hash = |value: &str| {
@@ -113,7 +140,8 @@ fn is_revision(line: &str) -> bool {
     line == "  annotations:" || value.is_some_and(is_hash) && find_open_quote(line, None).is_none()
 }
 
-/// The quotation mark that is open at the end of the line. `open`: the one that is at its start.
+/// Returns the quotation mark that is open at the end of the line. `open` is the one that is open
+/// at its start.
 fn find_open_quote(line: &str, mut open: Option<char>) -> Option<char> {
     let mut letters = line.chars();
     while let Some(letter) = letters.next() {
@@ -127,8 +155,10 @@ fn find_open_quote(line: &str, mut open: Option<char>) -> Option<char> {
     open
 }
 
-/// A kubelet would choose the same without these flags. They are left out only among its other flags: before a key of YAML or a flag's
-/// value, the same text would change what that means.
+/// Removes the kubelet flags that only repeat its defaults: the node's own address and name.
+///
+/// They are removed only among other kubelet flags. Before a YAML key or a flag's value, the same
+/// text would change the meaning of what follows.
 fn remove_default_flags(line: &str, own: &NodeNames) -> String {
     let is_of_kubelet = line
         .trim_start_matches("Environment=")
@@ -159,10 +189,12 @@ fn remove_default_flags(line: &str, own: &NodeNames) -> String {
     line
 }
 
-/// A line or a flag, without a value that each node has of its own.
+/// Returns a line or a flag without a value that is specific to each node. The list of
+/// `--etcd-servers` is sorted instead.
 fn hide_own_value(part: &str) -> String {
-    // The first control-plane node has another administrator's kubeconfig.
+    // The first control-plane node uses another admin kubeconfig than the others.
     let part = part.replace("super-admin.conf", "admin.conf");
+
     let is_in_value = |c: char| c.is_ascii_alphanumeric() || "+/=:.-_,[]".contains(c);
     let keys = [
         "client-certificate-data: ",
@@ -174,6 +206,7 @@ fn hide_own_value(part: &str) -> String {
         "--provider-id ",
         "--etcd-servers=",
     ];
+
     for key in keys {
         let Some((head, rest)) = part.split_once(key) else {
             continue;
@@ -182,6 +215,7 @@ fn hide_own_value(part: &str) -> String {
         if value.is_empty() {
             continue;
         }
+
         let mut kept: Vec<&str> = Vec::new();
         if key == "--etcd-servers=" {
             kept.extend(value.split(','));
@@ -195,7 +229,8 @@ fn hide_own_value(part: &str) -> String {
 /// A line or one flag of it, with the line's number.
 type NumberedSetting = (usize, String);
 
-/// For telling a person what differs. It loses characters, so it can't show that two files are alike.
+/// Splits a file into settings, to show the operator what differs. It drops characters, so it must
+/// not be used to decide that two files are equivalent.
 fn split_settings(text: &str, own: &NodeNames) -> Vec<NumberedSetting> {
     let mut settings = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -216,8 +251,9 @@ fn split_settings(text: &str, own: &NodeNames) -> Vec<NumberedSetting> {
     settings
 }
 
-/// Settings hold passwords of registries and proxies. So a value is shown only if it is short, and its key is harmless.
-fn describe_setting((number, text): &NumberedSetting) -> String {
+/// Describes the setting `text` on line `number`. Settings may hold passwords of registries and
+/// proxies, so a value is shown only if it is short and its key is harmless.
+fn describe_setting(number: usize, text: &str) -> String {
     let text = text.replace(['"', '\''], "");
     let text = text.trim().trim_start_matches("- ");
     let is_word = |word: &str, longest| {
@@ -226,6 +262,7 @@ fn describe_setting((number, text): &NumberedSetting) -> String {
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || "-_.%/".contains(c))
     };
+
     let Some((key, value)) = text
         .split_once(['=', ':'])
         .map(|(key, value)| (key.trim(), value.trim()))
@@ -235,6 +272,7 @@ fn describe_setting((number, text): &NumberedSetting) -> String {
     else {
         return format!("line {number}");
     };
+
     let is_secret = [
         "pass", "pw", "pin", "token", "secret", "key", "auth", "cred", "value", "user",
     ]
@@ -254,7 +292,7 @@ fn is_base64(text: &str) -> bool {
         .all(|c| c.is_ascii_alphanumeric() || "+/=".contains(c))
 }
 
-/// Certificates and keys, and nothing else.
+/// Returns whether the text consists only of PEM blocks, such as certificates and keys.
 fn is_pem(text: &str) -> bool {
     text.starts_with("-----BEGIN ")
         && text

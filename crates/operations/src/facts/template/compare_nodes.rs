@@ -1,5 +1,7 @@
-//! Whether a healthy node is made as others are. New nodes become what it is, so one that was tampered with would spread: its
-//! programs, settings and the authority that its kubelet trusts count when another node has the same. Pure.
+//! Compares the setup of a healthy node with that of other nodes. Pure.
+//!
+//! New nodes are copies of a template node, so tampering with it would spread. Its programs, its
+//! settings and the CA that its kubelet trusts are confirmed only if another node has the same.
 
 use super::compare_files::compare_contents;
 use super::node_system::NodeSystem;
@@ -15,29 +17,29 @@ use kopsrun_cluster::machine::layout::{ETCDCTL_SCRIPT, KEEPALIVED_CONFIG, ROOT_K
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// How many nodes are read at most.
+/// The maximum number of nodes that are read for a comparison.
 pub(crate) const READ: usize = 3;
 
 const MISSING: &str = "missing";
 
-/// What counts of a node.
+/// The properties of a node that are compared.
 #[derive(Clone)]
 pub(crate) struct NodeSoftware<'a> {
     pub(crate) who: &'a NodeNames,
     pub(crate) system: &'a NodeSystem,
     pub(crate) files: &'a BTreeMap<String, HostFile>,
     pub(crate) is_plane: bool,
-    /// Its kubelet reads the files that kubeadm writes.
+    /// True if the node's kubelet reads the files that kubeadm writes.
     pub(crate) reads_kubeadm_files: bool,
     pub(crate) kubeconfig: &'a str,
     pub(crate) kubeconfig_path: &'a str,
-    /// All else that shapes a new node: what the plan calls it, and its value.
+    /// All other properties that a new node inherits, as pairs of a name in the plan and a value.
     pub(crate) choices: Vec<(&'static str, String)>,
 }
 
 impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
     fn from(peer: &'a TemplateNode) -> Self {
-        // Without `..`: a new field doesn't compile until it is compared.
+        // No `..` in this pattern, so that a new field doesn't compile until it is compared.
         let TemplateNode {
             who,
             remote: _,
@@ -56,6 +58,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             swaps,
             kubeconfig_path,
         } = peer;
+
         Self {
             who,
             system,
@@ -72,7 +75,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
                 ("the version of the kubelet", version.clone()),
                 (
                     "the container runtime",
-                    runtime.map_or("unknown".to_owned(), |one| format!("{one:?}")),
+                    runtime.map_or("unknown".to_owned(), |runtime| format!("{runtime:?}")),
                 ),
                 ("the use of kubeadm", kubeadm.to_string()),
                 ("the etcd pod", etcd_pod.to_string()),
@@ -89,7 +92,7 @@ impl NodeSoftware<'_> {
             .map(|cluster| cluster.authority.trim().to_owned())
     }
 
-    /// What none of the others has.
+    /// Names the programs, and the kubelet's CA, that none of the `others` has.
     pub(crate) fn unique_programs_and_authority(&self, others: &[NodeSoftware<'_>]) -> Vec<String> {
         let programs = self.system.programs.iter();
         let alone = programs.filter(|program| {
@@ -104,33 +107,36 @@ impl NodeSoftware<'_> {
         alone
     }
 
-    /// All that isn't the same on both, but for the names and addresses of the two.
+    /// Returns all differences between the two nodes, apart from their names and addresses.
     pub(crate) fn list_differences(&self, other: &Self) -> Vec<NodeDifference> {
         let programs = [self, other].map(|node| {
-            let described = node.system.programs.iter().map(|one| {
-                // Builds for two processors have nothing in common.
+            let described = node.system.programs.iter().map(|program| {
+                // Builds for different architectures can't be compared by content.
                 let content = match (
                     self.system.architecture == other.system.architecture,
-                    one.sha256.as_str(),
+                    program.sha256.as_str(),
                 ) {
                     (false, _) => "installed".to_owned(),
-                    (true, "") => format!("{} bytes", one.size),
+                    (true, "") => format!("{} bytes", program.size),
                     (true, sum) => format!("sha256 {sum}"),
                 };
-                (one.path.to_string(), content)
+                (program.path.to_string(), content)
             });
             described.collect()
         });
-        let mut found = compare_facts(&programs);
-        found.extend(self.differing_settings(other));
-        found
+
+        let mut differences = compare_facts(&programs);
+        differences.extend(self.differing_settings(other));
+        differences
     }
 
+    /// Returns the differences in system facts, the kubelet's cluster access, and files.
     fn differing_settings(&self, other: &Self) -> Vec<NodeDifference> {
         let names = HostSubstitution {
             from: self.who.clone(),
             to: other.who.clone(),
         };
+
         let mut facts = [(self, other), (other, self)].map(|(node, peer)| {
             let mut facts = node.system.list_facts(peer.system);
             facts.extend(
@@ -144,17 +150,19 @@ impl NodeSoftware<'_> {
             );
             facts
         });
+
         let servers = [self, other]
             .map(|node| kubeconfig::value(node.kubeconfig, "server").unwrap_or_default());
-        // Each version of kubeadm has its own rule for a control-plane node.
+        // Skip control-plane nodes: each version of kubeadm chooses their API server differently.
         if names.name(&servers[0]) != servers[1] && !self.is_plane {
             for (facts, server) in facts.iter_mut().zip(servers) {
                 facts.insert("the kubelet's API server".to_owned(), server);
             }
         }
-        let mut found = compare_facts(&facts);
+
+        let mut differences = compare_facts(&facts);
         let mut add = |what: &str, values: [&str; 2]| {
-            found.push(NodeDifference {
+            differences.push(NodeDifference {
                 what: what.to_owned(),
                 values: values.map(str::to_owned),
             });
@@ -162,22 +170,27 @@ impl NodeSoftware<'_> {
         if self.authority() != other.authority() {
             add("the CA that the kubelet trusts", ["one CA", "another CA"]);
         }
-        // Installers leave the certificates of other hosts, and old copies, on some control-plane nodes. The first has other owners.
+
+        // Installers leave the certificates of other hosts, and old copies, on some control-plane
+        // nodes. On the first of these nodes, the files also have other owners.
         let is_of_pki = |path: &str| {
             self.is_plane
                 && other.is_plane
                 && PATHS.iter().any(|directory| path.starts_with(directory))
         };
-        let mut unmatched =
-            BTreeSet::from_iter(other.files.keys().filter(|path| other.is_in_use(path)));
+        let mut unmatched: BTreeSet<_> = other
+            .files
+            .keys()
+            .filter(|path| other.is_in_use(path))
+            .collect();
         for (path, file) in self.files.iter().filter(|(path, _)| self.is_in_use(path)) {
             unmatched.remove(&names.path(path));
             match other.files.get(&names.path(path)) {
-                Some(there) => {
-                    let rights = [file, there].map(|one| one.rights().join(" "));
+                Some(other_file) => {
+                    let rights = [file, other_file].map(|file| file.rights().join(" "));
                     let rights = (rights[0] != rights[1] && !is_of_pki(path)).then_some(rights);
                     if let Some([one, two]) =
-                        compare_contents([file.bytes.expose(), there.bytes.expose()], &names)
+                        compare_contents([file.bytes.expose(), other_file.bytes.expose()], &names)
                             .or(rights)
                     {
                         add(path, [&one, &two]);
@@ -190,10 +203,11 @@ impl NodeSoftware<'_> {
         for path in unmatched.into_iter().filter(|path| !is_of_pki(path)) {
             add(path, [MISSING, "present"]);
         }
-        found
+        differences
     }
 
-    /// Not a file that only an installer or a person reads.
+    /// Returns false for a file that is not compared, such as one that only an installer or a
+    /// person reads.
     fn is_in_use(&self, path: &str) -> bool {
         match path {
             KUBEADM_FLAGS | KUBEADM_KUBELET_CONFIG if !self.reads_kubeadm_files => self
@@ -217,49 +231,52 @@ impl NodeSoftware<'_> {
     }
 }
 
-/// One thing that two nodes don't have in common. It holds no secret.
+/// One difference between two nodes. It contains no secret.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct NodeDifference {
     /// A path, or words like `sysctl kernel.panic` and `package kubelet`.
     pub what: String,
-    /// Of the first node and of the second.
+    /// The values on the first and on the second node.
     pub values: [String; 2],
 }
 
 fn compare_facts(facts: &[BTreeMap<String, String>; 2]) -> Vec<NodeDifference> {
-    let all = BTreeSet::from_iter(facts.iter().flat_map(BTreeMap::keys))
-        .into_iter()
-        .map(|what| NodeDifference {
-            what: what.clone(),
-            values: facts
-                .each_ref()
-                .map(|of_node| of_node.get(what).map_or(MISSING, String::as_str).to_owned()),
-        });
-    all.filter(|one| one.values[0] != one.values[1]).collect()
+    let names: BTreeSet<_> = facts.iter().flat_map(BTreeMap::keys).collect();
+    let all = names.into_iter().map(|what| NodeDifference {
+        what: what.clone(),
+        values: facts
+            .each_ref()
+            .map(|of_node| of_node.get(what).map_or(MISSING, String::as_str).to_owned()),
+    });
+    all.filter(|difference| difference.values[0] != difference.values[1])
+        .collect()
 }
 
-/// The node after which new ones are made, and what no other node confirms of it.
+/// The node that is chosen as the template for new ones, and its properties that no other confirms.
 pub(crate) struct TemplateChoice {
     pub(crate) index: usize,
+    /// The programs, and the kubelet's CA, that no other node has.
     pub(crate) programs: Vec<String>,
-    /// The closest node of its kind, and the settings that differ on either. None: it is the only one of its kind.
+    /// The index of the most similar node of the same kind, and the settings in which the two
+    /// differ. `None` if there is no other node of that kind.
     pub(crate) settings: Option<(usize, BTreeSet<String>)>,
-    /// Those of these settings that no node of any kind has as this one does, and its release if no other has that.
+    /// The subset of `settings` in which the node differs from every other node of any kind, and
+    /// its OS release if no other node has it.
     pub(crate) unconfirmed: BTreeSet<String>,
 }
 
-/// Of the first `alike` nodes, the one that the others confirm best. The rest are of another kind: they confirm programs, and
-/// decide where the first ones disagree.
+/// Chooses, among the first `alike` nodes, the one that the others confirm best.
+///
+/// The remaining nodes are of another kind. They confirm programs, and decide where the first ones
+/// disagree.
 pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<TemplateChoice> {
     let choices = (0..alike).map(|index| {
-        let (node, others) = (
-            &nodes[index],
-            [&nodes[..index], &nodes[index + 1..]].concat(),
-        );
+        let node = &nodes[index];
+        let others = [&nodes[..index], &nodes[index + 1..]].concat();
         let list_differing = |other: &NodeSoftware<'_>| -> BTreeSet<String> {
             node.differing_settings(other)
                 .into_iter()
-                .map(|one| one.what)
+                .map(|difference| difference.what)
                 .collect()
         };
         let peers = (0..alike).filter(|other| *other != index);
@@ -276,6 +293,7 @@ pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<Templat
                 unconfirmed = &unconfirmed & &list_differing(other);
             }
         }
+
         // Packages are compared less strictly between releases, and a node can report any release.
         if settings.is_some()
             && others
@@ -284,6 +302,7 @@ pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<Templat
         {
             unconfirmed.insert("the system's release".to_owned());
         }
+
         TemplateChoice {
             index,
             programs: node.unique_programs_and_authority(&others),
@@ -291,6 +310,7 @@ pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<Templat
             unconfirmed,
         }
     });
+
     choices.min_by_key(|choice| {
         let node = &nodes[choice.index];
         let settings = choice.settings.as_ref().map(|(_, paths)| paths.len());
@@ -359,10 +379,8 @@ mod tests {
 
     #[test]
     fn another_runtime_is_a_difference() {
-        let (one, other) = (
-            node("node1", "10.0.0.1", "aa", "QUJD"),
-            node("node2", "10.0.0.2", "aa", "QUJD"),
-        );
+        let one = node("node1", "10.0.0.1", "aa", "QUJD");
+        let other = node("node2", "10.0.0.2", "aa", "QUJD");
         let [mut one, mut other] = [one.witness(), other.witness()];
         one.choices = vec![
             ("the container runtime", "Crio".to_owned()),
@@ -447,7 +465,7 @@ mod tests {
             (choice.index, choice.settings),
             (1, Some((2, BTreeSet::new())))
         );
-        // Of two, the plan names the file.
+        // With only two candidates, the choice lists the file, so that the plan names it.
         let (_, named) = choose(&nodes, 2).expect("one").settings.expect("compared");
         assert!(named.contains("/etc/cron.d/job"));
     }

@@ -1,10 +1,10 @@
-//! What a container runtime is made of, beside its units.
+//! The components, configuration files and programs of each container runtime.
 
 use kopsrun_cluster::kube::{Node, system_info};
 use kopsrun_cluster::machine::ComponentKind;
 use std::path::Path;
 
-/// Settings may name these, but each machine has its own.
+/// Paths that belong to one machine and are never copied, even if a configuration file names them.
 const OF_THE_MACHINE: &str = "/dev /proc /run /sys /tmp /var/run /var/log /var/lib/crio /var/lib/kubelet/pki /etc/cdi /etc/cni /etc/environment \
     /etc/fstab /etc/group /etc/hostname /etc/hosts /etc/localtime /etc/machine-id /etc/os-release /etc/passwd /etc/resolv.conf /etc/shadow /etc/ssh \
     /etc/ssl/certs/ca-certificates.crt /etc/pki/entitlement /etc/pki/tls/certs/ca-bundle.crt /etc/kubernetes/bootstrap-kubelet.conf";
@@ -30,7 +30,7 @@ pub(crate) fn is_usual_socket(endpoint: &str) -> bool {
 }
 
 impl ContainerRuntime {
-    /// In the order in which they start.
+    /// Returns the components of the runtime, in the order in which they start.
     pub(crate) fn components(self) -> &'static [ComponentKind] {
         match self {
             Self::Containerd => &[ComponentKind::Containerd],
@@ -43,7 +43,7 @@ impl ContainerRuntime {
         }
     }
 
-    /// What it reads by default.
+    /// Returns the configuration files and directories that the runtime reads by default.
     pub(crate) fn settings(self) -> &'static [&'static str] {
         match self {
             Self::Containerd => &[
@@ -62,7 +62,7 @@ impl ContainerRuntime {
         }
     }
 
-    /// What it finds by its PATH, and its clients.
+    /// Returns the programs that the runtime looks up in `PATH`, and its command-line clients.
     pub(crate) fn commands(self) -> &'static [&'static str] {
         match self {
             Self::Containerd => &["containerd-shim-runc-v2", "runc", "runsc", "ctr", "nerdctl"],
@@ -77,7 +77,8 @@ impl ContainerRuntime {
         }
     }
 
-    /// As its kubelet reports it, such as `containerd://1.7.24`.
+    /// Returns the runtime that the node's kubelet reports, as in `containerd://1.7.24`, or `None`
+    /// if it reports none or an unknown one.
     pub(crate) fn of_node(node: &Node) -> Option<Self> {
         let version = &system_info(node)
             .take_to_confirm()?
@@ -91,14 +92,14 @@ impl ContainerRuntime {
     }
 }
 
-/// Also a directory above such a file.
+/// Returns true if `path` is one of [`OF_THE_MACHINE`], is inside one, or is a parent of one.
 pub(crate) fn belongs_to_machine(path: &str) -> bool {
     OF_THE_MACHINE
         .split(' ')
         .any(|own| Path::new(path).starts_with(own) || Path::new(own).starts_with(path))
 }
 
-/// Outside comments, in TOML, JSON, YAML or a unit.
+/// Returns the words of a TOML, JSON, YAML or systemd unit file. Comment lines are skipped.
 pub(crate) fn list_words(text: &str) -> impl Iterator<Item = &str> {
     let lines = text
         .lines()
@@ -109,7 +110,8 @@ pub(crate) fn list_words(text: &str) -> impl Iterator<Item = &str> {
     words.map(|word| word.trim_start_matches('-').trim_end_matches('/'))
 }
 
-/// Of `conf.d/*.toml`, the directory.
+/// Returns the absolute paths in `text` that don't belong to the machine. A glob such as
+/// `/etc/conf.d/*.toml` yields its directory.
 pub(crate) fn list_paths(text: &str) -> impl Iterator<Item = &str> {
     list_words(text).filter(|word| {
         word.starts_with('/')
@@ -119,6 +121,7 @@ pub(crate) fn list_paths(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
+/// Returns the shim program of each `runtime_type` in containerd's configuration. For example,
 /// containerd starts `containerd-shim-runsc-v1` for the type `io.containerd.runsc.v1`.
 pub(crate) fn list_shims(text: &str) -> impl Iterator<Item = String> {
     let types = text
@@ -142,11 +145,11 @@ mod tests {
         let text = "imports = ['/etc/more/*.toml']\n# old = '/etc/old'\nserver = \"https://host/v2\"\nstate = '/run/containerd'
 {\"source\": \"/etc/resolv.conf\", \"all\": \"/etc\"}\nruntime_type = 'io.containerd.runsc.v1'\nExecStartPre=-/opt/prepare";
         assert_eq!(
-            Vec::from_iter(list_paths(text)),
+            list_paths(text).collect::<Vec<_>>(),
             ["/etc/more", "/opt/prepare"]
         );
         assert_eq!(
-            Vec::from_iter(list_shims(text)),
+            list_shims(text).collect::<Vec<_>>(),
             ["containerd-shim-runsc-v1"]
         );
     }

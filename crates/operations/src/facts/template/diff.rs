@@ -1,4 +1,4 @@
-//! Whether a node is like its peers: for `node diff`, `doctor`, and the end of a join. Changes nothing.
+//! Compares a node with its peers, for `node diff`, `doctor` and the end of a join. Read-only.
 
 pub use super::compare_nodes::NodeDifference;
 use super::compare_nodes::NodeSoftware;
@@ -17,7 +17,7 @@ const READS_AT_ONCE: usize = 32;
 /// Compares programs, packages, units, flags, files and kernel settings of two hosts of the inventory.
 ///
 /// # Errors
-/// Kubernetes or a host can't be reached, or a host is no node with a running kubelet.
+/// Kubernetes or a host is unreachable, or a host is not a node with a running kubelet.
 pub async fn diff_nodes(
     site: &ClusterSite,
     hosts: [&str; 2],
@@ -27,6 +27,7 @@ pub async fn diff_nodes(
     let is_plane = hosts
         .iter()
         .all(|host| control_plane_hosts.iter().any(|plane| plane == host));
+
     let [one, other] =
         hosts.map(|host| Ok::<_, StepFailure>((host, node::require_node(site, &all, host)?)));
     compare_hosts(site, [one?, other?], is_plane, ProgramCheck::Checksum).await
@@ -57,41 +58,54 @@ pub(crate) fn list_differences(one: &TemplateNode, other: &TemplateNode) -> Vec<
     NodeSoftware::from(one).list_differences(&other.into())
 }
 
-/// The first few, for one line.
-pub(crate) fn summarize_differences(found: &[NodeDifference]) -> String {
-    let mut shown = Vec::from_iter(found.iter().take(5).map(|one| one.what.clone()));
-    shown.extend((found.len() > 5).then(|| format!("and {} more", found.len() - 5)));
+/// Returns the names of the first five differences and the number of the others, on one line.
+pub(crate) fn summarize_differences(differences: &[NodeDifference]) -> String {
+    let mut shown: Vec<_> = differences
+        .iter()
+        .take(5)
+        .map(|difference| difference.what.clone())
+        .collect();
+    if differences.len() > 5 {
+        shown.push(format!("and {} more", differences.len() - 5));
+    }
     shown.join(", ")
 }
 
-/// A node that is like no other one of its role. Two that are alike count as a pool of their own.
+/// A node that differs from every other node of its role. Two nodes that are alike form a pool of
+/// their own, so neither is odd.
 pub(crate) struct OddNode {
     pub(crate) host: String,
-    /// One of the largest pool.
+    /// A host of the largest pool, with which the node was compared.
     pub(crate) peer: String,
     pub(crate) differences: Vec<NodeDifference>,
 }
 
-/// Among the Ready nodes of `hosts`. Other checks report those that can't be read.
+/// Returns the odd nodes among the Ready nodes of `hosts`. A node that can't be read is skipped,
+/// because other checks report it.
 pub(crate) async fn find_odd_nodes(
     site: &ClusterSite,
     hosts: &[&str],
     all: &[Node],
 ) -> Vec<OddNode> {
-    let (control_plane_hosts, mut odd) = (groups::control_plane_hosts(site), Vec::new());
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    let mut odd = Vec::new();
     for is_plane in [true, false] {
         let of_role = hosts
             .iter()
             .filter(|host| control_plane_hosts.iter().any(|plane| plane == *host) == is_plane);
-        let reads = Vec::from_iter(of_role.filter_map(|host| {
-            let node = node::find(site, all, host).filter(|node| is_ready(node))?;
-            Some(read_host(site, host, node, is_plane, ProgramCheck::Size))
-        }));
+        let reads: Vec<_> = of_role
+            .filter_map(|host| {
+                let node = node::find(site, all, host).filter(|node| is_ready(node))?;
+                Some(read_host(site, host, node, is_plane, ProgramCheck::Size))
+            })
+            .collect();
         if reads.len() < 2 {
             continue;
         }
+
         let mut reads = stream::iter(reads).buffered(READS_AT_ONCE);
-        // The first node of each, and how many it has. The largest come first, and only those are tried.
+        // A pool is its first node and its size. The pools are sorted by size, and a node is
+        // compared only with the largest ones.
         let mut pools = Vec::<(TemplateNode, usize)>::new();
         while let Some(read) = reads.next().await {
             let Ok(read) = read else { continue };
@@ -105,6 +119,7 @@ pub(crate) async fn find_odd_nodes(
             }
             pools.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
         }
+
         odd.extend(
             pools
                 .iter()

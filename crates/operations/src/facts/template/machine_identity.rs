@@ -1,6 +1,8 @@
-//! No value that belongs to one machine reaches another. Pure.
+//! Rewrites a file of the template node so that no machine-specific value reaches the new node.
+//! No I/O.
 //!
-//! A file may name its own host for two reasons: as itself, or as one server among others. The same file of a second node tells which.
+//! A file may name its own host for two reasons: as its identity, or as one server among others.
+//! The same file on a second node, the witness, shows which reason applies.
 
 use crate::facts::node::rewrite_settings::{HostSubstitution, SERVERS};
 use base64::Engine as _;
@@ -15,10 +17,10 @@ const SHARED: [&str; 4] = [
     "image:",
 ];
 
-/// The same file on a second node.
+/// A file as it is on a second node, for comparison with the template node's version.
 #[derive(Clone, Copy)]
 pub(crate) struct WitnessFile<'a> {
-    /// From the template to that node.
+    /// Replaces the template node's names and addresses with those of the second node.
     pub(crate) names: &'a HostSubstitution,
     pub(crate) text: &'a str,
 }
@@ -26,10 +28,12 @@ pub(crate) struct WitnessFile<'a> {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct RewrittenFile {
     pub(crate) text: String,
-    /// The lines, counted from 1, that still have something of the template, and what that is.
+    /// The lines that still hold a value of the template node: the line number, from 1, and the
+    /// kind of value, such as `provider ID`.
     pub(crate) leftovers: Vec<(usize, &'static str)>,
 }
 
+/// Returns true if the line sets a literal provider ID, not an empty one or a variable.
 fn has_provider_id(line: &str) -> bool {
     let values = ["providerID:", "--provider-id"]
         .iter()
@@ -42,6 +46,7 @@ fn has_provider_id(line: &str) -> bool {
         .any(|value| !value.contains('$') && !value.starts_with('-'))
 }
 
+/// Returns true if the certificate in `pem` is issued for the template node.
 fn has_own_certificate(pem: &[u8], names: &HostSubstitution) -> bool {
     CertificateInfo::read(pem).is_some_and(|info| {
         info.sans
@@ -51,7 +56,9 @@ fn has_own_certificate(pem: &[u8], names: &HostSubstitution) -> bool {
     })
 }
 
-/// An item of a YAML list that is no flag's value, a URL, a `server` of a load balancer, or one of [`SHARED`].
+/// Returns true if `line` names a server that all nodes use: a YAML list item that is not a flag's
+/// value, a URL, a `server` of a load balancer, or a key of [`SHARED`]. `before` is the previous
+/// line.
 fn names_server(line: &str, before: &str) -> bool {
     let is_item = line.strip_prefix("- ").is_some_and(|item| {
         !item.contains([' ', '=', '/']) || item.trim_start_matches('"').starts_with("https://")
@@ -63,6 +70,7 @@ fn names_server(line: &str, before: &str) -> bool {
         || SHARED.iter().any(|key| line.contains(key))
 }
 
+/// Returns `text` with the new node's names and addresses, and the lines that can't be rewritten.
 pub(crate) fn rewrite_file(
     text: &str,
     names: &HostSubstitution,
@@ -70,22 +78,26 @@ pub(crate) fn rewrite_file(
 ) -> RewrittenFile {
     let mut made = RewrittenFile::default();
     if text.contains("-----BEGIN") {
-        let is_own =
-            text.contains("PRIVATE KEY-----") && has_own_certificate(text.as_bytes(), names);
-        made.leftovers.extend(is_own.then_some((1, "certificate")));
+        if text.contains("PRIVATE KEY-----") && has_own_certificate(text.as_bytes(), names) {
+            made.leftovers.push((1, "certificate"));
+        }
         if text.starts_with("-----BEGIN") {
             text.clone_into(&mut made.text);
             return made;
         }
     }
-    // Without a number or a domain, its name may be a word like any other.
+
+    // A host name without a digit or a domain may also be an ordinary word.
     let is_distinct = names
         .from
         .name
         .contains(|letter: char| letter.is_ascii_digit() || letter == '.');
-    let witness_has =
-        |line: &str| witness.is_some_and(|one| one.text.lines().any(|other| other.trim() == line));
-    let (by_keys, mut before) = (names.settings(text), "");
+    let witness_has = |line: &str| {
+        witness.is_some_and(|file| file.text.lines().any(|other| other.trim() == line))
+    };
+
+    let by_keys = names.settings(text);
+    let mut before = "";
     for (index, (whole, by_key)) in text
         .split_inclusive('\n')
         .zip(by_keys.split_inclusive('\n'))
@@ -93,7 +105,7 @@ pub(crate) fn rewrite_file(
     {
         let line = whole.trim();
         let for_witness = witness
-            .map(|one| one.names.name(line))
+            .map(|file| file.names.name(line))
             .filter(|other| other != line && witness_has(other));
         let is_only_address = by_key == names.addresses(whole) || by_key == whole;
         let is_list = |text: &str| {
@@ -104,6 +116,7 @@ pub(crate) fn rewrite_file(
         let certificate = line
             .strip_prefix("client-certificate-data: ")
             .and_then(|data| STANDARD.decode(data).ok());
+
         let mut leftover = None;
         if line.starts_with('#') {
             made.text += whole;
@@ -131,6 +144,7 @@ pub(crate) fn rewrite_file(
                 (is_distinct && words.any(|word| names.name(word) != word)).then_some("name");
             made.text += by_key;
         }
+
         made.leftovers
             .extend(leftover.map(|what| (index + 1, what)));
         before = line;
@@ -139,7 +153,8 @@ pub(crate) fn rewrite_file(
 }
 
 impl RewrittenFile {
-    /// `own` is this file with another value in each line that has a leftover. So an operator supplies what kopsrun can't know.
+    /// Returns true if `own`, the file on the new machine, is this file with another value in each
+    /// line that has a leftover. In this way an operator supplies values that kopsrun can't know.
     pub(crate) fn is_corrected_by(&self, own: &str, template: &str) -> bool {
         let is_near =
             own.lines().count().abs_diff(self.text.lines().count()) <= self.leftovers.len();
@@ -172,9 +187,10 @@ mod tests {
         HostSubstitution { from, to }
     }
 
-    /// `N` stands for the node's own number.
+    /// Rewrites `text` from `cp1` to `cp6`. `<N>` stands for the node's own number.
     fn rewrite_for_six(text: &str, has_witness: bool) -> RewrittenFile {
-        let (second, other) = (names(2), text.replace("<N>", "2"));
+        let second = names(2);
+        let other = text.replace("<N>", "2");
         rewrite_file(
             &text.replace("<N>", "1"),
             &names(6),

@@ -1,4 +1,5 @@
-//! What a node is made of, and how nodes differ: for a join, `node diff` and `doctor`.
+//! Reads the software and configuration of nodes and compares them, for a join, `node diff` and
+//! `doctor`.
 
 pub(crate) mod compare_files;
 pub(crate) mod compare_nodes;

@@ -1,5 +1,6 @@
-//! What a new node gets of the files of a peer: most as they are, settings with its own names, and certificates that are made out
-//! to the peer not at all: it gets siblings of those. Pure.
+//! Decides which files a new node gets from a peer. Most are copied unchanged, and configuration
+//! files get the new node's names. A certificate that is issued for the peer is not copied: the
+//! new node gets a sibling, which is the same kind of certificate issued for it. No I/O.
 
 use crate::facts::node::rewrite_settings::HostSubstitution;
 use kopsrun_backup::certificate::CertificateInfo;
@@ -27,28 +28,32 @@ impl NodeFile {
     }
 }
 
-/// A certificate that has to be made for the new node.
+/// A certificate to issue for the new node, modelled on one of the peer.
 #[derive(Debug, Clone)]
 pub(crate) struct SiblingCertificate {
+    /// The peer's certificate.
     pub(crate) of: IssuedCertificate,
-    /// The CAs behind the peer's certificate in its file.
+    /// The CA certificates that follow the peer's certificate in its file.
     pub(crate) chain: Vec<IssuedCertificate>,
-    /// Names and addresses that it has to carry, whatever the peer's has.
+    /// Names and addresses that the new certificate must have, even if the peer's lacks them.
     pub(crate) hosts: Vec<String>,
     pub(crate) path: String,
     pub(crate) rights: FileRights,
     pub(crate) key: String,
     pub(crate) key_rights: FileRights,
-    /// Who signed the peer's, and where on the peer its key lies.
+    /// The CA that signed the peer's certificate.
     pub(crate) authority: IssuedCertificate,
+    /// The path of that CA's private key on the peer.
     pub(crate) authority_key: String,
 }
 
-/// `others` are hosts whose own files the peer may hold too; they are nothing to the new node. `required` has, by their paths on
-/// the new node, the certificates that must carry certain names or addresses.
+/// Returns the files that the new node gets, given the peer's `files`.
+///
+/// `others` are hosts whose files the peer may also hold; those files are skipped. `required` maps
+/// the path of a certificate on the new node to the names and addresses that it must have.
 ///
 /// # Errors
-/// A certificate is made out to the peer, and the authority that signed it has no key there.
+/// A certificate needs a sibling, but the peer lacks the key of its CA or its own key file.
 pub(crate) fn files_to_copy(
     files: &BTreeMap<String, HostFile>,
     adoption: &HostSubstitution,
@@ -56,13 +61,15 @@ pub(crate) fn files_to_copy(
     required: &BTreeMap<String, BTreeSet<String>>,
 ) -> Result<Vec<NodeFile>, String> {
     let authorities = find_authorities(files);
-    let (mut shares, mut keys) = (Vec::new(), Vec::new());
+    let mut shares = Vec::new();
+    let mut keys = Vec::new();
     let foreign = |path: &str| {
-        let is = |other: &String| called_after(path, other);
+        let is_named_after = |other: &String| called_after(path, other);
         // The peer may also hold the files of the new node's predecessor.
         let is_superseded = |own: &String| own != path && adoption.path(own) == path;
-        others.iter().any(is) || files.keys().any(is_superseded)
+        others.iter().any(is_named_after) || files.keys().any(is_superseded)
     };
+
     for (path, content) in files
         .iter()
         .filter(|(path, _)| !foreign(path) && !is_verbatim(path))
@@ -71,22 +78,23 @@ pub(crate) fn files_to_copy(
         let Some(issued) = IssuedCertificate::read(bytes).filter(|issued| !issued.ca) else {
             continue;
         };
+
         let names_peer = CertificateInfo::read(bytes).is_some_and(|info| {
             let names = info.sans.iter().chain([&info.subject]);
             names.into_iter().any(|name| adoption.name(name) != **name)
         });
-        let hosts = Vec::from_iter(
-            required
-                .get(&adoption.path(path))
-                .into_iter()
-                .flatten()
-                .cloned(),
-        );
+        let hosts: Vec<_> = required
+            .get(&adoption.path(path))
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect();
         let has_hosts = CertificateInfo::read(bytes)
             .is_some_and(|info| hosts.iter().all(|host| info.covers_host(host)));
         if !names_peer && has_hosts && adoption.path(path) == *path {
             continue;
         }
+
         let key = match find_key(path, files).filter(|key| key != path) {
             Some(key) => key,
             None if hosts.is_empty() => continue,
@@ -106,6 +114,7 @@ pub(crate) fn files_to_copy(
                     adoption.from.name, issued.issuer
                 )
             })?;
+
         shares.push(NodeFile::Sibling(Box::new(SiblingCertificate {
             path: adoption.path(path),
             rights: content.rights(),
@@ -119,6 +128,7 @@ pub(crate) fn files_to_copy(
         })));
         keys.extend([path.clone(), key]);
     }
+
     let rest = files
         .iter()
         .filter(|(path, _)| is_verbatim(path) || !foreign(path) && !keys.contains(path));
@@ -132,6 +142,7 @@ pub(crate) fn files_to_copy(
             });
             continue;
         }
+
         let text = std::str::from_utf8(bytes).ok();
         let settings = text.filter(|text| !text.contains("-----BEGIN"));
         let content_now = match settings {
@@ -147,14 +158,15 @@ pub(crate) fn files_to_copy(
     Ok(shares)
 }
 
-/// They name registries, which stay where they are, also if that is on the template node. Or they have keys, in which a name is chance.
+/// Returns true if the file is copied unchanged. Registry settings name registries, which don't
+/// move even if they run on the template node. Encryption keys contain a host name only by chance.
 pub(crate) fn is_verbatim(path: &str) -> bool {
     path.contains("/certs.d/")
         || path.starts_with("/etc/containers/registries")
         || path.starts_with(kopsrun_cluster::machine::layout::ENCRYPTION_DIR)
 }
 
-/// `member-node2.pem` is node2's.
+/// Returns true if the file is named after `host`, as `member-node2.pem` is after `node2`.
 fn called_after(path: &str, host: &str) -> bool {
     crate::facts::node::rewrite_settings::certificate(path, host, "") != path
 }
@@ -180,10 +192,8 @@ mod tests {
         let root = TestCertificate::authority("root", None);
         let middle = TestCertificate::authority("middle", Some(&root));
         let leaf = TestCertificate::leaf("alpha.example.test", &middle);
-        let (chain, bundle) = (
-            leaf.pem.clone() + &middle.pem,
-            root.pem.clone() + &middle.pem,
-        );
+        let chain = leaf.pem.clone() + &middle.pem;
+        let bundle = root.pem.clone() + &middle.pem;
         let adoption = HostSubstitution {
             from: NodeNames::default(),
             to: NodeNames::default(),
@@ -192,6 +202,7 @@ mod tests {
             "/s/peer.crt".to_owned(),
             ["gamma.example.test".to_owned()].into(),
         )]);
+
         for (peer, trusted, length) in [(&chain, &root.pem, 1), (&leaf.pem, &bundle, 0)] {
             let files = host_files(&[
                 ("/s/ca.pem", trusted),
@@ -225,6 +236,7 @@ mod tests {
             let names = CertificateParams::new(vec![name.to_owned()]).expect("names");
             names.signed_by(&key, &issuer).expect("signed").pem()
         };
+
         let mut files = BTreeMap::from([
             ("/s/ca.pem".to_owned(), file(&ca_pem)),
             ("/s/ca-key.pem".to_owned(), file("-----BEGIN KEY")),
@@ -235,18 +247,20 @@ mod tests {
             ("/s/client.key".to_owned(), file("-----BEGIN KEY")),
             ("/e/kubelet.env".to_owned(), file("--node-ip=10.0.0.1\n")),
         ]);
-        let who = |name: &str, address: &str| NodeNames {
+
+        let node_names = |name: &str, address: &str| NodeNames {
             second_address: String::new(),
             name: name.to_owned(),
             address: address.to_owned(),
         };
         let adoption = HostSubstitution {
-            from: who("node1", "10.0.0.1"),
-            to: who("node6", "10.0.0.6"),
+            from: node_names("node1", "10.0.0.1"),
+            to: node_names("node6", "10.0.0.6"),
         };
         let others = ["node2".to_owned()];
+
         let describe_files = |shares: Vec<NodeFile>| -> Vec<String> {
-            let each = shares.into_iter().map(|share| match share {
+            let descriptions = shares.into_iter().map(|share| match share {
                 NodeFile::Sibling(s) => format!("{} with {} by {}", s.path, s.key, s.authority_key),
                 NodeFile::File { path, content, .. } => {
                     let text = String::from_utf8_lossy(content.expose()).into_owned();
@@ -260,8 +274,9 @@ mod tests {
                     )
                 }
             });
-            each.collect()
+            descriptions.collect()
         };
+
         assert_eq!(
             describe_files(
                 files_to_copy(&files, &adoption, &others, &BTreeMap::new()).expect("shares")
@@ -275,6 +290,7 @@ mod tests {
                 "/s/client.key",
             ]
         );
+
         files.remove("/s/ca-key.pem");
         let why = files_to_copy(&files, &adoption, &others, &BTreeMap::new())
             .expect_err("nobody can sign");

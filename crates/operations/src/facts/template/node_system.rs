@@ -1,11 +1,13 @@
-//! What lies under a node's components: programs, the packages that own them, and the kernel's settings. All of it is a host's word.
+//! The system below a node's components: programs, the packages that own them, and kernel settings.
+//! All values are reported by the host and are not trusted.
 
 use crate::engine::StepFailure;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_safe_types::foreign::HostPath;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Commands that kubelets, runtimes, and network and storage plugins call on the host. Any version does.
+/// Commands that kubelets, runtimes, and network and storage plugins call on the host. Their
+/// versions don't matter.
 const TOOLS: &str = "iptables nft conntrack ipset ipvsadm socat ethtool modprobe apparmor_parser openssl \
                      mount.nfs mount.cifs iscsiadm cryptsetup mkfs.ext4 mkfs.xfs";
 /// The role `kubernetes_node` sets these on every node. With `protectKernelDefaults`, a kubelet doesn't start without the first six.
@@ -21,7 +23,7 @@ pub(crate) const USUAL_SYSCTLS: [(&str, &str); 9] = [
     ("net.bridge.bridge-nf-call-ip6tables", "1"),
 ];
 pub(crate) const USUAL_MODULES: [&str; 2] = ["overlay", "br_netfilter"];
-/// Of pkgs.k8s.io.
+/// The packages of the repository pkgs.k8s.io.
 pub(crate) const KUBERNETES_PACKAGES: [&str; 5] = [
     "kubelet",
     "kubeadm",
@@ -30,17 +32,17 @@ pub(crate) const KUBERNETES_PACKAGES: [&str; 5] = [
     "cri-tools",
 ];
 
-/// A file that is run.
+/// An executable file on a node.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct NodeProgram {
     pub(crate) path: HostPath,
-    /// In bytes.
+    /// The file size in bytes.
     pub(crate) size: u64,
-    /// Empty with [`ProgramCheck::Size`].
+    /// The checksum in hex, or empty if read with [`ProgramCheck::Size`].
     pub(crate) sha256: String,
 }
 
-/// How programs are told apart. A node has some hundred megabytes of them.
+/// The method of comparing programs. Checksums are slow: a node has hundreds of megabytes of them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ProgramCheck {
     #[default]
@@ -52,37 +54,38 @@ pub(crate) enum ProgramCheck {
 pub(crate) struct NodePackage {
     pub(crate) version: String,
     pub(crate) is_held: bool,
-    /// Each release of the system has a build of its own, so its files are never copied.
+    /// True if the Linux distribution provides the package. Each release has its own build of such
+    /// a package, so its files are never copied.
     pub(crate) is_of_distribution: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct NodeSystem {
-    /// `debian 12`
+    /// The distribution and its version, such as `debian 12`.
     pub(crate) release: String,
-    /// `x86_64`
+    /// The CPU architecture, such as `x86_64`.
     pub(crate) architecture: String,
-    /// `apt`, `dnf`, or empty.
+    /// The package manager: `apt`, `dnf`, or empty.
     pub(crate) manager: String,
     pub(crate) programs: BTreeSet<NodeProgram>,
     /// Symbolic links, with their targets.
     pub(crate) links: BTreeMap<String, String>,
-    /// Those that own a program.
+    /// The packages that own a program, by name.
     pub(crate) packages: BTreeMap<String, NodePackage>,
-    /// By command, its package.
+    /// The package of each installed command of [`TOOLS`], by command.
     pub(crate) tools: BTreeMap<String, String>,
-    /// What the operator's files set at boot: by key, the value and the file.
+    /// The sysctls that the operator's files set at boot: by key, the value and the file.
     pub(crate) sysctls: BTreeMap<String, (String, String)>,
-    /// Those that are to be loaded at boot, and whether they are loaded.
+    /// The kernel modules that are to be loaded at boot, each with true if it is loaded now.
     pub(crate) modules: BTreeMap<String, bool>,
-    /// The files and directories of settings that exist.
+    /// The configuration files and directories that exist.
     pub(crate) settings: BTreeSet<String>,
     live_sysctls: BTreeMap<String, String>,
-    /// By path without `/usr`.
+    /// The package that owns each file, by path without the prefix `/usr`.
     owners: BTreeMap<String, String>,
 }
 
-/// What `read_node.sh` is asked.
+/// The input of `read_node.sh`: the paths and commands to examine.
 #[derive(Debug, Default)]
 pub(crate) struct SystemQuery {
     pub(crate) files: BTreeSet<String>,
@@ -92,7 +95,7 @@ pub(crate) struct SystemQuery {
     pub(crate) check: ProgramCheck,
 }
 
-/// It means nothing to a shell, and is no option.
+/// Returns true if `text` has no character that is special to a shell, and is not an option.
 pub(crate) fn is_plain_word(text: &str) -> bool {
     !text.is_empty()
         && !text.starts_with('-')
@@ -101,7 +104,8 @@ pub(crate) fn is_plain_word(text: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || "/._@:+~-".contains(c))
 }
 
-/// Not one that names the machine or one of its interfaces, depends on its memory, or starts a program.
+/// Returns true if the sysctl can be copied to another machine. It can't if it names the machine or
+/// one of its interfaces, depends on its memory, or starts a program.
 fn is_shared_sysctl(key: &str) -> bool {
     let of_interface = [".conf.", ".neigh."]
         .iter()
@@ -111,7 +115,7 @@ fn is_shared_sysctl(key: &str) -> bool {
                 .iter()
                 .any(|any| rest.starts_with(any))
         });
-    let own = [
+    let machine_specific = [
         "hostname",
         "stable_secret",
         "hugepages",
@@ -121,7 +125,8 @@ fn is_shared_sysctl(key: &str) -> bool {
         "hotplug",
         "poweroff_cmd",
     ];
-    is_plain_word(key) && !of_interface && !own.iter().any(|part| key.contains(part))
+
+    is_plain_word(key) && !of_interface && !machine_specific.iter().any(|part| key.contains(part))
 }
 
 impl NodeSystem {
@@ -131,16 +136,14 @@ impl NodeSystem {
     ) -> Result<Self, StepFailure> {
         let [files, programs, named, commands] =
             [&query.files, &query.programs, &query.named, &query.commands].map(|words| {
-                quote(
-                    &Vec::from_iter(
-                        words
-                            .iter()
-                            .map(String::as_str)
-                            .filter(|word| is_plain_word(word)),
-                    )
-                    .join(" "),
-                )
+                let words: Vec<_> = words
+                    .iter()
+                    .map(String::as_str)
+                    .filter(|word| is_plain_word(word))
+                    .collect();
+                quote(&words.join(" "))
             });
+
         let script = format!(
             "files={files} programs={programs} named={named} commands={commands} tools='{TOOLS}' keys='{}' hashes={}\n\
              directories='/usr/local/sbin /usr/local/bin /opt/bin /usr/sbin /usr/bin'\n{}",
@@ -151,15 +154,20 @@ impl NodeSystem {
         Ok(Self::parse(&remote.script(&script).await?))
     }
 
+    /// Parses the output of `read_node.sh`. Unknown lines and unsafe values are ignored.
     pub(crate) fn parse(text: &str) -> Self {
         let mut found = Self::default();
-        let (mut sizes, mut sums, mut tools) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let mut sizes = Vec::new();
+        let mut sums = BTreeMap::new();
+        let mut tools = Vec::new();
         let is_path = |path| is_plain_word(path) && HostPath::new(path).is_some();
         let is_package = |name: &str| {
             is_plain_word(name) && !name.contains(['/', '~', '@', ':']) && !name.ends_with('-')
         };
+
         for line in text.lines().take(5000) {
-            match Vec::from_iter(line.split_whitespace())[..] {
+            let fields: Vec<_> = line.split_whitespace().collect();
+            match fields[..] {
                 ["release", ref words @ ..] => found.release = words.join(" "),
                 ["architecture", name] => found.architecture = name.into(),
                 ["manager", name @ ("apt" | "dnf")] => found.manager = name.into(),
@@ -189,7 +197,8 @@ impl NodeSystem {
                 }
                 ["sysctl", file, key, ref value @ ..] => {
                     let key = key.trim_start_matches('-').replace('/', ".");
-                    // A package owns that link, and kubespray writes through it.
+                    // `99-sysctl.conf` is a link that a package owns, but kubespray writes through
+                    // it.
                     if is_shared_sysctl(&key)
                         && (found.owner(file).is_none() || file.ends_with("/99-sysctl.conf"))
                     {
@@ -207,16 +216,18 @@ impl NodeSystem {
                 _ => {}
             }
         }
+
         found.tools = tools
             .iter()
             .filter_map(|(name, path)| {
-                // Flatcar has its commands without packages.
+                // On Flatcar, commands don't belong to packages.
                 let package = found
                     .owner(path)
                     .or(found.manager.is_empty().then_some(name))?;
                 Some(((*name).to_owned(), package.to_owned()))
             })
             .collect();
+
         found
             .programs
             .extend(sizes.into_iter().map(|(path, size)| NodeProgram {
@@ -227,6 +238,8 @@ impl NodeSystem {
         found.without_files_of_distribution()
     }
 
+    /// Removes the packages that own no program, and the files that the distribution provides
+    /// outside `/etc`.
     fn without_files_of_distribution(mut self) -> Self {
         let all = self.clone();
         self.packages.retain(|name, _| {
@@ -234,6 +247,7 @@ impl NodeSystem {
                 .iter()
                 .any(|one| all.owner(&one.path) == Some(name))
         });
+
         let is_copied = |path: &str| {
             path.starts_with("/etc/")
                 || all.owner(path).is_none_or(|name| {
@@ -242,7 +256,8 @@ impl NodeSystem {
                         .is_some_and(|one| !one.is_of_distribution)
                 })
         };
-        // A unit's script is one of its settings.
+
+        // A script that a unit runs is already listed as a configuration file.
         self.programs
             .retain(|one| is_copied(&one.path) && !all.settings.contains(&*one.path));
         self.settings.retain(|path| is_copied(path));
@@ -252,23 +267,24 @@ impl NodeSystem {
         self
     }
 
-    /// The package that has installed this file.
+    /// Returns the package that installed this file, or `None` if no package owns it.
     pub(crate) fn owner(&self, path: &str) -> Option<&str> {
         self.owners
             .get(path.trim_start_matches("/usr"))
             .map(String::as_str)
     }
 
-    /// What a new node gets.
+    /// Returns the sysctls for a new node: [`USUAL_SYSCTLS`], overridden by this node's files.
     pub(crate) fn wanted_sysctls(&self) -> BTreeMap<&str, &str> {
-        let own = self
+        let configured = self
             .sysctls
             .iter()
             .map(|(key, (value, _))| (key.as_str(), value.as_str()));
-        USUAL_SYSCTLS.into_iter().chain(own).collect()
+        USUAL_SYSCTLS.into_iter().chain(configured).collect()
     }
 
-    /// By what a person calls it, all but the programs. What follows from `other`'s different release is left out.
+    /// Returns the facts to compare with `other`, by their labels. Programs are not included, nor
+    /// are differences that only follow from another release of the distribution.
     pub(crate) fn list_facts(&self, other: &Self) -> BTreeMap<String, String> {
         let mut facts = BTreeMap::new();
         for (name, package) in &self.packages {
@@ -282,6 +298,7 @@ impl NodeSystem {
                 facts.insert(format!("package {name}"), format!("installed{held}"));
             }
         }
+
         for (name, package) in &self.tools {
             if self.release == other.release {
                 facts.insert(format!("command {name}"), format!("from {package}"));
@@ -289,6 +306,7 @@ impl NodeSystem {
                 facts.insert(format!("command {name}"), "installed".to_owned());
             }
         }
+
         for (key, value) in self.wanted_sysctls() {
             let live = self
                 .live_sysctls
@@ -301,6 +319,7 @@ impl NodeSystem {
                 }),
             );
         }
+
         let modules = self
             .modules
             .keys()
@@ -331,11 +350,15 @@ package containerd 1.6 install distribution\npackage kubelet 1.34.3-1.1 hold Kub
     fn files_of_the_distribution_are_not_copied() {
         let system = NodeSystem::parse(PACKAGED);
         assert_eq!(
-            Vec::from_iter(system.programs.iter().map(|one| (&*one.path, &*one.sha256))),
+            system
+                .programs
+                .iter()
+                .map(|program| (&*program.path, &*program.sha256))
+                .collect::<Vec<_>>(),
             [("/usr/bin/kubelet", "ab")]
         );
         assert_eq!(
-            Vec::from_iter(&system.settings),
+            system.settings.iter().collect::<Vec<_>>(),
             ["/etc/config.toml", "/usr/lib/kubelet.service"]
         );
         assert!(system.packages["kubelet"].is_held && system.tools.is_empty());
@@ -372,7 +395,7 @@ package containerd 1.6 install distribution\npackage kubelet 1.34.3-1.1 hold Kub
                 .concat(),
         );
         assert_eq!(
-            Vec::from_iter(system.sysctls.keys()),
+            system.sysctls.keys().collect::<Vec<_>>(),
             ["net.ipv4.conf.all.rp_filter"]
         );
     }

@@ -1,5 +1,6 @@
-//! What a healthy node is made of: its services, their programs, and the files that their settings name. A new node becomes
-//! the same, so nothing has to be known of how the cluster was once installed.
+//! Reads a healthy node as a template: its services, their programs, and the files that their
+//! configuration names. A new node copies it, so kopsrun need not know how the cluster was
+//! installed.
 
 use super::container_runtime::{
     ContainerRuntime, belongs_to_machine, list_paths, list_shims, list_words,
@@ -26,14 +27,16 @@ use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Services of every node, and those of the control plane, in the order in which they start.
+/// The services of every node, in the order in which they start.
 const NODE: &[&str] = &["kubelet", "kube-proxy"];
+/// The services of the control plane, in the order in which they start.
 pub(crate) const PLANE: &[&str] = &[
     "kube-apiserver",
     "kube-controller-manager",
     "kube-scheduler",
 ];
-/// Settings that no other one names. kubeadm needs its own for an upgrade, also where the kubelet doesn't read them.
+/// Configuration paths that no other file names. kubeadm needs its own files for an upgrade, even
+/// if the kubelet doesn't read them.
 const MORE: [&str; 5] = [
     MANIFESTS,
     KUBEADM_FLAGS,
@@ -43,7 +46,8 @@ const MORE: [&str; 5] = [
 ];
 /// kubespray's `auto_renew_certificates`: a timer, its service and a script.
 const RENEWAL: &str = "k8s-certs-renew";
-/// Settings name files and directories below these; all else belongs to the machine.
+/// Prefixes of the paths that belong to the cluster. Any other path that a configuration file names
+/// belongs to the machine.
 const OWN: &[&str] = &[
     concat!(KUBE_DIR, "/"),
     concat!(KUBESPRAY_ETCD_DIR, "/"),
@@ -58,27 +62,29 @@ pub(crate) struct TemplateNode {
     pub(crate) who: NodeNames,
     pub(crate) remote: RemoteHost,
     pub(crate) services: Vec<String>,
-    /// Those that run before the kubelet does: of its runtime, in the order in which they start, and timers.
+    /// The systemd units that start before the kubelet: those of the container runtime in the order
+    /// in which they start, then timers and haproxy.
     pub(crate) units: Vec<String>,
     pub(crate) system: NodeSystem,
-    /// Of its kubelet.
+    /// The kubelet's version.
     pub(crate) version: String,
-    /// It was read as a control-plane node.
+    /// True if the node was read as the template for a control-plane node.
     pub(crate) is_plane: bool,
-    /// It has the role that it was read for. Not so for the template of the first worker, which is a control-plane node.
+    /// True if the node has the role that it was read for. False for the template of the first
+    /// worker node, which is a control-plane node.
     pub(crate) has_same_role: bool,
     /// The paths of the files that a node of another role doesn't get, because they hold credentials.
     pub(crate) withheld: Vec<String>,
     pub(crate) files: BTreeMap<String, HostFile>,
-    /// How its kubelet reaches the cluster.
+    /// The content of the kubelet's kubeconfig.
     pub(crate) kubeconfig: String,
-    /// What runs its containers, as far as that is known.
+    /// The container runtime, or `None` if it is unknown.
     pub(crate) runtime: Option<ContainerRuntime>,
-    /// kubeadm has set it up.
+    /// True if kubeadm has set up the node.
     pub(crate) kubeadm: bool,
-    /// Its member of etcd is a static pod.
+    /// True if the node's etcd member is a static pod.
     pub(crate) etcd_pod: bool,
-    /// Its kubelet lives with swap.
+    /// True if the kubelet runs with swap enabled.
     pub(crate) swaps: bool,
     pub(crate) kubeconfig_path: String,
 }
@@ -89,7 +95,9 @@ impl TemplateNode {
         self.is_plane == self.has_same_role
     }
 
-    /// The new kubelet can't ask the API server that it replaces. Where that address goes `for_good`, no other kubeconfig may either.
+    /// Applies `change` to the kubelet's kubeconfig, because a new kubelet can't use the API server
+    /// that its node replaces. If the old address goes away `for_good`, all kubeconfigs are
+    /// changed.
     pub(crate) fn follow(&mut self, change: &EndpointChange, for_good: bool) {
         self.kubeconfig = change.apply(&self.kubeconfig);
         for (_, file) in self
@@ -103,6 +111,8 @@ impl TemplateNode {
         }
     }
 
+    /// Reads `host` as the template for a control-plane node if `plane` is set, else for a worker
+    /// node.
     pub(crate) async fn read(
         site: &ClusterSite,
         host: &str,
@@ -120,14 +130,15 @@ impl TemplateNode {
             .await
             .map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
         check_node_layout(&remote.name, &machine, plane)?;
-        let is_service = |one: &&ComponentState| {
-            let unit = one
+
+        let is_service = |component: &&ComponentState| {
+            let unit = component
                 .supervisor
                 .unit()
                 .and_then(|unit| unit.strip_suffix(".service"));
-            unit == Some(one.kind.program())
-                && services.contains(&one.kind.program())
-                && one.process.is_some()
+            unit == Some(component.kind.program())
+                && services.contains(&component.kind.program())
+                && component.process.is_some()
         };
         let running: Vec<&ComponentState> = machine.components.iter().filter(is_service).collect();
         let is_running = |name: &str| running.iter().any(|one| one.kind.program() == name);
@@ -137,14 +148,16 @@ impl TemplateNode {
                 remote.name
             )));
         }
+
         let runtime = ContainerRuntime::of_node(node);
         let of_runtime = runtime
             .map_or(&[][..], ContainerRuntime::components)
             .iter()
             .filter_map(|kind| machine.component(*kind));
-        let of_runtime = Vec::from_iter(
-            of_runtime.filter(|one| one.is_active && one.supervisor.unit().is_some()),
-        );
+        let of_runtime: Vec<_> = of_runtime
+            .filter(|component| component.is_active && component.supervisor.unit().is_some())
+            .collect();
+
         let mut query = build_query(running.iter().chain(&of_runtime).copied(), plane, check);
         if let Some(runtime) = runtime {
             add_runtime(&remote, runtime, &of_runtime, &mut query).await?;
@@ -154,51 +167,10 @@ impl TemplateNode {
             balancer = add_endpoint_services(&remote, &mut query).await?;
         }
         let system = NodeSystem::read(&remote, &query).await?;
+
         let kubeconfig_path = machine.kubelet_kubeconfig();
-        let mut paths = system.settings.clone();
-        // The first worker is made as a control plane's kubelet is, and gets neither its pods nor the files that they name.
-        let first_worker = !plane
-            && machine.components.iter().any(|one| {
-                one.is_pod()
-                    && (one.kind == ComponentKind::Etcd
-                        || ComponentKind::CONTROL_PLANE.contains(&one.kind))
-            });
-        let is_for_it = |path: &String| !path.contains("/manifests");
-        if first_worker {
-            paths.retain(is_for_it);
-        }
-        if plane {
-            paths.extend(PATHS.iter().map(|&path| path.to_owned()));
-            paths.extend(machine.components.iter().flat_map(list_named_files));
-            paths.extend([ADMIN_KUBECONFIG, KUBEADM_CONFIG, ETCDCTL_SCRIPT].map(str::to_owned));
-        }
-        let mut files = fetch(&remote, &paths).await?;
-        // What they name in their turn: a manifest its directories, the kubelet's settings an authority.
-        let named: BTreeSet<String> = files
-            .values()
-            .flat_map(|file| cluster_paths(&String::from_utf8_lossy(file.bytes.expose())))
-            .filter(|path| !files.contains_key(path))
-            .collect();
-        files.extend(fetch(&remote, &named).await?);
-        if first_worker {
-            // The kubelet's settings name the whole directory of pods.
-            files.retain(|path, _| is_for_it(path));
-        }
-        // Root's own file may have the keys of other clusters, so the new node gets a copy of the administrator's.
-        if plane
-            && let Some(admin) = files.get(ADMIN_KUBECONFIG).cloned()
-            && has_path(&remote, ROOT_KUBECONFIG).await?
-        {
-            let root = || "root".to_owned();
-            let copy = HostFile {
-                mode: 0o600,
-                owner: root(),
-                group: root(),
-                ..admin
-            };
-            files.insert(ROOT_KUBECONFIG.to_owned(), copy);
-        }
-        // Each node has its own way in.
+        let mut files = read_template_files(&remote, &machine, &system, plane).await?;
+        // Each node has its own kubelet kubeconfig, so it is not copied with the other files.
         let kubeconfig = files.remove(&kubeconfig_path).ok_or_else(|| {
             StepFailure::new(format!("{}: {kubeconfig_path} can't be read", remote.name))
         })?;
@@ -208,6 +180,7 @@ impl TemplateNode {
         } else {
             remove_credentials(&mut files)
         };
+
         let is_etcd = |path: &String| path.ends_with("/manifests/etcd.yaml");
         let etcd_pod = files.keys().any(is_etcd);
         files.retain(|path, _| !belongs_to_machine(path) && !is_etcd(path) && !is_leftover(path));
@@ -220,12 +193,14 @@ impl TemplateNode {
             .iter()
             .filter_map(|one| one.supervisor.unit())
             .map(str::to_owned);
+
         Ok(Self {
             etcd_pod,
             kubeadm: running.iter().any(|one| one.file(KUBEADM_FLAGS).is_some()),
             kubeconfig: String::from_utf8_lossy(kubeconfig.bytes.expose()).into_owned(),
-            // Those that run, in the order in which they start.
-            services: (services.iter().map(|&name| name.to_owned()))
+            services: services
+                .iter()
+                .map(|&name| name.to_owned())
                 .filter(|name| is_running(name))
                 .collect(),
             units: units.chain(timer).chain(balancer).collect(),
@@ -242,6 +217,63 @@ impl TemplateNode {
             remote,
         })
     }
+}
+
+/// Reads the node's configuration files, and the files of the cluster that they name.
+async fn read_template_files(
+    remote: &RemoteHost,
+    machine: &MachineModel,
+    system: &NodeSystem,
+    plane: bool,
+) -> Result<BTreeMap<String, HostFile>, StepFailure> {
+    let mut paths = system.settings.clone();
+    // The first worker node copies the kubelet of a control-plane node, but gets neither its static
+    // pods nor the files that they name.
+    let first_worker = !plane
+        && machine.components.iter().any(|component| {
+            component.is_pod()
+                && (component.kind == ComponentKind::Etcd
+                    || ComponentKind::CONTROL_PLANE.contains(&component.kind))
+        });
+    let is_for_worker = |path: &String| !path.contains("/manifests");
+    if first_worker {
+        paths.retain(is_for_worker);
+    }
+    if plane {
+        paths.extend(PATHS.iter().map(|&path| path.to_owned()));
+        paths.extend(machine.components.iter().flat_map(list_named_files));
+        paths.extend([ADMIN_KUBECONFIG, KUBEADM_CONFIG, ETCDCTL_SCRIPT].map(str::to_owned));
+    }
+    let mut files = fetch(remote, &paths).await?;
+
+    // These files name others: a manifest names directories, the kubelet's configuration a CA.
+    let named: BTreeSet<String> = files
+        .values()
+        .flat_map(|file| cluster_paths(&String::from_utf8_lossy(file.bytes.expose())))
+        .filter(|path| !files.contains_key(path))
+        .collect();
+    files.extend(fetch(remote, &named).await?);
+    if first_worker {
+        // The kubelet's configuration names the whole directory of static pods.
+        files.retain(|path, _| is_for_worker(path));
+    }
+
+    // Root's kubeconfig may hold keys of other clusters, so the new node gets a copy of the
+    // administrator's kubeconfig in its place.
+    if plane
+        && let Some(admin) = files.get(ADMIN_KUBECONFIG).cloned()
+        && has_path(remote, ROOT_KUBECONFIG).await?
+    {
+        let root = || "root".to_owned();
+        let copy = HostFile {
+            mode: 0o600,
+            owner: root(),
+            group: root(),
+            ..admin
+        };
+        files.insert(ROOT_KUBECONFIG.to_owned(), copy);
+    }
+    Ok(files)
 }
 
 /// Removes the files with a private key or a token, whatever they are called, and returns their paths. kube-proxy's key stays: every
@@ -263,7 +295,7 @@ fn remove_credentials(files: &mut BTreeMap<String, HostFile>) -> Vec<String> {
 
     let has_credentials = |file: &HostFile| {
         let text = String::from_utf8_lossy(file.bytes.expose());
-        // Counted by their marks, so that a key that can't be parsed counts too.
+        // Keys are counted by their markers, so that a key that can't be parsed counts too.
         let keys = text.matches("PRIVATE KEY-----").count().div_ceil(2)
             + text.matches("client-key-data").count();
         let blocks = list_blocks(file);
@@ -276,7 +308,8 @@ fn remove_credentials(files: &mut BTreeMap<String, HostFile>) -> Vec<String> {
     withheld.map(|(path, _)| path).collect()
 }
 
-/// A JWT, the token of a kubeconfig, or the keys with which an API server encrypts Secrets.
+/// Returns true if `text` has a JWT, the token of a kubeconfig, or the keys with which an API
+/// server encrypts Secrets.
 fn has_token(text: &str) -> bool {
     let mut lines = text.lines().map(|line| line.trim_start_matches([' ', '-']));
     lines.any(|line| line.starts_with("token: "))
@@ -285,7 +318,7 @@ fn has_token(text: &str) -> bool {
             .any(|mark| text.contains(mark))
 }
 
-/// The manifest of a static pod without which a host is no control plane.
+/// Returns true if `path` is the static pod manifest of etcd or of a control-plane component.
 pub(crate) fn is_of_plane(path: &str) -> bool {
     let name = path.rsplit_once("/manifests/").map(|(_, name)| name);
     let name = name.and_then(|name| name.split('.').next());
@@ -300,7 +333,7 @@ async fn fetch(
     host_files::files(remote, &paths).await
 }
 
-/// Paths in a text that belong to the cluster.
+/// Returns the paths in `text` that belong to the cluster.
 fn cluster_paths(text: &str) -> BTreeSet<String> {
     let ends = |c: char| !(c.is_ascii_alphanumeric() || "/._-@".contains(c));
     text.split(ends)
@@ -310,11 +343,13 @@ fn cluster_paths(text: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// Ansible's copy of a file that it has changed. A kubelet would read one among its manifests.
+/// Returns true for Ansible's backup of a file that it has changed. A backup among the static pod
+/// manifests doesn't count, because the kubelet reads it.
 fn is_leftover(path: &str) -> bool {
     path.ends_with('~') && !path.starts_with(MANIFESTS)
 }
 
+/// Builds the query for the programs and files of these services, and for those of every node.
 fn build_query<'a>(
     services: impl Iterator<Item = &'a ComponentState>,
     is_plane: bool,
@@ -333,6 +368,7 @@ fn build_query<'a>(
             .extend(["service", "timer"].map(|kind| format!("{UNIT_DIRECTORY}/{RENEWAL}.{kind}")));
         query.commands.insert(format!("{RENEWAL}.sh"));
     }
+
     for service in services {
         query.programs.extend(service.program_on_host());
         for (path, text) in &service.files {
@@ -343,7 +379,7 @@ fn build_query<'a>(
             query
                 .files
                 .extend(units.map(|unit| format!("{UNIT_DIRECTORY}/{unit}")));
-            // Every system has its own mkdir and modprobe.
+            // Skip commands of the system, such as mkdir and modprobe: every machine has its own.
             let hooks = text
                 .lines()
                 .filter(|line| line.starts_with("Exec"))
@@ -358,7 +394,8 @@ fn build_query<'a>(
                     .map(str::to_owned),
             );
         }
-        // Other values of flags may be secret.
+
+        // Only flags with a path are used: other values may be secret.
         for (flag, value) in service
             .current_config()
             .flags
@@ -373,6 +410,7 @@ fn build_query<'a>(
             list.extend(list_paths(value).map(str::to_owned));
         }
     }
+
     query.files.retain(|path| !belongs_to_machine(path));
     query
 }
@@ -398,6 +436,7 @@ async fn add_endpoint_services(
     {
         keepalived.clear();
     }
+
     let services = [
         ("haproxy", haproxy.is_success),
         ("keepalived", !keepalived.is_empty()),
@@ -413,7 +452,8 @@ async fn add_endpoint_services(
             format!("{UNIT_DIRECTORY}/{name}.service.d"),
         ]);
     }
-    // Its checks and notifications are scripts.
+
+    // keepalived runs scripts for its checks and notifications.
     for file in keepalived.values() {
         let text = String::from_utf8_lossy(file.bytes.expose());
         let scripts = list_paths(&text).filter(|path| !path.starts_with("/etc/keepalived/"));
@@ -422,14 +462,18 @@ async fn add_endpoint_services(
     Ok(haproxy.is_success.then(|| "haproxy.service".to_owned()))
 }
 
-/// Its settings, and all that they name.
+/// Adds the runtime's programs, its configuration files, and the paths that those files name.
 async fn add_runtime(
     remote: &RemoteHost,
     runtime: ContainerRuntime,
     services: &[&ComponentState],
     query: &mut SystemQuery,
 ) -> Result<(), StepFailure> {
-    let mut paths = BTreeSet::from_iter(runtime.settings().iter().map(|&path| path.to_owned()));
+    let mut paths: BTreeSet<_> = runtime
+        .settings()
+        .iter()
+        .map(|&path| path.to_owned())
+        .collect();
     for service in services {
         let config = service.current_config();
         paths.extend(
@@ -440,15 +484,16 @@ async fn add_runtime(
                 .map(str::to_owned),
         );
     }
+
     query
         .commands
         .extend(runtime.commands().iter().map(|&name| name.to_owned()));
     query.files.extend(paths.clone());
-    // The second round is for containerd's `imports`, and for settings that are links.
+
+    // The second pass is for containerd's `imports`, and for configuration files that are links.
     for _ in 0..2 {
-        let (files, links) =
-            host_files::files_and_links(remote, &Vec::from_iter(paths.iter().map(String::as_str)))
-                .await?;
+        let to_read: Vec<_> = paths.iter().map(String::as_str).collect();
+        let (files, links) = host_files::files_and_links(remote, &to_read).await?;
         query.files.extend(links.keys().cloned());
         paths = links.into_values().collect();
         for text in files

@@ -7,17 +7,18 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::quorum::VoterCount;
 use kopsrun_journal::PlannedStep;
 
-/// More hosts than this are counted in a title, not named.
+/// The maximum number of hosts that a title names. With more, it shows their count.
 const NAMED: usize = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ApplyAction {
     pub(super) kind: DifferenceKind,
-    /// Exactly one to remove, or to join the control plane or etcd.
+    /// The hosts of the action. Exactly one for a removal, or for a join of the control plane or
+    /// etcd.
     pub(super) hosts: Vec<String>,
-    /// It changes etcd or the control plane.
+    /// True if the action changes etcd or the control plane.
     pub(super) needs_backup: bool,
-    /// When it is done.
+    /// The etcd voters after the action.
     pub(super) voters: Option<VoterCount>,
 }
 
@@ -29,6 +30,7 @@ impl ApplyAction {
             count => count_of(count, "node"),
         };
         let version = version.unwrap_or_default();
+
         let (verb, title, sentence) = match self.kind {
             DifferenceKind::Create | DifferenceKind::Join => (
                 "join",
@@ -71,8 +73,10 @@ impl ApplyAction {
                 format!("drain and upgrade {all}, control-plane nodes first and one at a time"),
             ),
         };
+
         PlannedStep {
-            // With all hosts: a plan that was shown is known by its ids and titles.
+            // The id has all hosts, because a plan that was shown is recognized by its ids and
+            // titles.
             id: format!("{verb}-{}", self.hosts.join("-")),
             title,
             sentence,

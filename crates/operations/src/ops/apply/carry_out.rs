@@ -1,4 +1,5 @@
-//! Runs the steps of a confirmed plan, and compares once more. The first failure ends it; steps that are done stay so.
+//! Runs the steps of a confirmed plan, then compares the cluster with the inventory again. The
+//! first failure ends the run; finished steps are not undone.
 
 use super::action::ApplyAction;
 use super::compare::{self, ClusterDrift, DifferenceKind};
@@ -30,20 +31,20 @@ use std::sync::{Arc, OnceLock};
 #[derive(Clone)]
 pub(super) struct ApplyContext {
     pub(super) cx: RunContext,
-    /// For the plan. Its API server may leave or restart with a step.
+    /// The client for planning only: a step may remove or restart its API server.
     pub(super) kube: KubeClient,
     pub(super) spec: ClusterSpec,
     pub(super) options: ApplyOptions,
 }
 
-/// How a cluster differs from the inventory, and what is done about it.
+/// The differences between a cluster and the inventory, and the actions that resolve them.
 pub(crate) struct Reconciliation {
     pub(super) context: ApplyContext,
     pub(super) facts: DriftFacts,
     pub(super) drift: ClusterDrift,
     pub(super) notes: Vec<String>,
     pub(super) actions: Vec<ApplyAction>,
-    /// Why the plan was refused, or how the action that failed has ended.
+    /// The report of a refused plan, or of the action that failed.
     pub(super) failure: OnceLock<OperationReport>,
 }
 
@@ -52,16 +53,22 @@ impl Reconciliation {
         let mut part = PlanPart::from_notes(self.notes.clone());
         for (index, action) in self.actions.iter().enumerate() {
             let mut planned = action.planned_step(self.facts.version);
-            // A plan that was agreed to is known by its ids, and this title doesn't name the settings.
+            // A confirmed plan is recognized by its ids, and this title doesn't name the settings.
             if let DifferenceKind::Configure | DifferenceKind::Endpoint = action.kind {
                 let sum =
                     Sha256::digest(serde_json::json!(self.facts.settings.differences).to_string());
                 planned.id = planned.id.replace(CLUSTER, &hex::encode(&sum[..3]));
             }
+
             let step = StepDefinition::once(&planned.id, run_action).title(&planned.title);
-            part.steps
-                .push(step.bind_context(&Arc::new((Arc::clone(self), index))));
-            // Only titles show whether this is still the plan that was agreed to.
+            let context = ActionStep {
+                reconciliation: Arc::clone(self),
+                index,
+            };
+            part.steps.push(step.bind_context(&Arc::new(context)));
+
+            // The title lists the changes: only titles show whether this is still the confirmed
+            // plan.
             if action.kind == DifferenceKind::Relabel {
                 let nodes = action
                     .hosts
@@ -119,37 +126,48 @@ impl Reconciliation {
     }
 }
 
-/// The action with this index, as a step.
-async fn run_action((all, index): &(Arc<Reconciliation>, usize)) -> Result<String, StepFailure> {
-    let context = &all.context;
+/// The context of the step that runs one action.
+struct ActionStep {
+    reconciliation: Arc<Reconciliation>,
+    /// The index in [`Reconciliation::actions`].
+    index: usize,
+}
+
+async fn run_action(step: &ActionStep) -> Result<String, StepFailure> {
+    let reconciliation = &step.reconciliation;
+    let context = &reconciliation.context;
     let ended = context
-        .run_first_action(&all.facts, &all.actions[*index..])
+        .run_first_action(&reconciliation.facts, &reconciliation.actions[step.index..])
         .await;
     let report = ended
         .or_else(OperationStop::into_report)
         .map_err(|error| StepFailure::new(format!("the run record can't be written: {error}")))?;
+
     if report.end == RunEnd::Done {
         return Ok(report.message.unwrap_or_default());
     }
     let why = report.to_failure();
-    all.failure
-        .get_or_init(|| child_run::report_failure(&context.cx, report, *index > 0));
+    reconciliation
+        .failure
+        .get_or_init(|| child_run::report_failure(&context.cx, report, step.index > 0));
     Err(why)
 }
 
+/// Returns the hosts that these actions remove.
 pub(super) fn list_leaving<'a>(
     facts: &'a DriftFacts,
     actions: &[ApplyAction],
 ) -> Vec<&'a SurplusHost> {
     let removals = actions
         .iter()
-        .filter(|one| one.kind == DifferenceKind::Remove);
+        .filter(|action| action.kind == DifferenceKind::Remove);
     let names = removals.flat_map(|action| &action.hosts);
     names.filter_map(|name| facts.surplus_host(name)).collect()
 }
 
 impl ApplyContext {
-    /// The context for the first of these actions: hosts that leave are in it until they have left.
+    /// Returns the run context for the first of these actions. Its inventory includes the hosts
+    /// that these actions remove.
     pub(super) fn context_for(
         &self,
         facts: &DriftFacts,
@@ -160,7 +178,8 @@ impl ApplyContext {
         Ok(self.cx.with_site(site))
     }
 
-    /// None for labels and taints. The backup is checked once for the whole plan, so a preview needs none.
+    /// Returns the operation that performs `action`, or `None` if it has none, as for labels and
+    /// taints. A preview requires no backup, because the backup is checked once for the whole plan.
     pub(super) fn choose_request(
         &self,
         facts: &DriftFacts,
@@ -169,9 +188,14 @@ impl ApplyContext {
     ) -> Option<OperationRequest> {
         let rolling = RollingOptions {
             hosts: action.hosts.clone(),
-            backup_age: self.options.rolling.backup_age.filter(|_| !is_preview),
+            backup_age: if is_preview {
+                None
+            } else {
+                self.options.rolling.backup_age
+            },
             ..self.options.rolling.clone()
         };
+
         Some(match action.kind {
             DifferenceKind::Create | DifferenceKind::Manual | DifferenceKind::Relabel => {
                 return None;
@@ -224,7 +248,7 @@ impl ApplyContext {
         })
     }
 
-    /// The others are those that follow it.
+    /// Runs `actions[0]`. The other `actions` are those that follow it in the plan.
     async fn run_first_action(
         &self,
         facts: &DriftFacts,
@@ -232,7 +256,8 @@ impl ApplyContext {
     ) -> Result<OperationReport, OperationStop> {
         let action = &actions[0];
         self.cx.check_cancelled()?;
-        // `upgrade` checks it for each node, and finishes one that is half done at any time.
+
+        // `upgrade` checks the window for each node, and finishes a half-upgraded node at any time.
         if let Some(window) = &self.options.rolling.window
             && action.kind != DifferenceKind::Upgrade
             && !window.is_open(Timestamp::now()).map_err(StepFailure::new)?
@@ -248,13 +273,15 @@ impl ApplyContext {
                 .await
                 .map_err(StepFailure::new)?;
         }
+
         if action.kind == DifferenceKind::Remove {
-            // The question may have waited for hours.
+            // The confirmation prompt may have waited for hours, so check the machine again.
             self.reconnect()
                 .await?
                 .verify_leaving(facts, &actions[..1])
                 .await?;
         }
+
         match self.choose_request(facts, action, false) {
             Some(request) => {
                 let leaving = list_leaving(facts, &actions[..1]).pop();
@@ -303,12 +330,14 @@ impl ApplyContext {
             Ok::<_, StepFailure>(())
         };
         let result = relabel.await;
-        // The next action is a run of its own, and needs it.
+
+        // The next action is a separate run, and needs the cluster lock.
         self.cx.unlock_cluster().await;
         Ok(result.map_or_else(OperationReport::failed, |()| OperationReport::done("")))
     }
 
-    /// What is true now.
+    /// Compares the cluster with the inventory again. Returns the final message, or fails if
+    /// differences remain.
     async fn verify_result(&self, has_restarted: bool) -> Result<String, StepFailure> {
         let context = self.reconnect().await?;
         let facts = context.read_facts().await?;
@@ -316,18 +345,20 @@ impl ApplyContext {
             controllers::prove_deployments(&context.kube, controllers::PROOF_LIMIT, self.cx.wait())
                 .await?;
         }
+
         let mut drift = compare::compare(&facts);
         let has_surplus = !drift.hosts_with(DifferenceKind::Remove).is_empty();
         if self.options.prune.is_none() {
             drift
                 .differences
-                .retain(|one| one.kind != DifferenceKind::Remove);
+                .retain(|difference| difference.kind != DifferenceKind::Remove);
         }
         let left = [drift.describe_differences(), drift.problems].concat();
         if !left.is_empty() {
             let why = "all steps are done, but the cluster still differs from the inventory";
             return Err(left.iter().fold(StepFailure::new(why), StepFailure::hint));
         }
+
         self.options.record_or_warn(&self.cx).await;
         let claim = match (has_surplus, self.options.is_limited) {
             (_, true) => "the selected hosts match the inventory",
@@ -338,7 +369,7 @@ impl ApplyContext {
     }
 }
 
-/// The last line claims only what was compared.
+/// Adds a caveat to `claim` if some variables were not compared.
 fn qualify_match(claim: &str, facts: &DriftFacts) -> String {
     if facts.settings.has_uncompared {
         format!(

@@ -27,16 +27,17 @@ use kopsrun_journal::RunSummary;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Has the addresses of the API servers that run.
+/// The EndpointSlice with the addresses of the running API servers.
 const API_SERVERS: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
 
-/// What is read once for all hosts.
+/// The state of the cluster, read once for all hosts.
 pub(super) struct LiveCluster<'a> {
     pub(super) site: &'a ClusterSite,
     pub(super) nodes: Vec<Node>,
     pub(super) view: Option<ClusterView>,
-    /// The hosts of the cluster's groups, and the nodes that they are.
+    /// The hosts in the cluster's groups of the inventory.
     pub(super) declared: Vec<String>,
+    /// The node names of the `declared` hosts.
     pub(super) declared_nodes: BTreeSet<String>,
     pub(super) runs: Vec<RunSummary>,
     applied: BTreeMap<String, AppliedMarks>,
@@ -46,7 +47,8 @@ pub(super) struct LiveCluster<'a> {
 pub(super) async fn read_cluster(
     site: &ClusterSite,
     kube: &KubeClient,
-    (spec, options): (&ClusterSpec, &ApplyOptions),
+    spec: &ClusterSpec,
+    options: &ApplyOptions,
     cx: Option<&RunContext>,
 ) -> Result<DriftFacts, StepFailure> {
     let live = LiveCluster::read(site, kube, spec).await?;
@@ -61,14 +63,16 @@ pub(super) async fn read_cluster(
     }
     let hosts: Result<Vec<_>, _> = join_all(reads).await.into_iter().collect();
     let hosts = hosts?;
+
     let mut facts = DriftFacts {
         version: spec.version,
-        settings: super::declared_settings::read_settings(&live, kube, (spec, options), &hosts)
+        settings: super::declared_settings::read_settings(&live, kube, spec, options, &hosts)
             .await?,
         hosts,
         surplus: leaving_hosts::find_surplus(&live),
         voters: live.view.as_ref().map(ClusterView::voters),
     };
+
     let expiring =
         renew_certs::find_due_certificates(site, &renew_options(&facts, options), cx).await?;
     facts.settings.notes.extend(expiring.hints);
@@ -78,7 +82,8 @@ pub(super) async fn read_cluster(
     Ok(facts)
 }
 
-/// The same for the comparison and for the renewal, which is known by them when it was interrupted.
+/// Returns the options for renewing certificates. The comparison and the renewal use the same ones,
+/// because an interrupted renewal is recognized by its options.
 pub(super) fn renew_options(facts: &DriftFacts, options: &ApplyOptions) -> RenewOptions {
     let is_reachable = |host: &&DeclaredHost| host.machine == MachineFinding::Reachable;
     let reachable = facts.hosts.iter().filter(is_reachable);
@@ -125,6 +130,7 @@ impl<'a> LiveCluster<'a> {
                 declared.push(host);
             }
         }
+
         let nodes = addresses::list_nodes(site, kube).await?;
         let declared_nodes: BTreeSet<String> = declared
             .iter()
@@ -137,6 +143,7 @@ impl<'a> LiveCluster<'a> {
                     .hint("if the nodes have other names than their hosts, set `ip` for each host"),
             );
         }
+
         let identity = RunIdentity::read_from_hosts(site).await;
         Ok(Self {
             applied: node_marks::read_applied(kube).await?,
@@ -150,7 +157,8 @@ impl<'a> LiveCluster<'a> {
         })
     }
 
-    /// Not every installer labels its control plane.
+    /// Returns true if the node has the control-plane role or runs an API server. Not every
+    /// installer labels its control-plane nodes.
     pub(super) fn is_plane(&self, found: &Node) -> bool {
         let mut servers = self.api_servers["endpoints"]
             .as_array()
@@ -171,11 +179,13 @@ impl<'a> LiveCluster<'a> {
     async fn read_host(&self, host: &str, spec: &ClusterSpec) -> Result<DeclaredHost, StepFailure> {
         let site = self.site;
         let found = node::find(site, &self.nodes, host);
-        // Also of a host that is no node yet: a mistake is found before the first change.
+        // Read these also for a host that is not a node yet, to find mistakes before the first
+        // change.
         let marks = node_marks::read_declared(site, host)?;
         let machine = self.read_machine(host, found).await;
         let wants_plane = spec.is_plane(host);
         let is_worker = spec.workers.iter().any(|worker| worker == host);
+
         let mut live = None;
         if let Some(found) = found {
             let name = node::name(found);
@@ -191,6 +201,7 @@ impl<'a> LiveCluster<'a> {
                 marks: MarkChanges::find(&marks, &applied, found),
             });
         }
+
         Ok(DeclaredHost {
             name: host.to_owned(),
             wants_plane,
@@ -217,7 +228,9 @@ impl<'a> LiveCluster<'a> {
                 MachineFinding::Replaced
             });
         }
-        // It would be joined under one name, and removed under the other.
+
+        // If the machine already runs an undeclared node, it would be joined under one name and
+        // removed under the other.
         let id = read_machine_id(&remote).await?;
         let is_same = |other: &&Node| {
             machine_id(other).take_to_hold_up() == Some(&id)
@@ -229,6 +242,7 @@ impl<'a> LiveCluster<'a> {
         })
     }
 
+    /// Returns the run that keeps the node cordoned, or `None` if no run does.
     fn find_holder(&self, node: &Node) -> Option<NodeHolder> {
         if !maintenance_cordon::is_held(node) {
             return None;

@@ -1,6 +1,7 @@
-//! How the cluster differs from the inventory. Pure.
+//! Finds the differences between the cluster and the inventory. No I/O.
 //!
-//! A failure is no difference: `recover`, `replace-node` and `heal` deal with those.
+//! A failure doesn't count as a difference: `recover`, `replace-node` and `heal` deal with
+//! failures.
 
 use super::facts::{
     ComparedNode, DeclaredHost, DriftFacts, MachineFinding, MemberStanding, NodeHolder, SurplusHost,
@@ -19,7 +20,7 @@ pub enum DifferenceKind {
     Encrypt,
     Endpoint,
     Join,
-    /// Only reported: an edit by hand, or a setting that another tool writes.
+    /// A difference that is only reported: a manual edit, or a setting that another tool writes.
     Manual,
     Relabel,
     Remove,
@@ -31,14 +32,14 @@ pub enum DifferenceKind {
 pub struct HostDifference {
     pub host: String,
     pub kind: DifferenceKind,
-    /// Without the host's name.
+    /// The description of the difference, without the host's name.
     pub text: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct ClusterDrift {
     pub differences: Vec<HostDifference>,
-    /// Nothing is applied while there is one. Each says what to do.
+    /// Problems that keep `apply` from changing anything. Each message says what to do.
     pub problems: Vec<String>,
     pub notes: Vec<String>,
 }
@@ -51,12 +52,14 @@ pub(super) fn compare(facts: &DriftFacts) -> ClusterDrift {
             None => drift.compare_host(host, facts.version),
         }
     }
+
     for host in &facts.surplus {
         let is_misnamed = |other: &DeclaredHost| matches!(&other.machine, MachineFinding::RunsNode(node) if *node == host.name);
         if !facts.hosts.iter().any(is_misnamed) {
             drift.add(&host.name, DifferenceKind::Remove, describe_surplus(host));
         }
     }
+
     drift
         .differences
         .extend(facts.settings.differences.iter().cloned());
@@ -68,10 +71,12 @@ pub(super) fn compare(facts: &DriftFacts) -> ClusterDrift {
         let note = "the inventory has no `kube_version`, so versions are not compared";
         drift.notes.push(note.to_owned());
     }
+
     drift.differences.sort_by_key(|difference| difference.kind);
     drift
 }
 
+/// Returns the problem of this host that keeps `apply` from running, or `None` if it has none.
 fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<String> {
     let name = &host.name;
     match &host.machine {
@@ -92,11 +97,13 @@ fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<
             ));
         }
     }
+
     if host.member.is_some() && !host.wants_member {
         return Some(format!(
             "{name} is an etcd member, but is not in the group '{GROUP}'; add it to that group"
         ));
     }
+
     let node = host.node.as_ref()?;
     let group = PLANES[0];
     if node.is_plane && !host.wants_plane {
@@ -110,6 +117,7 @@ fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<
             "{name} is in the group '{group}', but no API server answers there; if it is a worker node, remove it before it changes its role"
         ));
     }
+
     match (&node.holder, version) {
         (_, Some(version)) if node.kubelet > version => Some(format!(
             "{name} runs v{}, and a downgrade to v{version} is refused; correct `kube_version` in the inventory",
@@ -136,12 +144,12 @@ fn describe_surplus(host: &SurplusHost) -> String {
     format!("{what} that the inventory's groups don't have")
 }
 
-/// What the host lacks; none: it is all that its groups say.
+/// Describes why the host has to join, or returns `None` if it has all the roles of its groups.
 fn describe_join(host: &DeclaredHost, is_outdated: bool) -> Option<&'static str> {
     let holder = host.node.as_ref().and_then(|node| node.holder.as_ref());
     let lacks_member = host.wants_member && host.member.is_none();
     let lacks_node = host.wants_node && host.node.is_none();
-    // An upgrade releases the node too, whoever has cordoned it.
+    // An outdated node needs no join for this: an upgrade uncordons it, whichever run cordoned it.
     let is_half_way = host.has_open_join
         || host.member == Some(MemberStanding::Learner)
         || holder == Some(&NodeHolder::Join)
@@ -186,17 +194,20 @@ impl ClusterDrift {
             let note = format!("the etcd member of {name} is unhealthy; see why: kopsrun doctor");
             self.notes.push(note);
         }
+
         let Some(node) = &host.node else { return };
         if !node.is_ready && join.is_none() {
             self.notes
                 .push(format!("{name} is NotReady; see why: kopsrun doctor"));
         }
-        // No drift: many inventories list tainted control-plane nodes there, and nobody expects pods on them after an `apply`.
+        // Only a note: many inventories list tainted control-plane nodes in `kube_node`, and nobody
+        // expects pods on them after an `apply`.
         if node.refuses_pods {
             self.notes.push(format!(
                 "{name} is in the group 'kube_node', but takes no ordinary pods; to allow them: kopsrun node taint {name} node-role.kubernetes.io/control-plane-"
             ));
         }
+
         if node.holder == Some(NodeHolder::Configure) {
             self.add(
                 name,
@@ -207,7 +218,9 @@ impl ClusterDrift {
         if !node.marks.is_empty() {
             self.add(name, DifferenceKind::Relabel, node.marks.to_string());
         }
-        if let Some(version) = version.filter(|_| is_outdated(node)) {
+        if let Some(version) = version
+            && is_outdated(node)
+        {
             let text = format!("v{} instead of v{version}", node.kubelet);
             self.add(name, DifferenceKind::Upgrade, text);
         } else if node.holder == Some(NodeHolder::Upgrade) {
@@ -216,16 +229,19 @@ impl ClusterDrift {
     }
 
     pub(super) fn hosts_with(&self, kind: DifferenceKind) -> Vec<String> {
-        let of_kind = self.differences.iter().filter(|one| one.kind == kind);
-        of_kind.map(|one| one.host.clone()).collect()
+        let of_kind = self
+            .differences
+            .iter()
+            .filter(|difference| difference.kind == kind);
+        of_kind.map(|difference| difference.host.clone()).collect()
     }
 
-    /// One line for each difference, however many hosts have it.
+    /// Returns one line for each distinct difference, with all hosts that have it.
     pub fn describe_differences(&self) -> Vec<String> {
         group_by_text(
             self.differences
                 .iter()
-                .map(|one| (&*one.host, one.text.clone())),
+                .map(|difference| (&*difference.host, difference.text.clone())),
         )
     }
 }

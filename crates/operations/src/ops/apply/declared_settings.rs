@@ -23,24 +23,28 @@ use kopsrun_cluster::kube::KubeClient;
 pub(super) async fn read_settings(
     live: &LiveCluster<'_>,
     kube: &KubeClient,
-    (spec, options): (&ClusterSpec, &ApplyOptions),
+    spec: &ClusterSpec,
+    options: &ApplyOptions,
     hosts: &[DeclaredHost],
 ) -> Result<SettingsFindings, StepFailure> {
-    let (site, all) = (live.site, spec.hosts());
+    let site = live.site;
+    let all = spec.hosts();
     let usable = || {
-        (hosts.iter())
+        hosts
+            .iter()
             .filter(|host| host.machine == MachineFinding::Reachable && all.contains(&host.name))
     };
-    let nodes = Vec::from_iter(
-        usable()
-            .filter(|host| host.node.is_some())
-            .map(|host| host.name.clone()),
-    );
+    let nodes: Vec<_> = usable()
+        .filter(|host| host.node.is_some())
+        .map(|host| host.name.clone())
+        .collect();
+
     let drift = SettingsDrift::read(
         site,
         kube,
         spec,
-        (&nodes, options.is_limited),
+        &nodes,
+        options.is_limited,
         options.discard_edits,
     )
     .await?;
@@ -48,13 +52,14 @@ pub(super) async fn read_settings(
         restarts_control_plane: drift.restarts_control_plane(),
         ..SettingsFindings::default()
     };
-    for one in drift.differences {
-        found.add(DifferenceKind::Configure, one);
+    for (host, text) in drift.differences {
+        found.add(DifferenceKind::Configure, host, text);
     }
-    for one in drift.reported {
-        found.add(DifferenceKind::Manual, one);
+    for (host, text) in drift.reported {
+        found.add(DifferenceKind::Manual, host, text);
     }
-    // A new node is made like another one, which may have other patches.
+
+    // A new node is copied from a template node, which may have other patches.
     for host in usable().filter(|host| host.node.is_none() && drift.foreign_owner.is_none()) {
         let has_patches = drift.nodes.iter().any(|node| node.has_patches);
         if has_patches
@@ -64,61 +69,54 @@ pub(super) async fn read_settings(
         {
             found.add(
                 DifferenceKind::Configure,
-                (
-                    host.name.clone(),
-                    "gets its own settings after it has joined".to_owned(),
-                ),
+                host.name.clone(),
+                "gets its own settings after it has joined".to_owned(),
             );
         }
     }
-    (found.problems, found.notes) = (drift.refusals, drift.notes);
+    found.problems = drift.refusals;
+    found.notes = drift.notes;
+
     if drift.foreign_owner.is_none()
         && let Some(endpoint) = compare_endpoint(site, kube, spec).await?
     {
         found.add(
             DifferenceKind::Endpoint,
-            (CLUSTER.to_owned(), endpoint.description),
+            CLUSTER.to_owned(),
+            endpoint.description,
         );
-        let why = "the API endpoint can't be moved with --limit: all nodes take part";
-        found
-            .problems
-            .extend(options.is_limited.then(|| why.to_owned()));
+        if options.is_limited {
+            let why = "the API endpoint can't be moved with --limit: all nodes take part";
+            found.problems.push(why.to_owned());
+        }
     }
-    found
-        .notes
-        .extend(crate::facts::inventory_names::warn_of_ignored(site));
-    // Where kubespray has installed the cluster, they did have an effect.
-    let consequence = if has_own_packages(site)? {
-        "have no effect"
-    } else {
-        "were not compared"
-    };
-    let uncompared = kubespray_variables::warn_of_unused(site, &all, consequence);
-    found.has_uncompared = uncompared.is_some();
-    found.notes.extend(uncompared);
-    found
-        .notes
-        .extend(machine_rules::warn_of_ipvs(&spec.proxy_overrides));
+
+    add_inventory_notes(site, spec, &all, &mut found)?;
+
     compare_kubelets(live, kube, spec, &nodes, &mut found).await?;
     let planes = nodes.iter().filter(|host| spec.is_plane(host));
     let strays = try_join_all(planes.map(|host| find_stray_manifests(site, host))).await?;
-    for stray in strays.into_iter().flatten() {
-        found.add(DifferenceKind::Manual, stray);
+    for (host, text) in strays.into_iter().flatten() {
+        found.add(DifferenceKind::Manual, host, text);
     }
+
     if let Some(wanted) = spec.encrypts_secrets {
         let planes = nodes.iter().filter(|host| spec.is_plane(host));
         let planes = planes.map(async |host| NodeEncryption::read(site.host(host).await?).await);
-        let planes = try_join_all(Vec::from_iter(planes)).await?;
+        let planes = try_join_all(planes.collect::<Vec<_>>()).await?;
         if wanted && !planes.is_empty() {
             compare_encryption(site, &planes, drift.foreign_owner.is_none(), &mut found).await?;
         } else if planes.iter().any(NodeEncryption::encrypts_secrets) {
             let text =
                 format!("Secrets are encrypted, and `{ENCRYPT}: false` doesn't turn that off");
-            found.add(DifferenceKind::Manual, (CLUSTER.to_owned(), text));
+            found.add(DifferenceKind::Manual, CLUSTER.to_owned(), text);
         }
     }
+
     let mut differences = found.differences.iter();
-    if options.is_limited && differences.any(|one| one.kind == DifferenceKind::Encrypt) {
+    if options.is_limited
+        && differences.any(|difference| difference.kind == DifferenceKind::Encrypt)
+    {
         found.problems.push(
             "the encryption of Secrets can't be turned on or finished with --limit: all API servers take part"
                 .to_owned(),
@@ -127,13 +125,42 @@ pub(super) async fn read_settings(
     Ok(found)
 }
 
+/// Adds notes about inventory variables that kopsrun doesn't use, and the warning about IPVS.
+fn add_inventory_notes(
+    site: &ClusterSite,
+    spec: &ClusterSpec,
+    hosts: &[String],
+    found: &mut SettingsFindings,
+) -> Result<(), StepFailure> {
+    found
+        .notes
+        .extend(crate::facts::inventory_names::warn_of_ignored(site));
+
+    // If kubespray installed the cluster, the variables that kopsrun doesn't read did have an
+    // effect.
+    let consequence = if has_own_packages(site)? {
+        "have no effect"
+    } else {
+        "were not compared"
+    };
+    let uncompared = kubespray_variables::warn_of_unused(site, hosts, consequence);
+    found.has_uncompared = uncompared.is_some();
+    found.notes.extend(uncompared);
+
+    found
+        .notes
+        .extend(machine_rules::warn_of_ipvs(&spec.proxy_overrides));
+    Ok(())
+}
+
 impl SettingsFindings {
-    fn add(&mut self, kind: DifferenceKind, (host, text): (String, String)) {
+    fn add(&mut self, kind: DifferenceKind, host: String, text: String) {
         self.differences.push(HostDifference { host, kind, text });
     }
 }
 
-/// The manifest may be right, and the kubelet runs a copy of it with other flags. Returns the host and a sentence for each copy.
+/// Returns the host and a message for each stray copy of a static pod manifest. Even if the
+/// manifest is correct, the kubelet may run such a copy with other flags.
 async fn find_stray_manifests(
     site: &ClusterSite,
     host: &str,
@@ -154,7 +181,7 @@ async fn find_stray_manifests(
     Ok(found)
 }
 
-/// The files may be right, and the kubelets run with other settings.
+/// Reports kubelets that run with other settings than their configuration files have.
 async fn compare_kubelets(
     live: &LiveCluster<'_>,
     kube: &KubeClient,
@@ -163,14 +190,18 @@ async fn compare_kubelets(
     found: &mut SettingsFindings,
 ) -> Result<(), StepFailure> {
     let site = live.site;
-    let each = hosts.iter().map(async |host| {
+    let comparisons = hosts.iter().map(async |host| {
         let name = node::name(node::require_node(site, &live.nodes, host)?);
-        running_kubelet::compare_with_file(site, kube, spec, (host, name)).await
+        running_kubelet::compare_with_file(site, kube, spec, host, name).await
     });
-    let mut silent = Vec::new();
-    for (host, settings) in hosts.iter().zip(try_join_all(Vec::from_iter(each)).await?) {
+
+    let mut unreachable = Vec::new();
+    for (host, settings) in hosts
+        .iter()
+        .zip(try_join_all(comparisons.collect::<Vec<_>>()).await?)
+    {
         let Some(settings) = settings else {
-            silent.push((
+            unreachable.push((
                 &**host,
                 "the kubelet can't be asked, so only its file is compared".to_owned(),
             ));
@@ -180,14 +211,15 @@ async fn compare_kubelets(
             let text = format!(
                 "the kubelet runs with {setting}, which its file doesn't have; remove the flag or drop-in that sets it, if there is one, and restart the kubelet"
             );
-            found.add(DifferenceKind::Manual, (host.clone(), text));
+            found.add(DifferenceKind::Manual, host.clone(), text);
         }
     }
-    found.notes.extend(group_by_text(silent));
+    found.notes.extend(group_by_text(unreachable));
     Ok(())
 }
 
-/// `planes` are not empty. `is_ours`: no other tool writes this cluster's settings.
+/// Compares the encryption of Secrets with the inventory. `planes` must not be empty. `is_ours` is
+/// true if no other tool writes this cluster's settings.
 async fn compare_encryption(
     site: &ClusterSite,
     planes: &[NodeEncryption],
@@ -196,10 +228,11 @@ async fn compare_encryption(
 ) -> Result<(), StepFailure> {
     let disagreement = encryption_faults::check_nodes(planes).err();
     found.problems.extend(disagreement.map(|why| why.to_line()));
-    for fault in encryption_faults::list_file_faults(planes) {
-        found.add(DifferenceKind::Manual, fault);
+    for (host, text) in encryption_faults::list_file_faults(planes) {
+        found.add(DifferenceKind::Manual, host, text);
     }
-    // Without a key yet, it is the file that a rotation will write.
+
+    // If there is no key yet, compare with the file that a rotation would write.
     let file = planes
         .iter()
         .filter(|node| node.encrypts_secrets())
@@ -214,9 +247,11 @@ async fn compare_encryption(
         } else {
             DifferenceKind::Manual
         };
-        found.add(kind, (CLUSTER.to_owned(), gap.to_owned()));
+        found.add(kind, CLUSTER.to_owned(), gap.to_owned());
     }
-    // kubespray's variables. kopsrun sets neither, so it says where they don't hold.
+
+    // kopsrun applies neither of these kubespray variables, so it reports where the cluster
+    // differs.
     let host = &planes[0].remote.name;
     let resources = site.variable(host, variables::KUBE_ENCRYPTION_RESOURCES)?;
     for name in resources.unwrap_or_default() {
@@ -225,9 +260,10 @@ async fn compare_encryption(
             let text = format!(
                 "`kube_encryption_resources` has {name}, which are not encrypted; kopsrun turns the encryption on only for Secrets"
             );
-            found.add(DifferenceKind::Manual, (CLUSTER.to_owned(), text));
+            found.add(DifferenceKind::Manual, CLUSTER.to_owned(), text);
         }
     }
+
     if let Some(wanted) = site.variable(host, variables::KUBE_ENCRYPTION_ALGORITHM)?
         && let Some(key) = file.meant_entries().find_map(|entry| entry.keys.first())
         && key.provider != wanted
@@ -236,7 +272,7 @@ async fn compare_encryption(
             "`kube_encryption_algorithm` is {wanted}, but the key is for {}; kopsrun makes only keys for secretbox",
             key.provider
         );
-        found.add(DifferenceKind::Manual, (CLUSTER.to_owned(), text));
+        found.add(DifferenceKind::Manual, CLUSTER.to_owned(), text);
     }
     Ok(())
 }

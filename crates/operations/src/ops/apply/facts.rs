@@ -1,4 +1,4 @@
-//! The inventory and the live cluster side by side, at one moment.
+//! The facts that `apply` compares: the inventory and the live cluster at one point in time.
 
 use super::node_marks::MarkChanges;
 use kopsrun_cluster::ReleaseVersion;
@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct DriftFacts {
-    /// `kube_version`; without it, versions are not compared.
+    /// The inventory's `kube_version`. If it is `None`, versions are not compared.
     pub(super) version: Option<ReleaseVersion>,
-    /// Those that `--limit` selects.
+    /// The hosts that `--limit` selects.
     pub(super) hosts: Vec<DeclaredHost>,
-    /// Found by the whole inventory, whatever `--limit` says.
+    /// The nodes and etcd members that the inventory lacks. `--limit` doesn't affect this list.
     pub(super) surplus: Vec<SurplusHost>,
-    /// None: the inventory has no etcd hosts.
+    /// The etcd voters, or `None` if the inventory has no etcd hosts.
     pub(super) voters: Option<VoterCount>,
     pub(super) settings: SettingsFindings,
 }
@@ -25,7 +25,7 @@ pub(super) struct SettingsFindings {
     pub(super) problems: Vec<String>,
     pub(super) notes: Vec<String>,
     pub(super) restarts_control_plane: bool,
-    /// The inventory has settings of kubespray that kopsrun doesn't read.
+    /// True if the inventory has kubespray settings that kopsrun doesn't read.
     pub(super) has_uncompared: bool,
 }
 
@@ -39,7 +39,8 @@ pub(super) struct DeclaredHost {
     pub(super) machine: MachineFinding,
     pub(super) node: Option<ComparedNode>,
     pub(super) member: Option<MemberStanding>,
-    /// The last run that added it did not end. Its final steps leave no trace in the node.
+    /// True if the last run that added the host is unfinished. The node itself doesn't show this,
+    /// because the final steps of a join leave no trace in it.
     pub(super) has_open_join: bool,
     pub(super) has_expiring_certificates: bool,
 }
@@ -49,9 +50,9 @@ pub(super) enum MachineFinding {
     #[default]
     Reachable,
     Unreachable(String),
-    /// Its node was registered by another machine.
+    /// The host's node was registered by another machine.
     Replaced,
-    /// It runs this node, which the inventory doesn't link to it.
+    /// The machine runs the node with this name, which the inventory doesn't link to the host.
     RunsNode(String),
 }
 
@@ -60,7 +61,8 @@ pub(super) struct ComparedNode {
     pub(super) kubelet: ReleaseVersion,
     pub(super) is_ready: bool,
     pub(super) is_plane: bool,
-    /// It is in `kube_node`, but has the control plane's taint, which the inventory doesn't list.
+    /// True if the host is in `kube_node`, but its node has the control-plane taint and the
+    /// inventory doesn't list that taint.
     pub(super) refuses_pods: bool,
     pub(super) holder: Option<NodeHolder>,
     pub(super) marks: MarkChanges,
@@ -72,7 +74,7 @@ pub(super) enum NodeHolder {
     Configure,
     Join,
     Upgrade,
-    /// This controller has no record of it.
+    /// A run of which this controller has no record.
     Unknown,
     /// The id of a run of another command.
     Other(String),
@@ -85,22 +87,24 @@ pub(super) enum MemberStanding {
     Learner,
 }
 
-/// A node or an etcd member, or both, that no host of the cluster's groups stands for.
+/// A node, an etcd member, or both, that matches no host in the cluster's groups.
 ///
-/// The run that removes it keeps a copy: once the node is deleted, nothing else leads to its machine.
+/// The run that removes it stores a copy of this value: once the node is deleted, nothing else
+/// identifies its machine.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct SurplusHost {
-    /// In the inventory if it is still there, else in the cluster.
+    /// The host's name if the inventory still has the host, else its name in the cluster.
     pub(super) name: String,
-    /// As the cluster has it.
+    /// The address that etcd or Kubernetes reports.
     pub(super) address: Option<String>,
     pub(super) machine_id: Option<String>,
     pub(super) member_id: Option<u64>,
     pub(super) is_plane: bool,
-    /// Its etcd member is no healthy voter; without one, its kubelet has stopped reporting.
+    /// True if its etcd member is not a healthy voter or, without a member, its kubelet doesn't
+    /// report.
     #[serde(skip)]
     pub(super) is_down: bool,
-    /// A run keeps it cordoned, or has deleted it and did not end.
+    /// True if a run keeps the node cordoned, or an unfinished run has deleted it.
     #[serde(skip)]
     pub(super) is_half_removed: bool,
     #[serde(skip)]
@@ -116,7 +120,8 @@ impl DriftFacts {
         self.surplus.iter().find(|host| host.name == name)
     }
 
-    /// Something is half done or down, which an operation would refuse until an earlier step has dealt with it.
+    /// Returns true if something is half done or down. An operation may then refuse to run until an
+    /// earlier step has dealt with it.
     pub(super) fn is_unsettled(&self) -> bool {
         let is_half_way = |host: &DeclaredHost| {
             host.has_open_join
@@ -124,6 +129,9 @@ impl DriftFacts {
                 || host.node.as_ref().is_some_and(|node| node.holder.is_some())
         };
         self.hosts.iter().any(is_half_way)
-            || (self.surplus.iter()).any(|host| host.is_down || host.is_half_removed)
+            || self
+                .surplus
+                .iter()
+                .any(|host| host.is_down || host.is_half_removed)
     }
 }

@@ -1,7 +1,7 @@
-//! Nodes and etcd members that the inventory no longer has, and the way to their machines.
+//! Finds the nodes and etcd members that the inventory no longer has, and reaches their machines.
 //!
-//! A node reports its own name and address. So they are checked before the controller connects, and the machine is checked before it
-//! is touched.
+//! A node reports its own name and address. So both are checked before the controller connects, and
+//! the machine is checked before it is changed.
 
 use super::collect_facts::{LiveCluster, member_standing};
 use super::facts::{MemberStanding, SurplusHost};
@@ -22,20 +22,21 @@ use serde_json::json;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The file of a run that says whom it removes.
+/// The file in a run record that describes the host that the run removes.
 pub(super) const INTENT: &str = "leaving.json";
 
 fn peer_address(seen: &ObservedMember) -> Option<&str> {
     seen.member.peer_urls.first().map(|url| host_of(url))
 }
 
-/// The control-plane hosts run etcd.
+/// Returns true if every control-plane host is also an etcd host.
 fn is_stacked(site: &ClusterSite) -> bool {
     groups::control_plane_hosts(site)
         .iter()
         .all(|plane| groups::is_member(site, plane))
 }
 
+/// Returns the nodes and etcd members that match no host in the cluster's groups.
 pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
     let site = live.site;
     let member_id = |host: &str| live.member_of(host).map(|seen| seen.member.id);
@@ -47,6 +48,7 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
     let mut members: Vec<&ObservedMember> =
         live.view.iter().flat_map(|view| &view.members).collect();
     members.retain(|seen| !declared.contains(&seen.member.id));
+
     let mut surplus = Vec::new();
     let is_surplus = |found: &&Node| !live.declared_nodes.contains(node::name(found));
     for found in live.nodes.iter().filter(is_surplus) {
@@ -77,6 +79,7 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
             member: member.map(member_standing),
         });
     }
+
     let listed = site.inventory.hosts();
     for seen in members {
         let host = listed
@@ -91,11 +94,13 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
             ..SurplusHost::default()
         });
     }
+
     add_open_removals(live, &mut surplus);
     surplus
 }
 
-/// What interrupted runs knew: a deleted node has its machine still to be reset, and a removed member its API servers to be updated.
+/// Adds what interrupted removals have recorded. The machine of a deleted node must still be reset,
+/// and the API servers must still be updated for a removed member.
 fn add_open_removals(live: &LiveCluster<'_>, surplus: &mut Vec<SurplusHost>) {
     for run in live.runs.iter().filter(|run| run.is_unfinished()) {
         let file = live.site.runs.entry(&run.meta.id).join(INTENT);
@@ -122,7 +127,8 @@ fn add_open_removals(live: &LiveCluster<'_>, surplus: &mut Vec<SurplusHost>) {
     }
 }
 
-/// The site with these hosts in the groups that they had. The operations then know what they are, and reach them.
+/// Returns the site with these hosts back in their former groups, so that operations know their
+/// roles and can reach them.
 pub(super) fn include_hosts(
     site: &ClusterSite,
     hosts: &[&SurplusHost],
@@ -147,8 +153,10 @@ pub(super) fn include_hosts(
             let added = inventory.add_host(name, way);
             added.map_err(|fault| refusal(&fault.message))?;
         }
+
         let groups = [
-            // Its member may be removed already, by a run of which this controller knows nothing.
+            // Its member may already have been removed, by a run that this controller has no record
+            // of.
             (
                 groups::GROUP,
                 host.member_id.is_some() || host.is_plane && is_stacked(site),
@@ -167,7 +175,9 @@ pub(super) fn include_hosts(
     site.with_inventory(Arc::new(inventory))
 }
 
-/// The name becomes the `--limit` of a play: that of a group, or a pattern, would reset other machines.
+/// Returns the IP address at which to reach the host, or the reason why its name or address is
+/// unsafe. The name becomes the `--limit` of a play, so a group's name or a pattern would reset
+/// other machines.
 pub(super) fn check_way(host: &SurplusHost, is_group: bool) -> Result<IpAddr, &'static str> {
     let name = &host.name;
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -224,9 +234,11 @@ pub(super) async fn verify_machine(
             });
         }
     };
+
     let listed = site.inventory.hosts();
     let has_address = |other: &str| other != name && node::address(site, other) == address;
     let is_taken = address.is_some() && listed.iter().any(|other| has_address(other));
+
     // Cloned machines share their ID, and the inventory may name hosts without an address.
     let nodes = kube.nodes().await?;
     let own = node::find(site, &nodes, name).map(node::name);
@@ -236,6 +248,7 @@ pub(super) async fn verify_machine(
             .take_to_confirm()
             .any(|one| Some(one) == address.as_deref())
     });
+
     if is_taken || is_claimed || !is_same_machine(&remote, kube, host).await? {
         let why = format!("the machine at {at} is not that of {name}; nothing was changed on it");
         return Err(advise_listing(name, &why));
@@ -253,6 +266,7 @@ async fn is_same_machine(
     if stored.is_some() && (host.member_id.is_some() || !host.is_plane) {
         return Ok(stored == host.member_id);
     }
+
     if crate::facts::kubelet::is_of_another_cluster(
         &crate::facts::kubelet::read_authority(remote).await?,
         kube.authorities(),
@@ -261,12 +275,12 @@ async fn is_same_machine(
     }
     Ok(match &host.machine_id {
         Some(id) => read_machine_id(remote).await? == *id,
-        // An etcd host without data: only an interrupted removal has seen that it is the member's.
+        // An etcd host without data is trusted only if an interrupted removal has verified it.
         None => host.is_half_removed && stored.is_none(),
     })
 }
 
-/// The last run that added or removed the host, if it is one of `command` and did not end.
+/// Returns the last run that added or removed the host, if it is an unfinished run of `command`.
 pub(super) fn find_open_run<'a>(
     runs: &'a [RunSummary],
     command: &str,

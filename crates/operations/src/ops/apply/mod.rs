@@ -1,7 +1,8 @@
 //! `kopsrun apply`: the inventory is the desired state.
 //!
-//! `collect_facts` reads the cluster, `compare` finds the differences and `plan` puts them in the safe order; both are pure. Each step of
-//! the plan is an existing operation in a run of its own (`ops::child_run`), which takes the locks and checks its preconditions again.
+//! `collect_facts` reads the cluster. `compare` finds the differences and `plan` puts them in a
+//! safe order, both without I/O. Each step of the plan is an existing operation in a run of its own
+//! (`ops::child_run`), which takes the locks and checks its preconditions again.
 
 mod action;
 mod carry_out;
@@ -35,32 +36,33 @@ use kopsrun_journal::{EventSink, FileLock, LockHolder};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The verb, as runs record it.
+/// The name of the command in run records.
 pub const COMMAND: &str = "apply";
 /// The exit code of a plan that has found differences.
 pub const DRIFT_CODE: u8 = 2;
-/// Certificates that expire within so many days are renewed.
+/// Certificates that expire within this number of days are renewed.
 pub const RENEW_WITHIN: i64 = 30;
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `apply`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ApplyOptions {
-    /// How many hosts may be removed; none: no host is.
+    /// The maximum number of hosts to remove, or `None` to remove no host.
     pub prune: Option<usize>,
-    /// Hosts to remove that are powered off.
+    /// The hosts to remove that are confirmed to be powered off.
     pub fenced: Vec<String>,
-    /// Volumes that have their data on the hosts to remove are given up.
+    /// Give up the volumes whose data is on the hosts to remove.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub abandon_volumes: bool,
     pub no_create: bool,
-    /// Only the hosts of `rolling` are meant. Otherwise all that the inventory has now, also when the run is resumed.
+    /// Apply only to the hosts in `rolling`. Otherwise the run covers all hosts that the inventory
+    /// has now, also when it is resumed.
     pub is_limited: bool,
-    /// Days.
+    /// Renew certificates that expire within this number of days.
     pub renew_within: i64,
-    /// A release of each minor version on the way to `kube_version`.
+    /// One release for each minor version between the cluster's version and `kube_version`.
     pub via: Vec<String>,
-    /// What was changed by hand on the nodes is overwritten.
+    /// Overwrite manual changes on the nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub discard_edits: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -71,22 +73,23 @@ pub struct ApplyOptions {
 
 impl ApplyOptions {
     fn selects(&self, host: &str) -> bool {
-        !self.is_limited || self.rolling.hosts.iter().any(|one| one == host)
+        !self.is_limited || self.rolling.hosts.iter().any(|selected| selected == host)
     }
 
-    /// All at once, so that their unknown host keys are one question. Who needs a host later reports why it is unreachable.
+    /// Connects to all selected hosts at once, so that one prompt covers all unknown host keys.
+    /// Errors are ignored: the code that needs a host later reports why it is unreachable.
     pub(super) async fn connect_hosts(&self, site: &ClusterSite) {
         let hosts = ClusterSpec::read(site)
             .map(|spec| spec.hosts())
             .unwrap_or_default();
         let selected = hosts.iter().filter(|host| self.selects(host));
-        futures::future::join_all(Vec::from_iter(
-            selected.map(|host| site.host_unless_silent(host)),
-        ))
-        .await;
+        let connections: Vec<_> = selected.map(|host| site.host_unless_silent(host)).collect();
+        futures::future::join_all(connections).await;
     }
 
-    /// Notes in the cluster what the inventory has, so that a later run can remove what is deleted there. That run tries again.
+    /// Records the inventory's settings in the cluster, so that a later run can remove those that
+    /// are deleted from the inventory. A failure is only a warning, because the next run tries
+    /// again.
     async fn record_or_warn(&self, cx: &RunContext) {
         let record = async {
             let kube = node::open(&cx.site).await?;
@@ -105,7 +108,8 @@ impl ApplyOptions {
     }
 }
 
-/// How the cluster differs from the inventory. Changes nothing, and leaves no record.
+/// Returns the differences between the cluster and the inventory. Changes nothing and records no
+/// run.
 pub async fn find_drift(site: &ClusterSite) -> Result<ClusterDrift, StepFailure> {
     let spec = ClusterSpec::read(site)?;
     if let ClusterPresence::Exists { .. } = create::find_cluster(site).await? {
@@ -116,10 +120,7 @@ pub async fn find_drift(site: &ClusterSite) -> Result<ClusterDrift, StepFailure>
         };
         let kube = node::open(site).await?;
         let facts = Box::pin(collect_facts::read_cluster(
-            site,
-            &kube,
-            (&spec, &options),
-            None,
+            site, &kube, &spec, &options, None,
         ))
         .await?;
         return Ok(compare::compare(&facts));
@@ -133,10 +134,10 @@ pub(crate) enum ApplyFindings {
 }
 
 pub(crate) struct ClusterCreation {
-    /// Without child runs, this run holds them.
+    /// The locks on the controller. A creation has no child runs, so this run holds them.
     _locks: Vec<FileLock>,
     machines: create::CreationFindings,
-    /// "3 nodes"
+    /// The number of nodes as text, such as "3 nodes".
     nodes: String,
     version: ReleaseVersion,
 }
@@ -150,7 +151,8 @@ impl Operation for ApplyOptions {
         COMMAND
     }
 
-    /// Keeps a second `apply` from starting between two steps. The locks of the cluster are left to the operations.
+    /// Keeps a second `apply` from starting between two steps. The operations take the cluster's
+    /// locks themselves.
     fn lock_controller(&self, cx: &RunContext) -> Result<Vec<FileLock>, OperationStop> {
         if cx.mode.plan_only {
             return Ok(Vec::new());
@@ -168,6 +170,7 @@ impl Operation for ApplyOptions {
                 .await
                 .map(ApplyFindings::Create);
         };
+
         let mut hosts = spec.hosts();
         hosts.retain(|host| self.selects(host));
         change_settings::wait_for_reverts(cx, &hosts).await?;
@@ -213,6 +216,7 @@ impl Operation for ApplyOptions {
             }
             ApplyFindings::Create(creation) => creation,
         };
+
         if ended.is_done() {
             self.record_or_warn(cx).await;
         }
@@ -247,6 +251,7 @@ impl ApplyOptions {
         if self.is_limited {
             return Err(refusal("a cluster can't be created with --limit").into());
         }
+
         Ok(ClusterCreation {
             _locks: cx.lock_controller()?,
             machines: create::observe(cx, spec, None, self.rolling.ready_timeout).await?,

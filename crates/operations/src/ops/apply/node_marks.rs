@@ -1,7 +1,9 @@
-//! `node_labels` and `node_taints` of the inventory, against those of the nodes.
+//! Compares the inventory's `node_labels` and `node_taints` with the labels and taints of the
+//! nodes.
 //!
-//! Only what an earlier `apply` found in the inventory is ever removed. A ConfigMap remembers it: a kubelet could write an annotation
-//! of its node, and have its taints removed.
+//! A label or taint is removed only if an earlier `apply` found it in the inventory. That record is
+//! kept in a ConfigMap: a kubelet could write an annotation of its node, and so get its taints
+//! removed.
 
 use super::ApplyOptions;
 use crate::engine::StepFailure;
@@ -20,7 +22,7 @@ use std::fmt;
 
 const CONFIG_MAP: &str = "kopsrun-applied";
 
-/// The keys of labels, and `key:effect` of taints.
+/// The labels (by key) and taints (by `key:effect`) that the last `apply` found in the inventory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct AppliedMarks {
@@ -28,7 +30,7 @@ pub(super) struct AppliedMarks {
     pub(super) taints: Vec<String>,
 }
 
-/// In the words of kubectl: `key=value`, `key=value:NoSchedule`, `key-`.
+/// Changes of labels and taints in kubectl's syntax: `key=value`, `key=value:NoSchedule`, `key-`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct MarkChanges {
     pub(super) labels: Vec<String>,
@@ -63,7 +65,9 @@ impl MarkChanges {
                 changes.labels.push(format!("{key}-"));
             }
         }
-        let (present, kept) = (taints(node), AppliedMarks::from_marks(declared).taints);
+
+        let present = taints(node);
+        let kept = AppliedMarks::from_marks(declared).taints;
         // The inventory may list a taint that a controller removes once the node has started.
         for taint in declared.taints.iter().filter(|taint| !is_temporary(taint)) {
             if !present.contains(taint) {
@@ -108,7 +112,8 @@ impl fmt::Display for MarkChanges {
     }
 }
 
-/// A variable of the wrong shape must not count as an empty one: labels would be removed.
+/// Reads the host's labels and taints from the inventory. Refuses a variable of the wrong shape: if
+/// it counted as empty, labels would be removed.
 pub(super) fn read_declared(site: &ClusterSite, host: &str) -> Result<NodeMarks, StepFailure> {
     let wrong = |name, expected| {
         StepFailure::new(format!(
@@ -128,7 +133,7 @@ pub(super) fn read_declared(site: &ClusterSite, host: &str) -> Result<NodeMarks,
     NodeMarks::default().with_inventory(site, host)
 }
 
-/// By the name of the node.
+/// Reads the labels and taints that the last `apply` recorded, by node name.
 pub(super) async fn read_applied(
     kube: &KubeClient,
 ) -> Result<BTreeMap<String, AppliedMarks>, StepFailure> {
@@ -138,7 +143,8 @@ pub(super) async fn read_applied(
     Ok(data.into_iter().filter_map(parse).collect())
 }
 
-/// Only when the nodes are in line: what is forgotten here is never removed.
+/// Records the inventory's labels and taints. Call it only when the nodes match the inventory: a
+/// label or taint that is dropped from the record is never removed from its node.
 pub(super) async fn record(
     site: &ClusterSite,
     kube: &KubeClient,
@@ -150,8 +156,10 @@ pub(super) async fn record(
         let mut data = before.clone();
         data.retain(|name, _| nodes.iter().any(|node| node::name(node) == name));
         for host in groups::planes_and_workers(site) {
-            let Some(found) = node::find(site, &nodes, &host).filter(|_| options.selects(&host))
-            else {
+            if !options.selects(&host) {
+                continue;
+            }
+            let Some(found) = node::find(site, &nodes, &host) else {
                 continue;
             };
             let marks = AppliedMarks::from_marks(&read_declared(site, &host)?);

@@ -1,7 +1,8 @@
-//! From differences to steps: first what forbids them, then the order. Pure.
+//! Turns differences into ordered steps, or refuses them. No I/O.
 //!
-//! What is down leaves first, because etcd adds no member while a voter is dead. New hosts join before healthy ones leave, so that
-//! neither capacity nor failure tolerance drops. The upgrade is last: it has the new nodes for its drains, and spares those that leave.
+//! Hosts that are down leave first, because etcd adds no member while a voter is dead. New hosts
+//! join before healthy ones leave, so that neither capacity nor failure tolerance drops. The
+//! upgrade comes last: its drains can use the new nodes, and it skips the nodes that leave.
 
 use super::ApplyOptions;
 use super::action::ApplyAction;
@@ -12,14 +13,14 @@ use crate::facts::configuration::CLUSTER;
 use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount, may_remove};
 
-/// A healthy voter leaves only if so many stay: the rule of `remove-node`.
+/// The number of voters that must remain when a healthy voter leaves, as in `remove-node`.
 const FEWEST_VOTERS: usize = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct ApplyPlan {
     pub(super) actions: Vec<ApplyAction>,
     pub(super) notes: Vec<String>,
-    /// After the last action.
+    /// The etcd voters after the last action.
     voters: Option<VoterCount>,
 }
 
@@ -33,6 +34,7 @@ pub(super) fn plan(
             .iter()
             .fold(StepFailure::new(first), StepFailure::hint));
     }
+
     let mut plan = ApplyPlan {
         voters: facts.voters,
         ..ApplyPlan::default()
@@ -41,9 +43,12 @@ pub(super) fn plan(
     for host in leaving.iter().filter(|host| host.is_down) {
         plan.remove_host(host)?;
     }
-    // New nodes get the new endpoint, and a node that was the old one can leave afterwards.
+
+    // Move the endpoint early: new nodes get the new one, and a node that was the old one can
+    // leave.
     let hosts = drift.hosts_with(DifferenceKind::Endpoint);
     plan.add(DifferenceKind::Endpoint, hosts, false);
+
     let joining = drift.hosts_with(DifferenceKind::Join);
     let (mut servers, workers): (Vec<_>, Vec<_>) = joining
         .iter()
@@ -56,15 +61,17 @@ pub(super) fn plan(
     }
     let workers = workers.iter().map(|host| host.name.clone());
     plan.add(DifferenceKind::Join, workers.collect(), false);
-    // Before any drain: the labels say where pods go.
+
+    // Set labels before any drain, because they decide where the pods go.
     let hosts = drift.hosts_with(DifferenceKind::Relabel);
     plan.add(DifferenceKind::Relabel, hosts, false);
     for host in leaving.iter().filter(|host| !host.is_down) {
         plan.remove_host(host)?;
     }
+
     let hosts = drift.hosts_with(DifferenceKind::Renew);
     plan.add(DifferenceKind::Renew, hosts, false);
-    // Before the upgrade, which may need a flag to be gone.
+    // Change settings before the upgrade, which may require that a flag is removed.
     for (kind, needs_backup) in [
         (
             DifferenceKind::Configure,
@@ -72,14 +79,12 @@ pub(super) fn plan(
         ),
         (DifferenceKind::Encrypt, false),
     ] {
-        let is_due = !drift.hosts_with(kind).is_empty();
-        plan.add(
-            kind,
-            Vec::from_iter(is_due.then(|| CLUSTER.to_owned())),
-            needs_backup,
-        );
+        if !drift.hosts_with(kind).is_empty() {
+            plan.add(kind, vec![CLUSTER.to_owned()], needs_backup);
+        }
     }
     plan.upgrade_nodes(facts, drift, options)?;
+
     if let Some(voters) = plan.voters.filter(|after| Some(*after) != facts.voters)
         && voters.total.is_multiple_of(2)
     {
@@ -103,14 +108,20 @@ impl ApplyPlan {
         }
     }
 
-    /// An inventory that is cut off or of another cluster looks like one from which hosts were deleted. Only their number tells.
+    /// Returns the hosts to remove, in order, and refuses more than `--max-prune`. A truncated
+    /// inventory, or that of another cluster, differs from a deliberate deletion only in the number
+    /// of hosts.
     fn choose_leaving<'a>(
         &mut self,
         facts: &'a DriftFacts,
         options: &ApplyOptions,
     ) -> Result<Vec<&'a SurplusHost>, StepFailure> {
         let mut leaving: Vec<&SurplusHost> = facts.surplus.iter().collect();
-        let names = Vec::from_iter(leaving.iter().map(|host| host.name.as_str())).join(", ");
+        let names = leaving
+            .iter()
+            .map(|host| host.name.as_str())
+            .collect::<Vec<_>>()
+            .join(", ");
         let count = leaving.len();
         match options.prune {
             _ if count == 0 => {}
@@ -136,7 +147,8 @@ impl ApplyPlan {
             }
             Some(_) => {}
         }
-        // One that is cordoned already goes first, and the control plane last.
+
+        // A half-removed host goes first, and control-plane nodes go last.
         leaving.sort_by_key(|host| (!host.is_half_removed, host.is_plane, host.member.is_some()));
         Ok(leaving)
     }
@@ -201,10 +213,14 @@ impl ApplyPlan {
         options: &ApplyOptions,
     ) -> Result<(), StepFailure> {
         let outdated = drift.hosts_with(DifferenceKind::Upgrade);
-        let Some(version) = facts.version.filter(|_| !outdated.is_empty()) else {
+        if outdated.is_empty() {
+            return Ok(());
+        }
+        let Some(version) = facts.version else {
             return Ok(());
         };
-        // A new node is made like the others, with their version.
+
+        // A new node joins with the version of the existing nodes, so it needs the upgrade too.
         let is_meant = |host: &&DeclaredHost| {
             outdated.contains(&host.name) || host.wants_node && host.node.is_none()
         };
@@ -218,6 +234,7 @@ impl ApplyPlan {
             ))
             .hint("put it back into the inventory, or remove it: --prune"));
         }
+
         let control_plane_hosts = hosts.iter().filter(|host| host.wants_plane);
         let oldest = control_plane_hosts
             .clone()
@@ -231,6 +248,7 @@ impl ApplyPlan {
             ))
             .hint("raise `kube_version` by one minor version at a time, or name the releases in between with --via"));
         }
+
         let names = hosts.iter().map(|host| host.name.clone()).collect();
         self.add(
             DifferenceKind::Upgrade,

@@ -1,4 +1,5 @@
-//! Compares, asks each operation for its own plan, and shows all that as one plan with one question.
+//! Compares the cluster with the inventory, previews each operation, and shows the result as one
+//! plan with one confirmation.
 
 use super::action::ApplyAction;
 use super::carry_out::{ApplyContext, Reconciliation};
@@ -16,8 +17,9 @@ pub(super) const TITLE: &str = "Apply the inventory";
 
 impl ApplyContext {
     pub(super) async fn read_facts(&self) -> Result<DriftFacts, StepFailure> {
-        let wanted = (&self.spec, &self.options);
-        collect_facts::read_cluster(&self.cx.site, &self.kube, wanted, Some(&self.cx)).await
+        let site = &self.cx.site;
+        collect_facts::read_cluster(site, &self.kube, &self.spec, &self.options, Some(&self.cx))
+            .await
     }
 
     pub(super) async fn compare_cluster(self) -> Result<Reconciliation, OperationStop> {
@@ -30,7 +32,7 @@ impl ApplyContext {
             notes.extend(self.check_actions(&facts, &plan.actions).await?);
             Ok::<_, OperationStop>(plan.actions)
         };
-        // The differences are shown also where the plan is refused.
+        // The differences are shown even if the plan is refused.
         let (actions, refusal) = match checked.await {
             Ok(actions) => (actions, None),
             Err(stop) => (Vec::new(), Some(stop.into_report()?)),
@@ -45,7 +47,8 @@ impl ApplyContext {
         })
     }
 
-    /// Notes for the plan. What an operation would refuse is refused now, before the first change.
+    /// Previews the actions and returns notes for the plan. Anything that an operation would refuse
+    /// is refused now, before the first change.
     async fn check_actions(
         &self,
         facts: &DriftFacts,
@@ -53,14 +56,17 @@ impl ApplyContext {
     ) -> Result<Vec<String>, OperationStop> {
         let mut notes = Vec::new();
         if self.spec.workers.is_empty()
-            && actions.iter().any(|one| one.kind == DifferenceKind::Remove)
+            && actions
+                .iter()
+                .any(|action| action.kind == DifferenceKind::Remove)
         {
             notes.push(
                 "no host is in the group 'kube_node', so no worker node will be left".to_owned(),
             );
         }
         self.verify_leaving(facts, actions).await?;
-        // All hosts are still there.
+
+        // No host has left yet, so all previews share one context.
         let cx = self.context_for(facts, actions)?;
         for (index, action) in actions.iter().enumerate() {
             self.cx.check_cancelled()?;
@@ -68,23 +74,27 @@ impl ApplyContext {
                 continue;
             };
             let title = action.planned_step(facts.version).title;
-            // New nodes take the pods and the votes of one that leaves.
+
+            // New nodes take over the pods and the etcd votes of a node that leaves.
             let follows_join = action.kind == DifferenceKind::Remove
                 && actions[..index]
                     .iter()
                     .any(|other| other.kind == DifferenceKind::Join);
-            // The API server of a node that leaves is not upgraded, and would hold back the workers.
+            // The API server of a node that leaves is not upgraded, and would block the worker
+            // nodes.
             let follows_plane = action.kind == DifferenceKind::Upgrade
                 && super::carry_out::list_leaving(facts, &actions[..index])
                     .iter()
                     .any(|host| host.is_plane);
-            // New settings may bring the encryption configuration, or keep an edit that an upgrade would refuse.
+            // New settings may add the encryption configuration, or keep an edit that an upgrade
+            // refuses.
             let follows_settings = actions[..index]
                 .iter()
                 .any(|other| other.kind == DifferenceKind::Configure);
             if follows_settings && action.kind == DifferenceKind::Encrypt {
                 continue;
             }
+
             let preview = match Box::pin(request.preview(&cx)).await {
                 Ok(notes) => Ok(notes),
                 Err(stop) => match stop.into_report()? {
@@ -93,11 +103,11 @@ impl ApplyContext {
                 },
             };
             match preview {
-                Ok(own) => {
-                    // The upgrade lists the nodes that leave before it.
+                Ok(previewed) => {
+                    // The upgrade's preview lists nodes that will have left by then.
                     let is_void = |note: &str| self.options.prune.is_some() && note.starts_with("not upgraded:");
-                    let own = own.iter().filter(|note| !is_void(note));
-                    notes.extend(own.map(|note| format!("{title}: {note}")));
+                    let relevant = previewed.iter().filter(|note| !is_void(note));
+                    notes.extend(relevant.map(|note| format!("{title}: {note}")));
                 }
                 Err(why) if follows_join || follows_plane || follows_settings && why.message.contains(EDITS_IN_THE_WAY) || index > 0 && facts.is_unsettled() => notes.push(format!(
                     "{title}: not possible yet, and checked again after the steps before it: {why}"
@@ -105,12 +115,13 @@ impl ApplyContext {
                 Err(why) => return Err(why.into()),
             }
         }
+
         if let Some(limit) = self.options.rolling.backup_age
             && actions.iter().any(|action| action.needs_backup)
         {
             match recent_backup::require_recent_backup(&self.cx.site, limit).await {
                 Ok(set) => notes.push(format!("the backup {set} is recent and verified")),
-                // A plan is often made where the backups are not.
+                // A plan is often made on a controller that doesn't have the backups.
                 Err(why) if self.cx.mode.plan_only => {
                     notes.push(format!("applying this plan needs a backup: {why}"));
                 }
@@ -120,7 +131,7 @@ impl ApplyContext {
         Ok(notes)
     }
 
-    /// For the hosts that these actions remove.
+    /// Verifies the machine of each host that these actions remove.
     pub(super) async fn verify_leaving(
         &self,
         facts: &DriftFacts,

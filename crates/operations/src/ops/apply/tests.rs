@@ -1,4 +1,4 @@
-//! The comparison and the order, on made-up clusters.
+//! Tests of the comparison and of the order of steps, on made-up clusters.
 
 use super::ApplyOptions;
 use super::compare::compare;
@@ -14,7 +14,8 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::quorum::VoterCount;
 use serde_json::json;
 
-/// Names that begin with `cp` are of the control plane and etcd.
+/// Returns a host that has not joined yet. A name that begins with `cp` is a control-plane and etcd
+/// host.
 fn new_host(name: &str) -> DeclaredHost {
     DeclaredHost {
         name: name.to_owned(),
@@ -25,7 +26,7 @@ fn new_host(name: &str) -> DeclaredHost {
     }
 }
 
-/// cp1 to cp3, w1 and w2 run v1.35.11, as the inventory says.
+/// Returns a cluster that matches its inventory: cp1 to cp3, w1 and w2, all with v1.35.11.
 fn cluster() -> DriftFacts {
     let version = ReleaseVersion::parse("1.35.11");
     let hosts = ["cp1", "cp2", "cp3", "w1", "w2"]
@@ -79,16 +80,19 @@ fn prune(most: usize) -> ApplyOptions {
     }
 }
 
-/// Titles with voters and failure tolerance after each, or the refusal.
+/// Returns the titles of the steps, each with the voters and failure tolerance after it, or the
+/// refusal.
 fn steps(facts: &DriftFacts, options: &ApplyOptions) -> String {
     match plan(facts, &compare(facts), options) {
         Err(why) => format!("refused: {why}"),
-        Ok(plan) => Vec::from_iter(plan.actions.iter().map(|action| {
-            let step = action.planned_step(facts.version);
-            let after = step.tolerance.expect("voters");
-            format!("{} ({}/{})", step.title, after.voters, after.tolerance)
-        }))
-        .join("; "),
+        Ok(plan) => {
+            let titles = plan.actions.iter().map(|action| {
+                let step = action.planned_step(facts.version);
+                let after = step.tolerance.expect("voters");
+                format!("{} ({}/{})", step.title, after.voters, after.tolerance)
+            });
+            titles.collect::<Vec<_>>().join("; ")
+        }
     }
 }
 
@@ -210,7 +214,8 @@ fn interrupted_work_is_finished() {
         facts.node_mut(3).kubelet = ReleaseVersion::parse(version).expect("a version");
         steps(&facts, &prune(1))
     };
-    let (join, upgrade) = ("Join w1 (3/1)", "Upgrade w1 to v1.35.11 (3/1)");
+    let join = "Join w1 (3/1)";
+    let upgrade = "Upgrade w1 to v1.35.11 (3/1)";
     assert_eq!(with_holder(NodeHolder::Join, "1.35.11"), join);
     assert_eq!(
         with_holder(NodeHolder::Join, "1.35.1"),
@@ -238,7 +243,7 @@ fn only_marks_that_the_inventory_had_are_removed() {
         ] },
     }))
     .expect("a node");
-    let words = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
+    let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
     let taints = words("gpu=1:NoSchedule node.cilium.io/agent-not-ready=true:NoExecute");
     let declared = NodeMarks {
         labels: [("disk", "ssd"), ("same", "1")]
@@ -250,6 +255,7 @@ fn only_marks_that_the_inventory_had_are_removed() {
         labels: words("disk old gone same"),
         taints: words("old:NoSchedule by-hand:NoExecute"),
     };
+
     assert_eq!(
         MarkChanges::find(&declared, &applied, &node).to_string(),
         "set the label disk=ssd, remove the label old, set the taint gpu=1:NoSchedule, remove the taint old:NoSchedule"
@@ -266,6 +272,7 @@ fn a_node_cant_lead_its_removal_to_other_machines() {
         };
         check_way(&host, is_group).is_ok()
     };
+
     assert!(is_usable("w2.example.com", "10.0.0.5", false));
     assert!(!is_usable("etcd", "10.0.0.5", true));
     for name in ["all", "localhost", "w*", "a,b", "{{ x }}", "-o", ""] {

@@ -1,4 +1,4 @@
-//! The endpoint in the cluster: for kube-proxy, for new nodes, and for kubeadm.
+//! Writes the endpoint to the ConfigMaps that kube-proxy, new nodes and kubeadm read.
 
 use super::nodes::replace_servers;
 use super::{EndpointContext, format_address};
@@ -15,9 +15,15 @@ use std::time::Duration;
 const KUBE_PROXY: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets/kube-proxy";
 
 impl EndpointContext {
+    /// Annotates kubeadm's ConfigMap with all endpoints that nodes may use during the change.
     pub(super) async fn note_endpoints(&self) -> Result<String, StepFailure> {
-        let all =
-            Vec::from_iter(self.former.iter().chain([&self.new]).map(format_address)).join(" ");
+        let all = self
+            .former
+            .iter()
+            .chain([&self.new])
+            .map(format_address)
+            .collect::<Vec<_>>()
+            .join(" ");
         let annotate = |map: &mut ConfigMap| {
             map.metadata
                 .annotations
@@ -30,6 +36,8 @@ impl EndpointContext {
             .map(|()| String::new())
     }
 
+    /// Writes the new endpoint to `cluster-info` and kube-proxy's ConfigMap, and restarts
+    /// kube-proxy.
     pub(super) async fn update_clients(&self) -> Result<String, StepFailure> {
         let replace = |map: &mut ConfigMap| {
             for (_, text) in map.data.iter_mut().flatten() {
@@ -37,25 +45,25 @@ impl EndpointContext {
             }
             Ok(())
         };
-        edit_in(&self.kube, ("kube-public", "cluster-info"), replace).await?;
-        edit_in(&self.kube, (NAMESPACE, "kube-proxy"), replace).await?;
+        edit_in(&self.kube, "kube-public", "cluster-info", replace).await?;
+        edit_in(&self.kube, NAMESPACE, "kube-proxy", replace).await?;
+
         if self.kube.object(KUBE_PROXY).await?.is_none() {
             return Ok("there is no DaemonSet kube-proxy".to_owned());
         }
-        // The same value in a later run restarts nothing again.
+        // The annotation's value is the endpoint, so a repeated run doesn't restart the pods again.
         let metadata =
             json!({ "annotations": { "kopsrun.io/api-endpoint": format_address(&self.new) } });
         let patch = json!({ "spec": { "template": { "metadata": metadata } } });
         self.kube
             .send("restart kube-proxy", (Method::PATCH, KUBE_PROXY), &patch)
             .await?;
+
         let look = async || {
             let set = self.kube.object(KUBE_PROXY).await?.unwrap_or_default();
             let count = |name: &str| set["status"][name].as_u64().unwrap_or_default();
-            let (done, all) = (
-                count("updatedNumberScheduled").min(count("numberAvailable")),
-                count("desiredNumberScheduled"),
-            );
+            let done = count("updatedNumberScheduled").min(count("numberAvailable"));
+            let all = count("desiredNumberScheduled");
             let is_done =
                 set["status"]["observedGeneration"] == set["metadata"]["generation"] && done == all;
             Ok(is_done
@@ -86,10 +94,11 @@ impl EndpointContext {
                 .entry(key.to_owned())
                 .or_default();
             let mut cluster = settings::require_document(text.as_bytes(), name)?;
-            let names = items(&cluster["apiServer"]["certSANs"])
+            let names: BTreeSet<_> = items(&cluster["apiServer"]["certSANs"])
                 .map(to_text)
-                .chain(self.list_names());
-            let new = json!({ "controlPlaneEndpoint": format_address(&self.new), "apiServer": { "certSANs": BTreeSet::from_iter(names) } });
+                .chain(self.list_names())
+                .collect();
+            let new = json!({ "controlPlaneEndpoint": format_address(&self.new), "apiServer": { "certSANs": names } });
             settings::merge_over(&mut cluster, &new);
             *text = settings::format_document(&cluster, false);
             Ok(())

@@ -1,6 +1,7 @@
-//! A part of `apply`: all clients on the nodes get the inventory's API endpoint.
+//! A part of `apply` that moves all clients on the nodes to the inventory's API endpoint.
 //!
-//! The certificates get its name first. kubeadm's configuration is written last, so until then `apply` sees work to do.
+//! The endpoint's name is added to the certificates first. kubeadm's configuration is written last,
+//! so that `apply` reports a difference until the change is complete.
 
 mod config_maps;
 mod nodes;
@@ -24,33 +25,43 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
-/// The verb, as runs record it.
+/// The name of the command in run records.
 pub const COMMAND: &str = "change-endpoint";
 
-/// The inventory says it all.
+/// Options of `change-endpoint`. There are none, because the inventory defines the endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointOptions {}
 
-/// What the steps share.
+/// The state that the steps share.
 pub(crate) struct EndpointContext {
     cx: RunContext,
     kube: KubeClient,
     spec: ClusterSpec,
     new: ServerAddress,
     former: BTreeSet<ServerAddress>,
-    /// From hosts to their names in Kubernetes.
+    /// The node name of each host.
     nodes: BTreeMap<String, String>,
     /// The control-plane hosts that are nodes, each with the port of its API server.
     planes: BTreeMap<String, u16>,
+    /// The result of the check that the old address is unused, for the final report.
     proof: OnceLock<String>,
 }
 
-fn format_address((host, port): &ServerAddress) -> String {
+pub(crate) struct EndpointFindings {
+    context: Arc<EndpointContext>,
+    /// Notes for the plan about things that keep the old address.
+    notes: Vec<String>,
+}
+
+fn format_address(server: &ServerAddress) -> String {
+    let (host, port) = server;
     format!("{}:{port}", url_host(host))
 }
 
 impl EndpointContext {
-    fn is_plane_address(&self, host: &str, (address, port): &ServerAddress) -> bool {
+    /// Returns true if `server` is the address of the API server on `host`.
+    fn is_plane_address(&self, host: &str, server: &ServerAddress) -> bool {
+        let (address, port) = server;
         self.planes.get(host) == Some(port) && names_of(&self.cx.site, host).contains(address)
     }
 
@@ -62,21 +73,23 @@ impl EndpointContext {
             .collect()
     }
 
-    /// For the certificates. `admin.conf` may need the loopback address.
+    /// Returns the names that the API servers' certificates must have. The loopback address is
+    /// included, because `admin.conf` may need it.
     fn list_names(&self) -> Vec<String> {
         let address = match &self.spec.endpoint {
             ApiEndpoint::External { address, .. } => address.clone(),
             ApiEndpoint::LocalBalancer { .. } => None,
         };
-        let names = [self.new.0.clone(), "127.0.0.1".to_owned()]
+        let names: BTreeSet<_> = [self.new.0.clone(), "127.0.0.1".to_owned()]
             .into_iter()
-            .chain(address);
-        Vec::from_iter(BTreeSet::from_iter(names))
+            .chain(address)
+            .collect();
+        names.into_iter().collect()
     }
 }
 
 impl Operation for EndpointOptions {
-    type Facts = (Arc<EndpointContext>, Vec<String>);
+    type Facts = EndpointFindings;
 
     fn command(&self) -> &'static str {
         COMMAND
@@ -87,9 +100,12 @@ impl Operation for EndpointOptions {
     }
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let (site, spec) = (&cx.site, ClusterSpec::read(&cx.site)?);
-        let (kube, wanted) = (node::open(site).await?, spec.endpoint.host_and_port());
+        let site = &cx.site;
+        let spec = ClusterSpec::read(site)?;
+        let kube = node::open(site).await?;
+        let wanted = spec.endpoint.host_and_port();
         lock_cluster(cx).await?;
+
         let Some(mut drift) = compare_endpoint(site, &kube, &spec).await? else {
             return Err(
                 OperationReport::done("the cluster has the inventory's API endpoint").into(),
@@ -108,8 +124,10 @@ impl Operation for EndpointOptions {
                 .and_then(host_and_port),
         );
         drift.former.remove(&new);
+
         let nodes = node::map_all_hosts(site, &addresses::list_nodes(site, &kube).await?)?;
-        let (mut planes, mut served) = (BTreeMap::new(), Vec::new());
+        let mut planes = BTreeMap::new();
+        let mut served = Vec::new();
         for host in nodes.keys().filter(|host| spec.is_plane(host)) {
             let remote = site.host(host).await.map_err(StepFailure::from)?;
             let machine = read_machine(&remote).await?;
@@ -124,9 +142,10 @@ impl Operation for EndpointOptions {
             served.extend(
                 control_plane::served_certificate(&remote, &machine)
                     .await
-                    .map(|one| one.der),
+                    .map(|certificate| certificate.der),
             );
         }
+
         let context = EndpointContext {
             cx: cx.clone(),
             kube,
@@ -145,37 +164,34 @@ impl Operation for EndpointOptions {
                 .collect(),
         )
         .await?;
+
         let describe = |path: &String| {
             let hosts = context
                 .nodes
                 .keys()
                 .zip(&files)
-                .filter(|(_, own)| own.contains(path));
+                .filter(|(_, paths)| paths.contains(path));
             format!("{path} on {}", list_some(hosts.map(|(host, _)| host)))
         };
-        let mut others = Vec::from_iter(
-            BTreeSet::from_iter(files.iter().flatten())
-                .into_iter()
-                .map(describe),
-        );
+        let paths: BTreeSet<_> = files.iter().flatten().collect();
+        let mut others: Vec<_> = paths.into_iter().map(describe).collect();
         others.extend(context.find_mentions().await?);
-        let mut notes = Vec::from_iter(
-            others
-                .iter()
-                .map(|what| format!("not changed, and has the old address: {what}")),
-        );
+        let mut notes: Vec<_> = others
+            .iter()
+            .map(|what| format!("not changed, and has the old address: {what}"))
+            .collect();
         notes.push(
             "kubeconfigs outside the cluster and the service account issuer stay as they are"
                 .to_owned(),
         );
-        Ok((Arc::new(context), notes))
+        Ok(EndpointFindings {
+            context: Arc::new(context),
+            notes,
+        })
     }
 
-    fn plan(
-        &self,
-        _: &RunContext,
-        (context, notes): &Self::Facts,
-    ) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let EndpointFindings { context, notes } = facts;
         let before = [
             StepDefinition::once("note-endpoints", EndpointContext::note_endpoints)
                 .title("Note that the endpoint changes")
@@ -195,6 +211,7 @@ impl Operation for EndpointOptions {
                 .title("Update the ConfigMap kubeadm-config")
                 .sentence("write the endpoint where an upgrade and a new node read it"),
         ];
+
         let part = PlanPart::new(
             notes.clone(),
             before.map(|step| step.bind_context(context)).into(),
@@ -212,13 +229,11 @@ impl Operation for EndpointOptions {
     async fn report(
         &self,
         cx: &RunContext,
-        (context, _): &Self::Facts,
+        facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let (new, proof) = (
-            format_address(&context.new),
-            context.proof.get().cloned().unwrap_or_default(),
-        );
+        let new = format_address(&facts.context.new);
+        let proof = facts.context.proof.get().cloned().unwrap_or_default();
         let done = OperationReport::done(format!("the API endpoint is {new}; {proof}"));
         Ok(ended.into_report(
             cx,

@@ -1,4 +1,4 @@
-//! The nodes' part: the API servers' certificates, the local load balancers, the kubeconfigs.
+//! The changes on the nodes: API server certificates, local load balancers and kubeconfigs.
 
 use super::{EndpointContext, format_address};
 use crate::engine::fan_out::try_join_hosts;
@@ -27,9 +27,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-type HostsToMove = (Arc<EndpointContext>, Vec<String>);
+/// The context of a step that moves the clients on these hosts to the new endpoint.
+struct HostsToMove {
+    context: Arc<EndpointContext>,
+    hosts: Vec<String>,
+}
 
-/// A kubeconfig in which each server has become what `choose` says. None: that one stays.
+/// Returns the kubeconfig `text` with each server replaced by the result of `choose`. If that is
+/// `None`, the server is kept.
 pub(super) fn replace_servers(
     text: &str,
     choose: impl Fn(&ServerAddress) -> Option<ServerAddress>,
@@ -60,12 +65,13 @@ pub(super) fn plan_nodes(context: &Arc<EndpointContext>) -> PlanPart {
         StepDefinition::new(&format!("endpoint-{id}"), check, run)
             .title(format!("Move the clients on {name}"))
             .sentence("wait until the new endpoint answers there, write the kubeconfigs, and restart their readers")
-            .bind_context(&Arc::new((Arc::clone(context), hosts)))
+            .bind_context(&Arc::new(HostsToMove { context: Arc::clone(context), hosts }))
     }))
 }
 
-async fn check((context, hosts): &HostsToMove) -> Result<StepCheck, StepFailure> {
-    let each = hosts.iter().map(async |name| {
+async fn check(step: &HostsToMove) -> Result<StepCheck, StepFailure> {
+    let HostsToMove { context, hosts } = step;
+    let checks = hosts.iter().map(async |name| {
         let host = Box::pin(HostCredentials::read(&context.cx.site, name)).await?;
         Ok::<_, StepFailure>(
             !context.list_updates(&host).0.is_empty()
@@ -76,12 +82,13 @@ async fn check((context, hosts): &HostsToMove) -> Result<StepCheck, StepFailure>
         )
     });
     Ok(StepCheck::done_if(
-        !try_join_hosts(each.collect()).await?.contains(&true),
+        !try_join_hosts(checks.collect()).await?.contains(&true),
         "",
     ))
 }
 
-async fn run((context, hosts): &HostsToMove) -> Result<(), StepFailure> {
+async fn run(step: &HostsToMove) -> Result<(), StepFailure> {
+    let HostsToMove { context, hosts } = step;
     change_in_waves(
         hosts,
         async || context.cx.check_cancelled(),
@@ -102,23 +109,27 @@ impl EndpointContext {
         }
     }
 
-    /// The kubeconfigs that change, and their readers.
+    /// Returns the updates of the host's kubeconfigs, and the components that read those files.
     fn list_updates(&self, host: &HostCredentials) -> (Vec<FileUpdate>, BTreeSet<ComponentKind>) {
-        let (name, mut updates, mut all_readers) = (&host.remote.name, Vec::new(), BTreeSet::new());
-        let (own_port, of_kubelet) = (
-            self.planes.get(name).copied(),
-            host.find_named(&host.machine.kubelet_kubeconfig()),
-        );
+        let name = &host.remote.name;
+        let own_port = self.planes.get(name).copied();
+        let of_kubelet = host.find_named(&host.machine.kubelet_kubeconfig());
+
+        let mut updates = Vec::new();
+        let mut all_readers = BTreeSet::new();
         for (path, file) in &host.files {
             let is_of_kubelet = of_kubelet.is_some_and(|(own, _)| own == path);
-            let readers = host
+            let mut readers: BTreeSet<_> = host
                 .machine
                 .components
                 .iter()
-                .filter(|one| reads_kubeconfig(one, path))
-                .map(|one| one.kind);
-            let readers =
-                BTreeSet::from_iter(readers.chain(is_of_kubelet.then_some(ComponentKind::Kubelet)));
+                .filter(|component| reads_kubeconfig(component, path))
+                .map(|component| component.kind)
+                .collect();
+            if is_of_kubelet {
+                readers.insert(ComponentKind::Kubelet);
+            }
+
             let choose = |server: &ServerAddress| {
                 let is_own = self.is_plane_address(name, server)
                     || is_loopback(&server.0) && own_port == Some(server.1);
@@ -128,7 +139,8 @@ impl EndpointContext {
                         .keys()
                         .any(|plane| self.is_plane_address(plane, server));
                 match own_port {
-                    // As kubeadm has it: during an upgrade, the other API servers may be too old for this node's components.
+                    // Components keep using their own node's API server, as with kubeadm: during an
+                    // upgrade, the other API servers may be too old for them.
                     _ if is_own && !readers.is_empty() => None,
                     _ if !is_ours && readers.is_empty() => None,
                     // kopsrun takes the port of the API servers from this file.
@@ -138,6 +150,7 @@ impl EndpointContext {
                     _ => Some(self.new.clone()),
                 }
             };
+
             if let Ok(text) = str::from_utf8(file.found.bytes.expose())
                 && let Some(update) = FileUpdate::if_needed(
                     path,
@@ -152,16 +165,19 @@ impl EndpointContext {
         (updates, all_readers)
     }
 
-    /// Returns the files of others that have the old address. `served`: the certificates of the API servers.
+    /// Checks that the host can move to the new endpoint. Returns the files of other software that
+    /// have the old address. `served` are the certificates of the API servers, in DER.
     pub(super) async fn check_node(
         &self,
         name: &str,
         served: &[Vec<u8>],
     ) -> Result<Vec<String>, StepFailure> {
         let host = HostCredentials::read(&self.cx.site, name).await?;
-        let (remote, new) = (&host.remote, format_address(&self.new));
+        let remote = &host.remote;
+        let new = format_address(&self.new);
         check_restarts(name, &host.machine, &self.list_updates(&host).1)?;
         self.sign_certificate(&host).await?;
+
         let kubeconfig = host.machine.kubelet_kubeconfig();
         let text = host
             .find_named(&kubeconfig)
@@ -174,6 +190,7 @@ impl EndpointContext {
                 "{name}: {kubeconfig} has no line that begins with `server:`"
             )));
         }
+
         match server_certificate(remote, &self.new.0, self.new.1).await {
             Some(shown) if served.contains(&shown) => {}
             Some(_) => {
@@ -191,9 +208,10 @@ impl EndpointContext {
                 );
             }
         }
+
         let mentions = host.foreign.iter().filter(|(path, file)| {
             let text = String::from_utf8_lossy(file.found.bytes.expose());
-            // Manifests have their node's address for other reasons.
+            // Static pod manifests contain their node's address for other reasons.
             self.mentions_old_address(&text)
                 && (!path.starts_with(KUBE_DIR)
                     || node::kubeconfig::value(&text, "server").is_some())
@@ -201,7 +219,7 @@ impl EndpointContext {
         Ok(mentions.map(|(path, _)| path.clone()).collect())
     }
 
-    /// None: the host needs no local load balancer.
+    /// Returns the image of the local load balancer, or `None` if the host needs no such balancer.
     fn find_balancer_image(&self, host: &str) -> Option<&str> {
         match &self.spec.endpoint {
             ApiEndpoint::LocalBalancer { image } if !self.planes.contains_key(host) => Some(image),
@@ -214,9 +232,10 @@ impl EndpointContext {
             let why = format!(
                 "the local load balancers need `ip` for {host} in the inventory, and its API server at port {PORT}"
             );
-            node::address(&self.cx.site, host)
-                .filter(|_| *port == PORT)
-                .ok_or_else(|| StepFailure::new(why))
+            match node::address(&self.cx.site, host) {
+                Some(address) if *port == PORT => Ok(address),
+                _ => Err(StepFailure::new(why)),
+            }
         };
         self.planes.iter().map(address).collect()
     }
@@ -225,14 +244,17 @@ impl EndpointContext {
         certificate.is_some_and(|info| self.list_names().iter().all(|name| info.covers_host(name)))
     }
 
-    /// None: the host has no API server, or its file has the names. Nothing is written.
+    /// Signs an API server certificate with the endpoint's names, and returns the update without
+    /// writing it. Returns `None` if the host has no API server, or its certificate has the names.
     async fn sign_certificate(
         &self,
         host: &HostCredentials,
     ) -> Result<Option<FileUpdate>, StepFailure> {
-        let file = host
-            .find_by_flag(ComponentKind::ApiServer, "tls-cert-file")
-            .filter(|_| self.planes.contains_key(&host.remote.name));
+        if !self.planes.contains_key(&host.remote.name) {
+            return Ok(None);
+        }
+
+        let file = host.find_by_flag(ComponentKind::ApiServer, "tls-cert-file");
         match file
             .filter(|(_, file)| !self.has_names(CertificateInfo::read(file.found.bytes.expose())))
         {
@@ -248,7 +270,9 @@ impl EndpointContext {
             let remote = self.cx.site.host(host).await?;
             let served =
                 control_plane::served_certificate(&remote, &read_machine(&remote).await?).await;
-            if !self.has_names(served.and_then(|one| CertificateInfo::der(&one.der))) {
+            if !self
+                .has_names(served.and_then(|certificate| CertificateInfo::der(&certificate.der)))
+            {
                 return Ok(StepCheck::Needed);
             }
         }
@@ -267,6 +291,7 @@ impl EndpointContext {
                     .await?;
             }
         }
+
         let look = async || {
             Ok((self.check_names().await? != StepCheck::Needed)
                 .then_some(())
@@ -289,12 +314,14 @@ impl EndpointContext {
 
     async fn move_node(&self, name: &str) -> Result<(), StepFailure> {
         let host = HostCredentials::read(&self.cx.site, name).await?;
-        let (remote, new) = (&host.remote, format_address(&self.new));
+        let remote = &host.remote;
+        let new = format_address(&self.new);
         if let Some(image) = self.find_balancer_image(name)
             && !is_ready(remote, &self.new.0, self.new.1).await
         {
             local_balancer::write_files(remote, image, &self.list_backends()?).await?;
         }
+
         let look = async || {
             Ok(is_ready(remote, &self.new.0, self.new.1)
                 .await
@@ -302,12 +329,12 @@ impl EndpointContext {
                 .ok_or_else(String::new))
         };
         let late = |_| {
-            let hints = self
+            let hint = self
                 .find_balancer_image(name)
                 .map(|image| format!("check that the node can pull {image}"));
             StepFailure {
                 message: format!("{name} reaches no ready API server at {new}"),
-                hints: Vec::from_iter(hints),
+                hints: hint.into_iter().collect(),
             }
         };
         self.cx
@@ -319,6 +346,7 @@ impl EndpointContext {
                 late,
             )
             .await?;
+
         let (updates, readers) = self.list_updates(&host);
         self.prepare_replacement(remote)
             .run(&updates, readers)

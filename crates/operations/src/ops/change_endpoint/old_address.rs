@@ -1,4 +1,4 @@
-//! Who else has the old address in its settings, and who is still connected to it.
+//! Finds objects that have the old address in their settings, and programs still connected to it.
 
 use super::{EndpointContext, format_address};
 use crate::engine::StepFailure;
@@ -13,6 +13,7 @@ use kopsrun_cluster::quote;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
+/// The kinds of objects that are searched for the old address, each with its API path.
 const WITH_SETTINGS: [(&str, &str); 5] = [
     ("Secret", "/api/v1/secrets?fieldSelector=type%3DOpaque"),
     ("ConfigMap", "/api/v1/configmaps"),
@@ -20,12 +21,13 @@ const WITH_SETTINGS: [(&str, &str); 5] = [
     ("Deployment", "/apis/apps/v1/deployments"),
     ("StatefulSet", "/apis/apps/v1/statefulsets"),
 ];
+/// The ConfigMaps that this operation updates itself.
 const REWRITTEN: [&str; 3] = [
     "kube-system/kubeadm-config",
     "kube-system/kube-proxy",
     "kube-public/cluster-info",
 ];
-/// Prints the programs with a connection to `$old`, or `?` where that can't be told.
+/// A script that prints the programs with a connection to `$old`, or `?` if it can't tell.
 const LIST_CLIENTS: &str = r#"resolve() { getent ahosts "$1" | cut -d' ' -f1 | sort -u; }
 command -v ss >/dev/null || { echo '?'; exit 0; }
 for address in $(resolve "$old"); do
@@ -49,7 +51,8 @@ impl EndpointContext {
         })
     }
 
-    /// Such as Cilium's `KUBERNETES_SERVICE_HOST`.
+    /// Returns the objects in the cluster that have the old address, such as Cilium's DaemonSet in
+    /// `KUBERNETES_SERVICE_HOST`.
     pub(super) async fn find_mentions(&self) -> Result<Vec<String>, StepFailure> {
         let mut found = Vec::new();
         for (kind, path) in WITH_SETTINGS {
@@ -76,26 +79,30 @@ impl EndpointContext {
                 }
             };
             self.kube
-                .for_each_object(path, |one| visit(one.take_to_show()))
+                .for_each_object(path, |object| visit(object.take_to_show()))
                 .await?;
         }
         Ok(found)
     }
 
     async fn list_clients(&self, host: &str) -> Result<BTreeSet<String>, StepFailure> {
-        let (remote, mut programs) = (self.cx.site.host(host).await?, BTreeSet::new());
+        let remote = self.cx.site.host(host).await?;
+        let mut programs = BTreeSet::new();
         for old in &self.former {
-            // A control-plane node keeps talking to its own API server, and balancers to all of them.
+            // A control-plane node keeps using its own API server, and load balancers use all of
+            // them.
             if self.is_plane_address(host, old)
                 || is_loopback(&old.0) && self.planes.contains_key(host)
             {
                 continue;
             }
+
             let is_backend = self
                 .planes
                 .keys()
                 .any(|plane| self.is_plane_address(plane, old));
-            let (old_host, new_host) = (quote(&old.0), quote(&self.new.0));
+            let old_host = quote(&old.0);
+            let new_host = quote(&self.new.0);
             let script = format!(
                 "old={old_host} old_port={} new={new_host} new_port={}\n{LIST_CLIENTS}",
                 old.1, self.new.1
@@ -111,6 +118,8 @@ impl EndpointContext {
         Ok(programs)
     }
 
+    /// Reports which programs are still connected to the old address. Fails if one of them is a
+    /// component of the cluster.
     pub(super) async fn prove_unused(&self) -> Result<String, StepFailure> {
         let old = list_some(self.former.iter().map(format_address));
         let all = try_join_hosts(
@@ -120,10 +129,12 @@ impl EndpointContext {
                 .collect(),
         )
         .await?;
-        let (mut others, mut unknown) = (Vec::new(), Vec::new());
+
+        let mut others = Vec::new();
+        let mut unknown = Vec::new();
         for (host, programs) in self.nodes.keys().zip(all) {
             for program in programs {
-                // The kernel keeps 15 characters of a name.
+                // The kernel truncates a process name to 15 characters.
                 if ComponentKind::ALL
                     .iter()
                     .any(|kind| format!("{:.15}", kind.program()) == program)
@@ -139,6 +150,7 @@ impl EndpointContext {
                 }
             }
         }
+
         let result = match (others.is_empty(), unknown.is_empty()) {
             (false, _) => format!("KEEP {old}: it is still used by {}", list_some(&others)),
             (true, false) => format!(

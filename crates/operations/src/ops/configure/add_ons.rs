@@ -1,4 +1,4 @@
-//! Applies the manifests of add-ons that have changed, by the kubectl of a control-plane node.
+//! Applies the changed manifests of add-ons, with the kubectl of a control-plane node.
 
 use super::{ConfigureContext, config_maps};
 use crate::engine::step::StepDefinition;
@@ -12,34 +12,40 @@ use std::sync::Arc;
 
 const DIR: &str = "/var/lib/kopsrun";
 
+/// The context of the step that applies one manifest.
+struct ManifestUpload {
+    context: Arc<ConfigureContext>,
+    file: ManifestText,
+}
+
 pub(super) fn plan_part(context: &Arc<ConfigureContext>) -> PlanPart {
     let files = context.drift.manifests.iter().enumerate();
     PlanPart::from_steps(files.map(|(index, file)| {
         StepDefinition::once(&format!("apply-manifest-{}", index + 1), run)
             .title(format!("Apply {}", file.path.display()))
             .sentence("apply it on the server's side, and roll back its workloads that don't become ready")
-            .bind_context(&Arc::new((Arc::clone(context), file.clone())))
+            .bind_context(&Arc::new(ManifestUpload { context: Arc::clone(context), file: file.clone() }))
     }))
 }
 
-async fn run(
-    (context, file): &(Arc<ConfigureContext>, ManifestText),
-) -> Result<String, StepFailure> {
+async fn run(upload: &ManifestUpload) -> Result<String, StepFailure> {
+    let ManifestUpload { context, file } = upload;
     let host = context
         .kube
         .host()
         .unwrap_or_else(|| context.spec.control_plane_hosts[0].clone());
-    let (remote, path) = (
-        context.cx.site.host(&host).await?,
-        format!("{DIR}/manifest.yaml"),
-    );
-    // A manifest that has failed is there in part, so the one before it has to be applied again too.
+    let remote = context.cx.site.host(&host).await?;
+    let path = format!("{DIR}/manifest.yaml");
+
+    // Forget earlier versions first: a manifest that fails may be applied in part, and then its
+    // earlier version has to be applied again.
     let known = read_manifests(context.spec.manifests())?;
-    let known = BTreeSet::from_iter(known.iter().map(ManifestText::checksum));
+    let known: BTreeSet<_> = known.iter().map(ManifestText::checksum).collect();
     config_maps::record(&context.kube, |applied| {
         applied.manifests.retain(|sum| known.contains(sum));
     })
     .await?;
+
     remote.make_directories(&[DIR], "755").await?;
     remote
         .write(
@@ -62,6 +68,7 @@ async fn run(
         .run(&host, "manifest", variables)
         .await;
     applied.map_err(|why| why.hint("its other objects may have changed; to undo that, put the earlier manifest back and run apply again"))?;
+
     config_maps::record(&context.kube, |applied| {
         applied.manifests.extend([file.checksum()]);
     })

@@ -1,4 +1,5 @@
-//! Further names in the certificate of an API server. It keeps its key, its names and its expiry date.
+//! Adds names to the certificate of an API server. Its key, existing names and expiry date are
+//! kept.
 
 use crate::engine::{StepFailure, host_files};
 use crate::facts::configuration::node::NodeSettings;
@@ -15,15 +16,15 @@ pub(super) async fn add_names(
     remote: &RemoteHost,
     node: &mut NodeSettings,
 ) -> Result<(), StepFailure> {
+    if node.missing_names.is_empty() {
+        return Ok(());
+    }
     let kind = ComponentKind::ApiServer;
-    let update = node.updates.iter_mut().find(|one| one.kind == kind);
-    let (Some(update), Some(manifest), false) = (
-        update,
-        node.desired.get(&kind),
-        node.missing_names.is_empty(),
-    ) else {
+    let update = node.updates.iter_mut().find(|update| update.kind == kind);
+    let (Some(update), Some(manifest)) = (update, node.desired.get(&kind)) else {
         return Ok(());
     };
+
     let path = pod::find_certificate(manifest).unwrap_or_default();
     update.files.insert(
         0,
@@ -32,7 +33,8 @@ pub(super) async fn add_names(
     Ok(())
 }
 
-/// The file at `path`, with these names in its certificate too.
+/// Signs the certificate at `path` again with these additional names. Returns the update of the
+/// file.
 pub(crate) async fn sign_with_names(
     remote: &RemoteHost,
     path: &str,
@@ -44,6 +46,7 @@ pub(crate) async fn sign_with_names(
             remote.name
         ))
     };
+
     let files =
         host_files::files(remote, &[path.rsplit_once('/').map_or("", |parts| parts.0)]).await?;
     let mut chain = files
@@ -55,8 +58,9 @@ pub(crate) async fn sign_with_names(
         .ok_or_else(|| refusal("it is no regular file with a certificate"))?;
     let signer = find_authorities(&files)
         .into_iter()
-        .find(|one| old.signed_by(&one.issued));
+        .find(|ca| old.signed_by(&ca.issued));
     let signer = signer.ok_or_else(|| refusal("the key of its CA is not beside it"))?;
+
     let validity = [old.not_before, old.not_after];
     let unsigned = old.issue_for_other_host(
         &signer.issued,
@@ -72,6 +76,7 @@ pub(crate) async fn sign_with_names(
         &signer.issued,
     )
     .await?;
+
     let text: String = chain.iter().map(IssuedCertificate::pem).collect();
     Ok(FileUpdate::new(
         path,

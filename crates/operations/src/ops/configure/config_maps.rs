@@ -1,4 +1,4 @@
-//! Writes kubeadm's ConfigMaps, and kopsrun's own with what the inventory had.
+//! Writes kubeadm's ConfigMaps, and kopsrun's own ConfigMap that records the applied inventory.
 
 use super::ConfigureContext;
 use crate::engine::cluster_site::ClusterSite;
@@ -17,21 +17,27 @@ use std::sync::Arc;
 
 pub(crate) const NAMESPACE: &str = "kube-system";
 
-type DocumentUpload = (Arc<ConfigureContext>, DocumentKind);
+/// The context of the step that writes one document to its ConfigMap.
+struct DocumentUpload {
+    context: Arc<ConfigureContext>,
+    kind: DocumentKind,
+}
 
-/// Creates the ConfigMap if there is none. Nothing is written if `change` leaves it as it is.
+/// Applies `change` to a ConfigMap in `kube-system`, and creates the ConfigMap if it is missing.
+/// Nothing is written if `change` changes nothing.
 pub(crate) async fn edit(
     kube: &KubeClient,
     name: &str,
     change: impl FnOnce(&mut ConfigMap) -> Result<(), StepFailure>,
 ) -> Result<(), StepFailure> {
-    edit_in(kube, (NAMESPACE, name), change).await
+    edit_in(kube, NAMESPACE, name, change).await
 }
 
-/// The same in any namespace.
+/// Works like [`edit`], in the given namespace.
 pub(crate) async fn edit_in(
     kube: &KubeClient,
-    (namespace, name): (&str, &str),
+    namespace: &str,
+    name: &str,
     change: impl FnOnce(&mut ConfigMap) -> Result<(), StepFailure>,
 ) -> Result<(), StepFailure> {
     let stored = kube.config_map(namespace, name).await?;
@@ -41,6 +47,7 @@ pub(crate) async fn edit_in(
     if map == before {
         return Ok(());
     }
+
     map.metadata.namespace = Some(namespace.to_owned());
     map.metadata.name = Some(name.to_owned());
     let written = match stored {
@@ -59,6 +66,7 @@ fn changed_meanwhile(name: &str) -> StepFailure {
     ))
 }
 
+/// Applies `change` to the record of the applied settings in the cluster.
 pub(super) async fn record(
     kube: &KubeClient,
     change: impl FnOnce(&mut AppliedSettings),
@@ -75,13 +83,15 @@ pub(super) async fn record(
     edit(kube, APPLIED.0, write).await
 }
 
-/// For a cluster that matches the inventory: what is deleted there later is removed from the cluster.
+/// Records the inventory's settings as applied, so that those deleted from it later are removed
+/// from the cluster. Call it only if the cluster matches the inventory.
 pub(crate) async fn record_inventory(
     site: &ClusterSite,
     kube: &KubeClient,
 ) -> Result<(), StepFailure> {
     let spec = ClusterSpec::read(site)?;
-    let cluster = settings::read_config_map(kube, settings::CLUSTER_CONFIGURATION).await?;
+    let (name, key) = settings::CLUSTER_CONFIGURATION;
+    let cluster = settings::read_config_map(kube, name, key).await?;
     if find_foreign_owner(site, &spec, &cluster.unwrap_or_default())?.is_some() {
         return Ok(());
     }
@@ -96,13 +106,14 @@ pub(crate) async fn record_inventory(
 }
 
 impl ConfigureContext {
-    /// Puts the new document into its ConfigMap, and returns the text that it had.
+    /// Puts the new document into `map`, and returns the previous text.
     pub(super) fn set_document(
         &self,
         kind: DocumentKind,
         map: &mut ConfigMap,
     ) -> Result<String, StepFailure> {
-        let ((name, key), desired) = (kind.config_map(), self.drift.desired.get(kind));
+        let (name, key) = kind.config_map();
+        let desired = self.drift.desired.get(kind);
         let text = map
             .data
             .get_or_insert_default()
@@ -135,17 +146,22 @@ pub(super) fn step(context: &Arc<ConfigureContext>, kind: DocumentKind) -> Optio
     let step = StepDefinition::new(&format!("upload-{name}"), check, run)
         .title(format!("Update the ConfigMap {name}"))
         .sentence("write the new settings where an upgrade and a new node read them");
-    (context.drift.uploads.contains(&kind))
-        .then(|| step.bind_context(&Arc::new((Arc::clone(context), kind))))
+    context.drift.uploads.contains(&kind).then(|| {
+        let context = Arc::clone(context);
+        step.bind_context(&Arc::new(DocumentUpload { context, kind }))
+    })
 }
 
-async fn check((context, kind): &DocumentUpload) -> Result<StepCheck, StepFailure> {
-    let live = settings::read_config_map(&context.kube, kind.config_map()).await?;
+async fn check(upload: &DocumentUpload) -> Result<StepCheck, StepFailure> {
+    let DocumentUpload { context, kind } = upload;
+    let (name, key) = kind.config_map();
+    let live = settings::read_config_map(&context.kube, name, key).await?;
     let is_done = live.as_ref() == Some(context.drift.desired.get(*kind));
     Ok(StepCheck::done_if(is_done, "it has the new settings"))
 }
 
-async fn run((context, kind): &DocumentUpload) -> Result<(), StepFailure> {
+async fn run(upload: &DocumentUpload) -> Result<(), StepFailure> {
+    let DocumentUpload { context, kind } = upload;
     let write = |map: &mut ConfigMap| context.set_document(*kind, map).map(drop);
     edit(&context.kube, kind.config_map().0, write).await?;
     context.record_document(*kind).await

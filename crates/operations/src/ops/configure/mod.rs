@@ -1,7 +1,8 @@
-//! A part of `apply`: the cluster gets the inventory's settings.
+//! A part of `apply` that gives the cluster the inventory's settings.
 //!
-//! The order: a trial start, the control-plane nodes one at a time, the kubelets, kube-proxy, the add-ons. A ConfigMap of kubeadm is
-//! written when all its nodes have passed, so a change that fails never reaches an upgrade or a new node.
+//! The order is: a trial start, the control-plane nodes one at a time, the kubelets, kube-proxy,
+//! the add-ons. Each of kubeadm's ConfigMaps is written only after all its nodes have taken the
+//! change, so a change that fails never reaches an upgrade or a new node.
 
 mod add_ons;
 pub(crate) mod certificate;
@@ -36,14 +37,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The verb, as runs record it.
+/// The name of the command in run records.
 pub const COMMAND: &str = "configure";
 
-/// What `apply` was asked for.
+/// Options of `configure`, taken from those of `apply`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConfigureOptions {
-    /// Only the hosts of `rolling` are meant.
+    /// Change only the hosts in `rolling`.
     pub is_limited: bool,
     pub discard_edits: bool,
     pub without_trial: bool,
@@ -51,7 +52,7 @@ pub struct ConfigureOptions {
     pub rolling: RollingOptions,
 }
 
-/// What the steps share.
+/// The state that the steps share.
 pub(crate) struct ConfigureContext {
     cx: RunContext,
     kube: KubeClient,
@@ -64,26 +65,28 @@ pub(crate) struct ConfigureFindings {
     context: Arc<ConfigureContext>,
     notes: Vec<String>,
     trial: PlanPart,
-    /// In their order.
+    /// The control-plane nodes to change, in order.
     control_plane: Vec<RollingTarget>,
     kubelet_waves: Vec<Vec<RollingTarget>>,
 }
 
+/// Returns the node's updates of the kubelet if `is_kubelet`, else those of all other components.
 fn select_updates(node: &NodeSettings, is_kubelet: bool) -> Vec<ComponentUpdate> {
-    let own = node.updates.iter();
-    own.filter(|one| (one.kind == ComponentKind::Kubelet) == is_kubelet)
+    node.updates
+        .iter()
+        .filter(|update| (update.kind == ComponentKind::Kubelet) == is_kubelet)
         .cloned()
         .collect()
 }
 
-/// # Errors
-/// A change is not safe, or would overwrite an edit by hand.
+/// Refuses a change that is not safe, or that would overwrite a manual edit.
 fn refuse_changes(drift: &SettingsDrift) -> Result<(), StepFailure> {
     if let Some((first, others)) = drift.refusals.split_first() {
         return Err(others
             .iter()
             .fold(StepFailure::new(first), StepFailure::hint));
     }
+
     let edited = || drift.nodes.iter().filter(|node| node.has_edit_in_the_way);
     let edits =
         edited().flat_map(|node| node.edits.iter().map(|edit| (&*node.host, edit.describe())));
@@ -91,6 +94,7 @@ fn refuse_changes(drift: &SettingsDrift) -> Result<(), StepFailure> {
     if hints.is_empty() {
         return Ok(());
     }
+
     hints.extend(configuration::advise_keeping(
         edited().map(|node| (&*node.host, &*node.edits)),
     ));
@@ -111,39 +115,37 @@ impl ConfigureContext {
         }
     }
 
-    /// An unhealthy one first: the change may be its repair, and no other may stop while it is down.
+    /// Returns the control-plane nodes to change, unhealthy ones first: the change may repair such
+    /// a node, and no other may stop while it is down.
     async fn order_control_plane(&self, nodes: &[Node]) -> Result<Vec<RollingTarget>, StepFailure> {
-        let (site, mut targets) = (&self.cx.site, Vec::new());
-        for one in self
+        let site = &self.cx.site;
+        let mut targets = Vec::new();
+        for settings in self
             .drift
             .nodes
             .iter()
-            .filter(|one| !select_updates(one, false).is_empty())
+            .filter(|settings| !select_updates(settings, false).is_empty())
         {
-            let machine = read_machine(&site.host(&one.host).await?).await?;
-            let is_healthy = control_plane::find_stopped(&machine).is_none()
-                && api::answers(site, &one.host).await;
-            targets.push((
-                is_healthy,
-                self.target(
-                    &one.host,
-                    node::require_node(site, nodes, &one.host)?,
-                    false,
-                ),
-            ));
+            let host = &settings.host;
+            let machine = read_machine(&site.host(host).await?).await?;
+            let is_healthy =
+                control_plane::find_stopped(&machine).is_none() && api::answers(site, host).await;
+            let node = node::require_node(site, nodes, host)?;
+            targets.push((is_healthy, self.target(host, node, false)));
         }
+
         targets.sort_by_key(|(is_healthy, _)| *is_healthy);
         Ok(targets.into_iter().map(|(_, target)| target).collect())
     }
 
-    /// One worker node alone, the others as the budget allows, then the control-plane nodes one at a time.
+    /// Returns the waves in which the kubelets change: one worker node alone, the other worker
+    /// nodes as the budget allows, then the control-plane nodes one at a time.
     async fn order_kubelets(&self, nodes: &[Node]) -> Result<Vec<Vec<RollingTarget>>, StepFailure> {
-        let (site, mut targets) = (&self.cx.site, Vec::new());
-        for one in &self.drift.nodes {
-            let (node, updates) = (
-                node::require_node(site, nodes, &one.host)?,
-                select_updates(one, true),
-            );
+        let site = &self.cx.site;
+        let mut targets = Vec::new();
+        for settings in &self.drift.nodes {
+            let node = node::require_node(site, nodes, &settings.host)?;
+            let updates = select_updates(settings, true);
             let is_begun = is_left_cordoned(&self.cx, node);
             let drains = is_begun
                 || updates
@@ -151,13 +153,14 @@ impl ConfigureContext {
                     .flat_map(|update| &update.changes)
                     .any(rules::needs_drain);
             if is_begun || !updates.is_empty() {
-                let mut target = self.target(&one.host, node, drains);
+                let mut target = self.target(&settings.host, node, drains);
                 if drains {
                     target.ready.drivers = self.kube.drivers(&target.name).await?;
                 }
                 targets.push(target);
             }
         }
+
         let (planes, workers): (Vec<_>, Vec<_>) =
             targets.into_iter().partition(|target| target.plane);
         let counted = rolling::budget_nodes(
@@ -170,7 +173,7 @@ impl ConfigureContext {
         let waves = waves.map(|names| {
             workers
                 .iter()
-                .filter(|one| names.contains(&one.name))
+                .filter(|worker| names.contains(&worker.name))
                 .cloned()
                 .collect()
         });
@@ -179,11 +182,12 @@ impl ConfigureContext {
             .collect())
     }
 
-    /// etcd is not in a trial start.
+    /// Plans a trial start for the control-plane components that restart. It doesn't include etcd.
     async fn plan_trial(&self, targets: &[RollingTarget]) -> PlanPart {
         let restarts = |node: &&NodeSettings| {
-            (node.updates.iter())
-                .any(|one| one.restarts && ComponentKind::CONTROL_PLANE.contains(&one.kind))
+            node.updates.iter().any(|update| {
+                update.restarts && ComponentKind::CONTROL_PLANE.contains(&update.kind)
+            })
         };
         let find = |host: &str| {
             self.drift
@@ -192,28 +196,30 @@ impl ConfigureContext {
                 .filter(restarts)
                 .find(|node| node.host == host)
         };
-        let hosts = Vec::from_iter(
-            targets
-                .iter()
-                .filter_map(|target| Some(find(&target.host)?.host.clone())),
-        );
+        let hosts: Vec<_> = targets
+            .iter()
+            .filter_map(|target| Some(find(&target.host)?.host.clone()))
+            .collect();
         if hosts.is_empty() {
             return PlanPart::default();
         }
+
         let change = |host: &str| TrialChange {
             version: None,
             manifests: find(host)
                 .map(|node| node.desired.clone())
                 .unwrap_or_default(),
-            files: (find(host).into_iter().flat_map(|node| &node.updates))
-                .flat_map(|one| one.files.clone())
+            files: find(host)
+                .into_iter()
+                .flat_map(|node| &node.updates)
+                .flat_map(|update| update.files.clone())
                 .collect(),
         };
-        trial::plan_trial(&self.cx, &hosts, ("trial", "the new settings"), change).await
+        trial::plan_trial(&self.cx, &hosts, "trial", "the new settings", change).await
     }
 }
 
-/// An earlier try has drained the node.
+/// Returns true if an earlier run of `configure` has left the node cordoned for a drain.
 fn is_left_cordoned(cx: &RunContext, node: &Node) -> bool {
     maintenance_cordon::holder(node).is_some_and(|id| {
         kopsrun_journal::summary(&cx.site.runs, &id).is_some_and(|run| run.meta.command == COMMAND)
@@ -229,25 +235,26 @@ impl ConfigureFindings {
             drift,
             ..
         } = &*self.context;
-        let updates = BTreeMap::from_iter(
-            drift
-                .nodes
-                .iter()
-                .map(|node| (node.host.clone(), select_updates(node, is_kubelet))),
-        );
+        let updates: BTreeMap<_, _> = drift
+            .nodes
+            .iter()
+            .map(|node| (node.host.clone(), select_updates(node, is_kubelet)))
+            .collect();
         let (suffix, subject) = if is_kubelet {
             ("-kubelet", "kubelet")
         } else {
             ("", "control plane")
         };
-        let rollout = prepare_rollout((cx, kube), (COMMAND, suffix), options, updates.clone());
+        let rollout = prepare_rollout(cx, kube, COMMAND, suffix, options, updates.clone());
+
         let step = |wave: Vec<RollingTarget>| {
-            let own = wave
+            let mut restarted: Vec<_> = wave
                 .iter()
                 .filter_map(|target| updates.get(&target.host))
-                .flatten();
-            let mut restarted =
-                Vec::from_iter(own.filter(|one| one.restarts).map(|one| one.kind.program()));
+                .flatten()
+                .filter(|update| update.restarts)
+                .map(|update| update.kind.program())
+                .collect();
             restarted.dedup();
             let what = match restarted.join(", ").as_str() {
                 "" => "write the files; nothing restarts".to_owned(),
@@ -261,6 +268,7 @@ impl ConfigureFindings {
             );
             steps::wave::step(&rollout, wave, title, &what)
         };
+
         let kind = if is_kubelet {
             DocumentKind::Kubelet
         } else {
@@ -283,10 +291,12 @@ impl Operation for ConfigureOptions {
     }
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let (site, spec) = (&cx.site, ClusterSpec::read(&cx.site)?);
+        let site = &cx.site;
+        let spec = ClusterSpec::read(site)?;
         let mut hosts = spec.hosts();
         hosts.retain(|host| !self.is_limited || self.rolling.hosts.contains(host));
         change_settings::wait_for_reverts(cx, &hosts).await?;
+
         let kube = node::open(site).await?;
         lock_cluster(cx).await?;
         rotation::refuse_under_way(site).await?;
@@ -295,15 +305,18 @@ impl Operation for ConfigureOptions {
             node::refuse_contested(site, &nodes, host)?;
         }
         hosts.retain(|host| node::find(site, &nodes, host).is_some());
+
         let mut drift = SettingsDrift::read(
             site,
             &kube,
             &spec,
-            (&hosts, self.is_limited),
+            &hosts,
+            self.is_limited,
             self.discard_edits,
         )
         .await?;
         refuse_changes(&drift)?;
+
         let checks = drift
             .nodes
             .iter_mut()
@@ -313,7 +326,8 @@ impl Operation for ConfigureOptions {
                 change_settings::check_components(&remote, &node.updates).await?;
                 certificate::add_names(&remote, node).await
             });
-        try_join_all(Vec::from_iter(checks)).await?;
+        try_join_all(checks.collect::<Vec<_>>()).await?;
+
         let context = Arc::new(ConfigureContext {
             cx: cx.clone(),
             kube,
@@ -321,10 +335,9 @@ impl Operation for ConfigureOptions {
             options: self.rolling.clone(),
             drift,
         });
-        let (control_plane, kubelet_waves) = (
-            context.order_control_plane(&nodes).await?,
-            context.order_kubelets(&nodes).await?,
-        );
+        let control_plane = context.order_control_plane(&nodes).await?;
+        let kubelet_waves = context.order_kubelets(&nodes).await?;
+
         if let Some(first) = control_plane
             .iter()
             .chain(kubelet_waves.iter().flatten())
@@ -334,22 +347,23 @@ impl Operation for ConfigureOptions {
             concurrent_maintenance::refuse(&others, self.rolling.despite_others)?;
             self.rolling.hooks.check(cx, COMMAND, &first.host)?;
         }
-        let drained = Vec::from_iter(
-            kubelet_waves
-                .iter()
-                .flatten()
-                .filter(|target| target.is_node),
-        );
+
+        let drained: Vec<_> = kubelet_waves
+            .iter()
+            .flatten()
+            .filter(|target| target.is_node)
+            .collect();
         let mut notes = Vec::new();
         if !drained.is_empty() {
             notes.push(format!(
                 "these kubelet settings need a drain of {}",
-                crate::wording::list_some(drained.iter().map(|one| &one.name))
+                crate::wording::list_some(drained.iter().map(|target| &target.name))
             ));
             notes.extend(
                 rolling::survey_pods(cx, &context.kube, &drained, &self.rolling.drain).await?,
             );
         }
+
         if context.drift.restarts_control_plane() {
             if context.spec.control_plane_hosts.len() == 1 {
                 notes.push(
@@ -361,6 +375,7 @@ impl Operation for ConfigureOptions {
                 recent_backup::require_recent_backup(site, limit).await?;
             }
         }
+
         let mut trial = PlanPart::default();
         if !self.without_trial {
             trial = context.plan_trial(&control_plane).await;
@@ -386,7 +401,9 @@ impl Operation for ConfigureOptions {
             ),
             facts.plan_waves(true, facts.kubelet_waves.clone()),
         ];
-        // An API server with --kubelet-certificate-authority reaches only kubelets that have their signed certificates.
+
+        // The kubelets go first if they get serving certificates: an API server with
+        // `--kubelet-certificate-authority` reaches only kubelets whose certificates are signed.
         let updates = facts
             .context
             .drift
@@ -394,11 +411,12 @@ impl Operation for ConfigureOptions {
             .iter()
             .flat_map(|node| &node.updates);
         if updates
-            .flat_map(|one| &one.changes)
+            .flat_map(|update| &update.changes)
             .any(SettingChange::requests_serving_certificate)
         {
             parts.reverse();
         }
+
         let part = PlanPart::from_notes(facts.notes.clone())
             .followed_by(facts.trial.clone())
             .followed_by(PlanPart::concat(&parts))

@@ -1,5 +1,7 @@
-//! kube-proxy reads its ConfigMap when it starts, and has no readiness probe. So its pods are replaced here, one at a time, and not by
-//! the DaemonSet's rolling update, which would go through all nodes with a pod that crashes.
+//! Changes the settings of kube-proxy, which reads its ConfigMap only when it starts.
+//!
+//! kube-proxy has no readiness probe, so the DaemonSet's rolling update would spread a crashing pod
+//! to all nodes. This module therefore replaces the pods itself, one at a time.
 
 use super::ConfigureContext;
 use super::config_maps::{self, NAMESPACE};
@@ -19,7 +21,7 @@ use std::time::{Duration, Instant};
 const KIND: DocumentKind = DocumentKind::Proxy;
 const SELECTOR: &str = "k8s-app=kube-proxy";
 const PAUSE: Duration = Duration::from_millis(500);
-/// A kube-proxy that has lived so long has accepted its settings and its machine.
+/// A kube-proxy that has run for this long has accepted its settings and its machine.
 const STABLE: Duration = Duration::from_secs(3);
 const LONGEST_START: Duration = Duration::from_secs(120);
 
@@ -27,7 +29,11 @@ pub(super) fn step(context: &Arc<ConfigureContext>) -> Option<SharedStep> {
     let step = StepDefinition::once("configure-kube-proxy", run)
         .title("Configure kube-proxy")
         .sentence("update its ConfigMap and replace its pods one at a time; if one fails, all get the old settings back");
-    (context.drift.uploads.contains(&KIND)).then(|| step.bind_context(context))
+    context
+        .drift
+        .uploads
+        .contains(&KIND)
+        .then(|| step.bind_context(context))
 }
 
 fn path_of(pod: &Pod) -> String {
@@ -38,28 +44,34 @@ fn path_of(pod: &Pod) -> String {
 }
 
 async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
-    let (kube, (name, key)) = (&context.kube, KIND.config_map());
-    let (nodes, wait) = (kube.nodes().await?, context.cx.wait());
+    let kube = &context.kube;
+    let (name, key) = KIND.config_map();
+    let nodes = kube.nodes().await?;
+    let wait = context.cx.wait();
+
     let pods = kube.system_pods(SELECTOR).await?;
-    // Those that don't work go first: the change may be their repair. A node that is down can't end its pod, and reads the ConfigMap at its next start.
-    let mut pods = Vec::from_iter(
-        pods.iter()
-            .filter(|pod| pod.metadata.namespace.as_deref() == Some(NAMESPACE)),
-    );
+    // Pods that are not Ready go first, because the change may repair them. A node that is down is
+    // skipped: it can't stop its pod, and reads the ConfigMap at its next start.
+    let mut pods: Vec<_> = pods
+        .iter()
+        .filter(|pod| pod.metadata.namespace.as_deref() == Some(NAMESPACE))
+        .collect();
     pods.sort_by_key(|pod| pod_is_ready(pod));
     let is_up = |name: &&str| {
         nodes
             .iter()
             .any(|one| node::name(one) == *name && is_ready(one))
     };
-    let mut names = Vec::from_iter(pods.into_iter().filter_map(node_of).filter(is_up));
+    let mut names: Vec<_> = pods.into_iter().filter_map(node_of).filter(is_up).collect();
     names.dedup();
+
     let probe = PodProbe {
         site: &context.cx.site,
         kube,
         wait,
     };
     let worked = probe.works_on_other_nodes().await;
+
     let write = |map: &mut ConfigMap| {
         let old = context.set_document(KIND, map)?;
         let annotations = map.metadata.annotations.get_or_insert_default();
@@ -67,6 +79,7 @@ async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
         Ok(())
     };
     config_maps::edit(kube, name, write).await?;
+
     let finish = |map: &mut ConfigMap| {
         map.metadata
             .annotations
@@ -82,12 +95,15 @@ async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
                 STABLE
             };
             replace_pod(context, node, watch, wait).await?;
-            match node::host(&context.cx.site, &nodes, node).filter(|_| index == 0) {
-                Some(host) => probe.verify_node(&host, LONGEST_START, Some(worked)).await,
-                None => Ok(()),
+            match node::host(&context.cx.site, &nodes, node) {
+                Some(host) if index == 0 => {
+                    probe.verify_node(&host, LONGEST_START, Some(worked)).await
+                }
+                _ => Ok(()),
             }
         };
         let Err(why) = replace.await else { continue };
+
         let put_back = |map: &mut ConfigMap| {
             let old = map
                 .metadata
@@ -101,7 +117,7 @@ async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
         };
         let roll_back = async {
             config_maps::edit(kube, name, put_back).await?;
-            // An earlier try may have come further.
+            // An earlier run may have replaced more pods than this one.
             for node in if context.drift.is_proxy_begun {
                 &names
             } else {
@@ -118,6 +134,7 @@ async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
             }
         }));
     }
+
     context.record_document(KIND).await?;
     config_maps::edit(kube, name, finish).await?;
     Ok(format!(
@@ -126,7 +143,7 @@ async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
     ))
 }
 
-/// A tenant can give his pods the same label.
+/// Lists the node's kube-proxy pods, only in `kube-system`: a tenant can give pods the same label.
 async fn list_proxy_pods(kube: &KubeClient, node: &str) -> Result<Vec<Pod>, StepFailure> {
     Ok(kube
         .pods_on(node, SELECTOR)
@@ -134,7 +151,8 @@ async fn list_proxy_pods(kube: &KubeClient, node: &str) -> Result<Vec<Pod>, Step
         .keep_namespaces(&[NAMESPACE]))
 }
 
-/// Returns when the node's new pod has run for `watch` without a restart.
+/// Deletes the node's kube-proxy pod, and waits until the new one has run for `watch` without a
+/// restart.
 async fn replace_pod(
     context: &ConfigureContext,
     node: &str,
@@ -156,7 +174,9 @@ async fn replace_pod(
             _ => {}
         }
     }
-    let (mut wait, mut since) = (wait.begin(&format!("kube-proxy on {node}")), None);
+
+    let mut wait = wait.begin(&format!("kube-proxy on {node}"));
+    let mut since = None;
     while since.is_none_or(|since: Instant| since.elapsed() < watch) {
         if since.is_none() && wait.duration() > LONGEST_START {
             return Err(StepFailure::new(format!(
@@ -166,17 +186,23 @@ async fn replace_pod(
         }
         wait.pause(PAUSE, "").await?;
         let pods = list_proxy_pods(kube, node).await?;
-        let new = pods
-            .iter()
-            .find(|pod| old.iter().all(|one| one.metadata.uid != pod.metadata.uid));
-        since = since
-            .or(Some(Instant::now()))
-            .filter(|_| new.is_some_and(pod_is_ready));
+        let new = pods.iter().find(|pod| {
+            old.iter()
+                .all(|deleted| deleted.metadata.uid != pod.metadata.uid)
+        });
+        since = if new.is_some_and(pod_is_ready) {
+            since.or(Some(Instant::now()))
+        } else {
+            None
+        };
+
         let mut containers = new
             .and_then(|pod| pod.status.as_ref()?.container_statuses.as_ref())
             .into_iter()
             .flatten();
-        if let Some(pod) = new.filter(|_| containers.any(|one| one.restart_count > 0)) {
+        if let Some(pod) = new
+            && containers.any(|container| container.restart_count > 0)
+        {
             let log = kube
                 .text(&format!("{}/log?tailLines=1000", path_of(pod)))
                 .await;

@@ -35,6 +35,7 @@ fn draw_plan(kubelet_setting: &str) -> String {
             update(ComponentKind::ApiServer, "flag"),
         ]
     };
+
     let drift = SettingsDrift {
         nodes: vec![
             node("node1", servers()),
@@ -47,6 +48,7 @@ fn draw_plan(kubelet_setting: &str) -> String {
         uploads: DocumentKind::ALL.to_vec(),
         ..SettingsDrift::default()
     };
+
     let context = ConfigureContext {
         cx: cluster.cx.clone(),
         kube: cluster.kube.clone(),
@@ -54,6 +56,7 @@ fn draw_plan(kubelet_setting: &str) -> String {
         options: RollingOptions::default(),
         drift,
     };
+
     let in_service = |host| RollingTarget {
         is_node: false,
         ..cluster.target(host)

@@ -1,4 +1,4 @@
-//! What a scanner has found, against what is installed on a host.
+//! Compares the findings of a vulnerability scanner with the packages installed on a host.
 
 use super::oval;
 use super::packages::{HostPackages, is_plain};
@@ -11,23 +11,25 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-/// So many packages in one script: an argument may have 128 KiB.
+/// The maximum number of packages in one script, because an argument is limited to 128 KiB.
 const AT_ONCE: usize = 400;
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ScannerFinding {
     pub(super) id: String,
-    /// With the version that has the fix, which is empty where there is none. A list of CVEs says neither.
+    /// The package and the version that has the fix, which is empty if there is no fix. `None` if
+    /// the report names no package, as in a plain list of CVEs.
     pub(super) package: Option<(String, String)>,
 }
 
-/// From best to worst: of several packages, the worst counts.
+/// The state of a CVE on a host, ordered from best to worst. Among several packages, the worst
+/// counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FixState {
     NotInstalled,
     Fixed,
-    /// The changelog of an installed package names it.
+    /// The changelog of an installed package mentions the CVE.
     InChangelog,
     Unknown,
     NoFix,
@@ -56,10 +58,12 @@ pub(super) fn read(file: &Path) -> Result<Vec<ScannerFinding>, StepFailure> {
     })
 }
 
+/// Parses OVAL results, Trivy's JSON report, or a list with one CVE ID per line.
 fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
     if text.trim_start().starts_with('<') {
         return oval::parse(text);
     }
+
     if !text.trim_start().starts_with('{') {
         let lines = text
             .lines()
@@ -79,6 +83,7 @@ fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
             })
             .collect();
     }
+
     let report: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let mut findings = Vec::new();
     for result in report["Results"]
@@ -88,7 +93,7 @@ fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
         for found in result["Vulnerabilities"].as_array().into_iter().flatten() {
             let [id, name, fixed] = ["VulnerabilityID", "PkgName", "FixedVersion"]
                 .map(|key| found[key].as_str().unwrap_or_default().to_owned());
-            // Libraries inside of programs are nothing that apt or dnf knows.
+            // apt and dnf don't know libraries that are built into programs.
             let is_package = result["Class"] == "os-pkgs"
                 && !name.is_empty()
                 && is_plain(&name)
@@ -102,7 +107,7 @@ fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
     Ok(findings)
 }
 
-/// By id.
+/// Returns the state of each finding on the host, by the finding's ID.
 pub(super) async fn check(
     host: &HostPackages,
     findings: &[ScannerFinding],
@@ -117,15 +122,18 @@ pub(super) async fn check(
         String::new()
     };
     let changelogs: BTreeSet<&str> = changelogs.lines().collect();
+
     let mut answers = BTreeMap::new();
-    for some in Vec::from_iter(packages).chunks(AT_ONCE) {
-        let words: String = some
+    let packages: Vec<_> = packages.into_iter().collect();
+    for chunk in packages.chunks(AT_ONCE) {
+        let words: String = chunk
             .iter()
             .map(|(name, fixed)| format!(" {} {}", quote(name), quote(fixed)))
             .collect();
-        let said = host.call(&format!("compare{words}")).await?;
-        answers.extend(some.iter().copied().zip(said.lines().map(str::to_owned)));
+        let output = host.call(&format!("compare{words}")).await?;
+        answers.extend(chunk.iter().copied().zip(output.lines().map(str::to_owned)));
     }
+
     let mut states = BTreeMap::new();
     for finding in findings {
         let state = match finding

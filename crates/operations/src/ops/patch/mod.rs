@@ -1,5 +1,5 @@
-//! Updates of the operating system, node by node: hosts of the control plane and of etcd one at a time, the leader last; one
-//! worker; then the others as budgets allow.
+//! Updates the operating system, node by node. Control-plane and etcd hosts go first, one at a time
+//! and the etcd leader last. One worker node follows, then the others as the budgets allow.
 
 mod advisory;
 mod oval;
@@ -35,7 +35,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use system_change::SystemChange;
 
-/// The verb, as runs record it.
+/// The name of the command in run records.
 pub const COMMAND: &str = "patch";
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,15 +47,15 @@ pub enum RebootPolicy {
     Never,
 }
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `patch`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct PatchOptions {
     pub security: bool,
-    /// Only these, also where they are held; none: all that aren't held.
+    /// Update only these packages, even if they are held. If empty, update all that are not held.
     pub packages: Vec<String>,
     pub reboot: RebootPolicy,
-    /// A scanner's report, by its absolute path.
+    /// The absolute path of a vulnerability scanner's report.
     pub advisory: Option<PathBuf>,
     #[serde(flatten)]
     pub rolling: RollingOptions,
@@ -66,7 +66,7 @@ pub(crate) struct PatchFindings {
     advisory: Vec<advisory::ScannerFinding>,
     rollout: Arc<RollingContext>,
     notes: Vec<String>,
-    /// The hosts that have something to do, in their order.
+    /// The hosts that have work left, in the order in which they are patched.
     waves: Vec<Vec<RollingTarget>>,
 }
 
@@ -97,10 +97,12 @@ impl Operation for PatchOptions {
             return Err(StepFailure::new(format!("'{odd}' is not a valid package name")).into());
         }
         let advisory = self.advisory.as_deref().map(advisory::read).transpose()?;
+
         let kube = node::open(&cx.site).await?;
         lock_cluster(cx).await?;
         let nodes = addresses::list_nodes(&cx.site, &kube).await?;
-        // This takes seconds, and the search for updates minutes.
+
+        // Ask about losses first: that takes seconds, and the search for updates takes minutes.
         let selected = self
             .rolling
             .hosts
@@ -110,7 +112,7 @@ impl Operation for PatchOptions {
         let mut options = self.rolling.clone();
         match options.drain.ask_about_losses(cx, &kube, &selected).await {
             Ok(agreed) => options.drain = agreed,
-            // Only a node that has updates is drained, so the refusal has to wait.
+            // Only a node that has updates is drained, so it is too early to refuse.
             Err(why) => cx.inform(
                 None,
                 format!(
@@ -131,6 +133,7 @@ impl Operation for PatchOptions {
             change: Arc::clone(&change) as _,
             progress: Arc::default(),
         });
+
         let targets = targets(&roll, &change, &nodes).await?;
         let (notes, waves) = match targets.first() {
             None => Default::default(),
@@ -157,6 +160,7 @@ impl Operation for PatchOptions {
             RebootPolicy::Always => "install updates, reboot",
             RebootPolicy::Never => "install updates, restart services",
         };
+
         let mut all = vec![steps::stage::step(&facts.rollout, "the updates")];
         for wave in self.rolling.join_waves(facts.waves.clone()) {
             let title = format!("Patch {}", list_some(rolling::names(&wave)));
@@ -197,11 +201,13 @@ impl Operation for PatchOptions {
     }
 }
 
+/// Returns true for a control-plane or etcd host.
 fn is_server(site: &ClusterSite, host: &String) -> bool {
     crate::engine::groups::is_member(site, host) || groups::control_plane_hosts(site).contains(host)
 }
 
-/// Those that belong to the cluster. Their package lists are refreshed, also for a plan.
+/// Reads the package state of the selected hosts that belong to the cluster. Their package lists
+/// are refreshed, even if only a plan is made.
 async fn read_hosts(
     cx: &RunContext,
     options: &PatchOptions,
@@ -211,6 +217,7 @@ async fn read_hosts(
         node::refuse_contested(&cx.site, nodes, host)?;
     }
     cx.progress("checking the hosts for updates".to_owned());
+
     let hosts =
         options.rolling.hosts.iter().filter(|host| {
             is_server(&cx.site, host) || node::find(&cx.site, nodes, host).is_some()
@@ -232,7 +239,8 @@ async fn read_hosts(
             .map_err(leave_out)?;
         Ok::<_, StepFailure>((host.clone(), (packages, state)))
     });
-    let hosts = BTreeMap::from_iter(try_join_hosts(read.collect()).await?);
+    let hosts: BTreeMap<_, _> = try_join_hosts(read.collect()).await?.into_iter().collect();
+
     if hosts.is_empty() {
         return Err(StepFailure::new(
             "none of the selected hosts belongs to the cluster",
@@ -247,6 +255,7 @@ async fn read_hosts(
             "the package {name} is not installed on any selected host"
         )));
     }
+
     let mut report = report::find_unfinished_report(cx)?;
     for (host, (_, state)) in &hosts {
         report
@@ -264,13 +273,13 @@ async fn read_hosts(
     })
 }
 
-/// The hosts on which something is left to do.
+/// Returns the hosts that have work left.
 async fn targets(
     rollout: &RollingContext,
     change: &SystemChange,
     nodes: &[Node],
 ) -> Result<Vec<RollingTarget>, StepFailure> {
-    let each = change.hosts.iter().map(async |(host, (_, state))| {
+    let reads = change.hosts.iter().map(async |(host, (_, state))| {
         let node = node::find(&rollout.cx.site, nodes, host);
         if change.is_done(host, state) && !node.is_some_and(maintenance_cordon::is_held) {
             return Ok::<_, StepFailure>(None);
@@ -288,23 +297,26 @@ async fn targets(
             ready,
         }))
     });
-    let all: Vec<_> = stream::iter(each)
+    let all: Vec<_> = stream::iter(reads)
         .buffered(rolling::AT_ONCE)
         .try_collect()
         .await?;
     Ok(all.into_iter().flatten().collect())
 }
 
-/// With the notes for the plan. Refuses where the cluster can't do without the hosts.
+/// Returns the notes for the plan, and the targets in waves. Refuses if the cluster can't do
+/// without the hosts while they are patched.
 async fn order_waves(
     rollout: &RollingContext,
     change: &SystemChange,
     nodes: &[Node],
     targets: Vec<RollingTarget>,
 ) -> Result<(Vec<String>, Vec<Vec<RollingTarget>>), StepFailure> {
-    let (site, options) = (&rollout.cx.site, &rollout.options);
+    let site = &rollout.cx.site;
+    let options = &rollout.options;
     let mut notes = concurrent_maintenance::find_maintenance(&rollout.kube, nodes).await?;
     concurrent_maintenance::refuse(&notes, options.despite_others)?;
+
     let updates: BTreeSet<&str> = change
         .hosts
         .values()
@@ -315,17 +327,18 @@ async fn order_waves(
         0 => "no package has an update".to_owned(),
         count => format!(
             "packages to update ({count}): {}",
-            Vec::from_iter(updates).join(" ")
+            updates.into_iter().collect::<Vec<_>>().join(" ")
         ),
     });
+
     if change.options.reboot != RebootPolicy::Never {
-        let each = targets.iter().map(async |target| {
+        let checks = targets.iter().map(async |target| {
             let remote = &change.hosts[&target.host].0.remote;
             let model = machine::read_machine(remote).await?;
             machine::check_start_at_boot(&target.host, &model)?;
             machine::check_swap_at_boot(remote, &model).await
         });
-        try_join_hosts(each.collect()).await?;
+        try_join_hosts(checks.collect()).await?;
 
         let own_boot = KernelState::read_local().boot_id;
         let is_controller = |target: &&RollingTarget| {
@@ -354,17 +367,18 @@ async fn order_waves(
         if view.voters().total == 1 || groups::control_plane_hosts(site).len() == 1 {
             notes.push("the cluster has only one control-plane node or etcd member: the API is down while it reboots".to_owned());
         }
-        // What is out of service comes first.
+        // Hosts that are out of service come first, and the etcd leader last.
         servers.sort_by_cached_key(|target| {
-            let own = host_members::find_member(site, &view, &target.host);
-            let serves = own.is_none_or(ObservedMember::healthy)
+            let seen = host_members::find_member(site, &view, &target.host);
+            let serves = seen.is_none_or(ObservedMember::healthy)
                 && change.report()[&target.host].out_of_service_since.is_none();
             (
                 serves,
-                own.is_some_and(|own| view.leader == Some(own.member.id)),
+                seen.is_some_and(|seen| view.leader == Some(seen.member.id)),
             )
         });
     }
+
     let mut done_before = groups::control_plane_hosts(site);
     done_before.extend(servers.iter().map(|target| target.host.clone()));
     let budget = rolling::budget_nodes(site, nodes, &done_before, &rolling::names(&workers));
@@ -381,6 +395,7 @@ async fn order_waves(
     Ok((notes, server_waves.chain(worker_waves).collect()))
 }
 
+/// Returns a note about the packages whose update is held back, or `None` if there are none.
 fn left_out(change: &SystemChange) -> Option<String> {
     let kept: BTreeSet<&str> = change
         .hosts
@@ -391,7 +406,7 @@ fn left_out(change: &SystemChange) -> Option<String> {
     (!kept.is_empty()).then(|| {
         format!(
             "held back: {} (to include one, name it in --packages; for Kubernetes use kopsrun upgrade)",
-            Vec::from_iter(kept).join(" ")
+            kept.into_iter().collect::<Vec<_>>().join(" ")
         )
     })
 }
@@ -403,7 +418,8 @@ mod tests {
 
     #[test]
     fn updates_are_staged_before_the_first_wave() {
-        let (cluster, options) = (TestCluster::new(), PatchOptions::default());
+        let cluster = TestCluster::new();
+        let options = PatchOptions::default();
         let change = Arc::new(SystemChange {
             is_report_saved: false.into(),
             options: options.clone(),

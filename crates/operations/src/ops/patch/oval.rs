@@ -1,16 +1,19 @@
-//! What `oscap oval eval --results` writes. A definition names CVEs and tests; a test of packages names an object (the packages) and,
-//! where there is a fix, a state (`evr` less than the fixed version). <https://oval.mitre.org/language/version5.11/>
+//! Parses the output of `oscap oval eval --results`.
+//!
+//! A definition names CVEs and tests. A package test names an object (the packages) and, if there
+//! is a fix, a state (`evr` less than the fixed version).
+//! <https://oval.mitre.org/language/version5.11/>
 
 use super::advisory::ScannerFinding;
 use super::packages::is_plain;
 use quick_xml::events::{BytesStart, Event};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A definition, test, object, state or variable, with all that lies inside of it.
+/// An OVAL definition, test, object, state or variable, with the data of its child elements.
 #[derive(Default)]
 struct OvalElement {
     cves: Vec<String>,
-    /// Ids of the elements that it names.
+    /// The ids of the elements that this one refers to.
     refers_to: Vec<String>,
     is_package_test: bool,
     is_variable_test: bool,
@@ -22,23 +25,25 @@ struct OvalElement {
 #[derive(Default)]
 struct OvalResults {
     elements: BTreeMap<String, OvalElement>,
-    /// Of definitions and tests, by id: whether it is true on the machine that was scanned.
+    /// The result of each definition and test on the scanned machine, by id.
     results: BTreeMap<String, bool>,
 }
 
-/// The CVEs of the definitions that are true, once for each package that made it so.
+/// Returns the CVEs of the definitions that are true, once for each package that made them true.
 pub(super) fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
     let oval = OvalResults::read(text).map_err(|error| error.to_string())?;
     if oval.results.is_empty() {
         return Err("the file has no OVAL results".to_owned());
     }
+
     let mut findings = Vec::new();
     for (_, definition) in oval.elements.iter().filter(|(id, _)| oval.is_true(id)) {
         let tests = definition.refers_to.iter().filter(|id| oval.is_true(id));
         let tests: Vec<_> = tests.filter_map(|id| oval.elements.get(id)).collect();
         let packages = tests.iter().flat_map(|test| oval.packages(test));
         let mut packages: BTreeSet<_> = packages.map(Some).collect();
-        // Ubuntu asks for the kernel that runs by a variable: a package beside it isn't the whole answer.
+        // Ubuntu tests the running kernel with a variable, so the packages alone don't decide the
+        // CVE.
         if packages.is_empty() || tests.iter().any(|test| test.is_variable_test) {
             packages.insert(None);
         }
@@ -59,11 +64,14 @@ fn attribute(tag: &BytesStart<'_>, name: &str) -> Option<String> {
 impl OvalResults {
     fn read(text: &str) -> Result<Self, quick_xml::Error> {
         let mut reader = quick_xml::Reader::from_str(text);
-        let (mut oval, mut id, mut last) = (Self::default(), String::new(), None);
+        let mut oval = Self::default();
+        let mut id = String::new();
+        let mut last = None;
+
         loop {
             match reader.read_event()? {
                 Event::Start(tag) | Event::Empty(tag) => {
-                    // The results come after all elements, and belong to none.
+                    // The results come after all elements, and are not part of the last one.
                     if tag.local_name().as_ref() == b"results" {
                         id.clear();
                     }
@@ -93,9 +101,10 @@ impl OvalResults {
     }
 
     fn note_tag(&mut self, id: &str, tag: &BytesStart<'_>) {
-        let judged = attribute(tag, "definition_id").or_else(|| attribute(tag, "test_id"));
+        let result_id = attribute(tag, "definition_id").or_else(|| attribute(tag, "test_id"));
         self.results
-            .extend(judged.zip(attribute(tag, "result").map(|result| result == "true")));
+            .extend(result_id.zip(attribute(tag, "result").map(|result| result == "true")));
+
         let element = self.elements.entry(id.to_owned()).or_default();
         element
             .cves
@@ -123,7 +132,9 @@ impl OvalResults {
             .filter_map(|id| self.elements.get(id))
     }
 
-    /// Each with its fixed version, which is empty where it is enough to be installed. Other states ask for signatures or releases.
+    /// Returns the packages of a test, each with its fixed version. The version is empty if every
+    /// installed version is affected. A test with another state, of a signature or a release, has
+    /// none.
     fn packages(&self, test: &OvalElement) -> Vec<(String, String)> {
         if !test.is_package_test {
             return Vec::new();
@@ -137,6 +148,7 @@ impl OvalResults {
         else {
             return Vec::new();
         };
+
         let objects = self
             .named_by(test)
             .flat_map(|object| self.named_by(object).chain([object]));
@@ -157,7 +169,7 @@ mod tests {
         let found = |text: &str| -> Vec<String> {
             let findings = parse(text).expect("results").into_iter();
             findings
-                .map(|one| format!("{} {:?}", one.id, one.package))
+                .map(|finding| format!("{} {:?}", finding.id, finding.package))
                 .collect()
         };
         let expected = [

@@ -20,7 +20,7 @@ const FUNCTIONS: &str = concat!(
     include_str!("../../../../../roles/os_packages/files/packages.sh"),
     include_str!("packages.sh")
 );
-/// They have commands of their own, which keep to the rules for versions.
+/// Packages that have their own kopsrun commands, which follow the rules for version upgrades.
 const OF_THE_CLUSTER: [&str; 6] = [
     "kubelet",
     "kubeadm",
@@ -42,13 +42,14 @@ pub(super) struct SystemState {
     pub(super) updates: Vec<PackageUpdate>,
     /// Packages whose update is left out.
     pub(super) kept: Vec<String>,
-    /// Those of the named packages that it has.
+    /// The packages named in `--packages` that are installed on the host.
     pub(super) has: Vec<String>,
     pub(super) boot_id: String,
     pub(super) wants_reboot: bool,
 }
 
-/// A name or a version that means nothing to a shell, and is no option.
+/// Returns true if a name or version has no character that is special to a shell, and is not an
+/// option.
 pub(super) fn is_plain(text: &str) -> bool {
     !text.starts_with('-')
         && text
@@ -56,6 +57,7 @@ pub(super) fn is_plain(text: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || ".+-_:~^".contains(c))
 }
 
+/// Returns the rest of each line of `output` that begins with `word`.
 pub(super) fn words_after(output: &str, word: &str) -> Vec<String> {
     output
         .lines()
@@ -64,12 +66,13 @@ pub(super) fn words_after(output: &str, word: &str) -> Vec<String> {
         .collect()
 }
 
-/// Services that a drained node can restart without harm. Nobody can list the others: VPNs, routing, storage.
+/// Services that can be restarted safely on a drained node. This is an allowlist, because the
+/// unsafe ones (VPNs, routing, storage) can't all be listed.
 const RESTARTABLE: &str = "ssh sshd cron crond atd rsyslog systemd-journald systemd-timesyncd chrony chronyd ntp ntpd ntpsec \
     polkit irqbalance postfix postfix@- exim4 node_exporter prometheus-node-exporter \
     containerd crio etcd kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler";
 
-/// Patterns of the shell, between spaces: ours, and those of the inventory.
+/// Returns [`RESTARTABLE`] and the inventory's additions, as shell patterns separated by spaces.
 fn restartable_services(site: &ClusterSite, host: &str) -> Result<String, StepFailure> {
     let Some(value) = site.variable(host, KOPSRUN_RESTART_SERVICES)? else {
         return Ok(RESTARTABLE.to_owned());
@@ -92,7 +95,7 @@ pub(super) struct HostPackages {
     pub(super) remote: RemoteHost,
     functions: String,
     proxy: ProxyEnvironment,
-    /// As the inventory names it; mostly empty.
+    /// The package manager that the inventory names; usually empty.
     manager: String,
     named: Vec<String>,
 }
@@ -120,6 +123,7 @@ impl HostPackages {
         })
     }
 
+    /// Runs a shell command line on the host, with the functions of `packages.sh` defined.
     pub(super) async fn call(&self, line: &str) -> Result<String, StepFailure> {
         Ok(self
             .remote
@@ -127,13 +131,15 @@ impl HostPackages {
             .await?)
     }
 
-    /// Waits for an installation that a killed run has left behind.
+    /// Runs these shell `functions` and parses their output. First waits for any installation that
+    /// a killed run has left running.
     pub(super) async fn state(&self, functions: &str) -> Result<SystemState, StepFailure> {
         let output = self
             .call(&format!(
                 "[ ! -d $state ] || flock -w 3600 $state true; {functions}; boot"
             ))
             .await?;
+
         let mut state = SystemState {
             boot_id: self.remote.read_kernel().await?.boot_id,
             ..SystemState::default()
@@ -157,7 +163,8 @@ impl HostPackages {
         Ok(state)
     }
 
-    /// Of the services that use a replaced program or library: those that were restarted, and those that wait for the next boot.
+    /// Restarts services that use a replaced program or library. Returns those that were restarted,
+    /// and those that have to wait for the next boot.
     pub(super) async fn restart_services(
         &self,
         cx: &RunContext,
@@ -166,17 +173,13 @@ impl HostPackages {
             .remote
             .select_processes(ProcessSelector::ReplacedCode, None)
             .await?;
-        let units = BTreeSet::from_iter(
-            processes
-                .iter()
-                .filter_map(|one| one.unit.as_deref().map(quote)),
-        );
-        let sorted = self
-            .call(&format!(
-                "sort_services {}",
-                Vec::from_iter(units).join(" ")
-            ))
-            .await?;
+        let units: BTreeSet<_> = processes
+            .iter()
+            .filter_map(|process| process.unit.as_deref().map(quote))
+            .collect();
+        let units = units.into_iter().collect::<Vec<_>>().join(" ");
+        let sorted = self.call(&format!("sort_services {units}")).await?;
+
         let [restarted, stale] = ["restart ", "stale "].map(|word| words_after(&sorted, word));
         let services = vars([("patch_services", json!(restarted))]);
         cx.step_file(STEP_FILE)
@@ -185,9 +188,10 @@ impl HostPackages {
         Ok([restarted, stale])
     }
 
+    /// Returns true if this update is installed only when `--packages` names the package.
     fn is_left_out(&self, package: &str, from: &str, to: &str) -> bool {
         let name = package.split(['.', ':']).next().unwrap_or_default();
-        // containerd 2 doesn't take all settings of 1.
+        // containerd 2 doesn't accept all settings of containerd 1.
         let is_new_runtime = name == "containerd" && from.split('.').next() != to.split('.').next();
         (is_new_runtime || OF_THE_CLUSTER.contains(&name))
             && !self.named.iter().any(|named| package.starts_with(named))
@@ -220,7 +224,7 @@ impl HostPackages {
         tag: &str,
         updates: &[PackageUpdate],
     ) -> Result<(), StepFailure> {
-        let names = Vec::from_iter(updates.iter().map(|update| &update.name));
+        let names: Vec<_> = updates.iter().map(|update| &update.name).collect();
         let variables = vars([
             proxy::step_variable(&cx.site, [&*self.remote.name])?,
             ("patch_manager", json!(self.manager)),

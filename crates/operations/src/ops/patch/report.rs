@@ -1,4 +1,5 @@
-//! What was done to each host: written down as it happens, taken over by the run that goes on, and kept for auditors.
+//! The record of what `patch` did to each host. It is written as the work happens, taken over by
+//! the run that continues the work, and kept for auditors.
 
 use super::advisory::FixState;
 use super::packages::PackageUpdate;
@@ -10,10 +11,11 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// In the directory of the run: an object with a `PatchedHost` for each host.
+/// The report's file in the run's directory: a JSON object with a `PatchedHost` for each host.
 pub(super) const FILE: &str = "patch.json";
 
-/// While a run works, this file has a newer [`PatchedHost`] than [`FILE`]. A host's name need not be fit for a file.
+/// Returns the name of the host's own file, which has a newer [`PatchedHost`] than [`FILE`] during
+/// a run. It uses a hash, because a host's name may not be valid as a file name.
 pub(super) fn host_file(host: &str) -> String {
     format!("patch-{:.16}.json", hex::encode(Sha256::digest(host)))
 }
@@ -21,7 +23,8 @@ pub(super) fn host_file(host: &str) -> String {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct PatchedHost {
-    /// Noted before they are installed; at the end, only those that were.
+    /// The updates, recorded before they are installed. In the final report, only the installed
+    /// ones.
     pub(super) updates: Vec<PackageUpdate>,
     pub(super) pending: Vec<PackageUpdate>,
     pub(super) restarted: BTreeSet<String>,
@@ -33,11 +36,12 @@ pub(super) struct PatchedHost {
     pub(super) out_of_service_seconds: i64,
     pub(super) out_of_service_since: Option<Timestamp>,
     pub(super) advisories: BTreeMap<String, FixState>,
-    /// Why it couldn't be read at the end.
+    /// The reason why the host couldn't be read at the end, if it couldn't.
     pub(super) unread: Option<String>,
 }
 
-/// What the last try has written, if it wanted the same and came to no end; and hosts that any has left out of service.
+/// Returns the report of the last run, if that run had the same options and didn't complete. Hosts
+/// that are still out of service are returned in any case.
 pub(super) fn find_unfinished_report(
     cx: &RunContext,
 ) -> Result<BTreeMap<String, PatchedHost>, StepFailure> {
@@ -50,12 +54,14 @@ pub(super) fn find_unfinished_report(
     let Some((hosts, last)) = written else {
         return Ok(BTreeMap::new());
     };
+
     let mut hosts = hosts?;
     for (host, done) in &mut hosts {
         if let Some(newer) = read_intent(&cx.site, &last.meta.id, &host_file(host))? {
             *done = newer;
         }
     }
+
     let is_same = ["security", "packages", "reboot"]
         .iter()
         .all(|key| last.meta.options[key] == cx.run.meta().options[key]);
@@ -76,38 +82,49 @@ impl PatchedHost {
             || self
                 .advisories
                 .values()
-                .any(|one| *one > FixState::InChangelog)
+                .any(|state| *state > FixState::InChangelog)
     }
 
+    /// Returns a summary of the host's report on one line.
     pub(super) fn line(&self) -> String {
         if let Some(why) = &self.unread {
             return format!("can't be read: {why}");
         }
+
         let mut parts = vec![format!("{} updated", self.updates.len())];
-        parts.extend((!self.pending.is_empty()).then(|| format!("{} PENDING", self.pending.len())));
-        parts.extend(self.rebooted.then(|| "rebooted".to_owned()));
-        parts.extend(self.wants_reboot.then(|| "NEEDS A REBOOT".to_owned()));
-        parts.extend((!self.restarted.is_empty()).then(|| {
-            format!(
-                "restarted {}",
-                Vec::from_iter(self.restarted.clone()).join(" ")
-            )
-        }));
-        parts.extend((!self.stale.is_empty()).then(|| {
-            format!(
+        if !self.pending.is_empty() {
+            parts.push(format!("{} PENDING", self.pending.len()));
+        }
+        if self.rebooted {
+            parts.push("rebooted".to_owned());
+        }
+        if self.wants_reboot {
+            parts.push("NEEDS A REBOOT".to_owned());
+        }
+        if !self.restarted.is_empty() {
+            let services: Vec<_> = self.restarted.iter().map(String::as_str).collect();
+            parts.push(format!("restarted {}", services.join(" ")));
+        }
+        if !self.stale.is_empty() {
+            parts.push(format!(
                 "using old libraries until a reboot: {}",
                 self.stale.join(" ")
-            )
-        }));
+            ));
+        }
+
         parts.push(match self.out_of_service_since {
             Some(since) => format!("OUT OF SERVICE since {since:.0}"),
             None => format!("{} s out of service", self.out_of_service_seconds),
         });
+
         let states: BTreeSet<_> = self.advisories.values().collect();
         parts.extend(states.into_iter().map(|state| {
             format!(
                 "{} CVE {}",
-                self.advisories.values().filter(|one| *one == state).count(),
+                self.advisories
+                    .values()
+                    .filter(|other| *other == state)
+                    .count(),
                 state.words()
             )
         }));

@@ -1,4 +1,5 @@
-//! What `patch` does to a node that is drained: install, then reboot or restart services.
+//! The change that `patch` makes to a drained node: install updates, then reboot or restart
+//! services.
 
 use super::advisory::{self, ScannerFinding};
 use super::packages::{HostPackages, SystemState};
@@ -22,15 +23,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_secs(1);
-/// A connection to a machine that went down may hang.
+/// The time limit for an answer during a reboot: a connection to a machine that went down may hang.
 const ANSWER: Duration = Duration::from_secs(20);
 
 pub(super) struct SystemChange {
     pub(super) options: PatchOptions,
-    /// With what they were like when the plan was made.
+    /// The package manager of each host, and the host's state when the plan was made.
     pub(super) hosts: BTreeMap<String, (HostPackages, SystemState)>,
     pub(super) report: Mutex<BTreeMap<String, PatchedHost>>,
-    /// From then on, a change writes only the file of its host.
+    /// True once the whole report has been saved. After that, a change writes only its host's file.
     pub(super) is_report_saved: AtomicBool,
 }
 
@@ -78,12 +79,14 @@ impl SystemChange {
         let host = &target.host;
         let (packages, _) = &self.hosts[host];
         let is_member = crate::engine::groups::is_member(&rollout.cx.site, host);
+
         let updates = packages.state("updates").await?.updates;
         self.record(&rollout.cx.run, host, |done| {
             done.updates.retain(|update| !updates.contains(update));
             done.updates.extend(updates.clone());
         })?;
         packages.install(&rollout.cx, &updates).await?;
+
         let now = packages.state("true").await?;
         if self.must_reboot(host, &now) {
             reboot(rollout, packages, &now.boot_id).await?;
@@ -94,6 +97,7 @@ impl SystemChange {
                 done.stale = stale;
             })?;
         }
+
         let boot_id = packages.remote.read_kernel().await?.boot_id;
         wait(rollout, host, async || {
             if is_member
@@ -106,7 +110,8 @@ impl SystemChange {
             {
                 return Err(StepFailure::new("its etcd member isn't healthy"));
             }
-            // Until then, Ready is what the kubelet said before the reboot.
+            // Until the kubelet reports the new boot ID, the Ready condition is from before the
+            // reboot.
             let node = rollout.kube.node(&target.name).await?;
             let seen = node
                 .as_ref()
@@ -122,19 +127,25 @@ impl SystemChange {
         .await
     }
 
-    /// Reads every host once more: the report says what is true, not what was meant.
+    /// Reads every host again and writes the final report, which shows the actual state and not the
+    /// intended one.
     pub(super) async fn finish_report(
         &self,
         run: &RecordedRun,
         findings: &[ScannerFinding],
     ) -> Result<(), StepFailure> {
-        let read = Vec::from_iter(self.hosts.values().map(async |(packages, _)| {
-            Ok::<_, StepFailure>((
-                packages.state("updates").await?,
-                advisory::check(packages, findings).await?,
-            ))
-        }));
-        let read = join_hosts(read).await;
+        let reads: Vec<_> = self
+            .hosts
+            .values()
+            .map(async |(packages, _)| {
+                Ok::<_, StepFailure>((
+                    packages.state("updates").await?,
+                    advisory::check(packages, findings).await?,
+                ))
+            })
+            .collect();
+        let read = join_hosts(reads).await;
+
         let mut report = self.report();
         let mut problems = Vec::new();
         for (host, read) in self.hosts.keys().zip(read) {
@@ -142,9 +153,10 @@ impl SystemChange {
             done.unread = read.as_ref().err().map(|why| why.message.clone());
             if let Ok((now, advisories)) = read {
                 done.updates.retain(|update| !now.updates.contains(update));
-                (done.rebooted, done.wants_reboot) =
-                    (now.boot_id != done.boot_id_before, now.wants_reboot);
-                (done.pending, done.advisories) = (now.updates, advisories);
+                done.rebooted = now.boot_id != done.boot_id_before;
+                done.wants_reboot = now.wants_reboot;
+                done.pending = now.updates;
+                done.advisories = advisories;
             }
             if self.hosts.len() <= FEW_WORKERS {
                 run.inform(Some(host), done.line());
@@ -155,9 +167,10 @@ impl SystemChange {
         for line in shorten_list(problems) {
             run.inform(None, line);
         }
+
         save(run, report::FILE, &*report)?;
         for host in report.keys() {
-            // One that stays says what it would say after a kill.
+            // An error is ignored: a file that remains has the same content as after a killed run.
             std::fs::remove_file(run.dir().entry(report::host_file(host))).ok();
         }
         Ok(())
@@ -193,6 +206,7 @@ async fn reboot(
     .await
 }
 
+/// Waits until `is_back` succeeds, for at most the ready timeout. The wait can't be interrupted.
 async fn wait<F: Future<Output = Result<(), StepFailure>>>(
     rollout: &RollingContext,
     host: &str,
@@ -217,12 +231,12 @@ async fn wait<F: Future<Output = Result<(), StepFailure>>>(
 
 impl NodeChange for SystemChange {
     fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()> {
-        let each: Vec<_> = self
+        let downloads: Vec<_> = self
             .hosts
             .values()
             .map(|(packages, state)| packages.download(&rollout.cx, &state.updates))
             .collect();
-        Box::pin(async { join_hosts(each).await.into_iter().collect() })
+        Box::pin(async { join_hosts(downloads).await.into_iter().collect() })
     }
 
     fn is_applied<'a>(

@@ -1,4 +1,5 @@
-//! kubeadm's configuration for the new machines: what the old cluster had, without what belonged to its machines.
+//! Builds kubeadm's configuration for the new machines: that of the old cluster, without the
+//! settings that belonged to its machines.
 
 use crate::engine::variables;
 use crate::facts::settings::items;
@@ -15,7 +16,8 @@ const KUBEADM_FLAGS: &str = "advertise-address allow-privileged client-ca-file e
     etcd-keyfile etcd-servers kubelet-client-certificate kubelet-client-key kubelet-preferred-address-types proxy-client-cert-file \
     proxy-client-key-file requestheader-allowed-names requestheader-client-ca-file requestheader-extra-headers-prefix \
     requestheader-group-headers requestheader-username-headers secure-port service-cluster-ip-range tls-cert-file tls-private-key-file";
-/// Flags that kubeadm writes too, but which count where somebody has changed or repeated them.
+/// Flags that kubeadm writes too, with its values. They are kept if somebody changed or repeated
+/// them.
 const KUBEADM_VALUES: [(&str, &str); 4] = [
     ("authorization-mode", "Node,RBAC"),
     ("enable-admission-plugins", "NodeRestriction"),
@@ -32,7 +34,7 @@ const KUBEADM_VOLUMES: &str = "ca-certs k8s-certs etc-pki etc-pki-ca-trust etc-p
 pub(super) struct StaticPod(pub(super) Json);
 
 impl StaticPod {
-    /// Its mounts of the host's files, in the form of kubeadm's `extraVolumes`.
+    /// Returns the pod's hostPath mounts, in the form of kubeadm's `extraVolumes`.
     pub(super) fn mounts(&self) -> Vec<Json> {
         let mount = |mount: &Json| {
             let volume =
@@ -54,7 +56,7 @@ impl StaticPod {
 /// The old cluster, as its backup set describes it.
 pub(super) struct RecordedCluster {
     pub(super) version: ReleaseVersion,
-    /// Of the control-plane nodes.
+    /// The addresses of the old control-plane nodes.
     pub(super) addresses: BTreeSet<String>,
     pub(super) configuration: Json,
     pub(super) kubelet: Option<Json>,
@@ -65,6 +67,7 @@ pub(super) struct RecordedCluster {
 }
 
 impl RecordedCluster {
+    /// Returns the reason why this cluster can't be rebuilt, or `None` if its layout is supported.
     pub(super) fn unsupported_layout(&self) -> Option<&'static str> {
         let dir = self.configuration["certificatesDir"].as_str();
         if self.configuration["apiVersion"] != "kubeadm.k8s.io/v1beta4" {
@@ -75,11 +78,11 @@ impl RecordedCluster {
         if !self.configuration["etcd"]["external"].is_null() {
             return Some("its etcd is external");
         }
-        (dir.is_some_and(|dir| dir.trim_end_matches('/') != KUBEADM_PKI))
+        dir.is_some_and(|dir| dir.trim_end_matches('/') != KUBEADM_PKI)
             .then_some(concat!("its certificates are not in ", KUBEADM_PKI))
     }
 
-    /// `controlPlaneEndpoint`.
+    /// Returns kubeadm's `controlPlaneEndpoint`, or `None` if it is not set.
     pub(super) fn endpoint(&self) -> Option<&str> {
         self.configuration["controlPlaneEndpoint"].as_str()
     }
@@ -91,7 +94,8 @@ impl RecordedCluster {
             .collect()
     }
 
-    /// Flags that an operator has given the API server. The manifest counts: people edit it, and kubeadm never learns of that.
+    /// Returns the flags that an operator has given the API server. They are taken from the
+    /// manifest, because people edit it and kubeadm's configuration doesn't show those edits.
     pub(super) fn own_flags(&self) -> Vec<(&str, &str)> {
         let all = self.flags();
         let domain = self.configuration["networking"]["dnsDomain"].as_str();
@@ -116,7 +120,7 @@ fn is_in(list: &str, name: &str) -> bool {
     list.split(' ').any(|word| word == name)
 }
 
-/// One of the words of the text is one of these addresses or names.
+/// Returns true if a word of `text` is one of these addresses or names.
 pub(super) fn names_any(text: &str, addresses: &BTreeSet<String>) -> bool {
     let is_part = |c: char| c.is_ascii_alphanumeric() || ".-".contains(c);
     let words = text.split(|c| !is_part(c));
@@ -125,28 +129,32 @@ pub(super) fn names_any(text: &str, addresses: &BTreeSet<String>) -> bool {
 }
 
 pub(super) struct RebuildConfiguration {
-    /// The inventory's, but for what the data depends on.
+    /// The inventory's spec, but with the old cluster's values for settings that the data depends
+    /// on.
     pub(super) spec: ClusterSpec,
     pub(super) cluster: Json,
     pub(super) kubelet: Option<Json>,
-    /// For the plan.
+    /// Notes for the plan.
     pub(super) notes: Vec<String>,
 }
 
 impl RebuildConfiguration {
     pub(super) fn new(declared: &ClusterSpec, old: &RecordedCluster) -> Self {
-        let (mut spec, mut notes) = (declared.clone(), Vec::new());
+        let mut spec = declared.clone();
+        let mut notes = Vec::new();
         let mut cluster = old.configuration.clone();
+
         if let Some(other) = spec
             .version
             .replace(old.version)
-            .filter(|it| *it != old.version)
+            .filter(|version| *version != old.version)
         {
             notes.push(format!(
                 "the cluster comes back as v{}, not as kube_version v{other}; afterwards, compare: kopsrun apply --plan",
                 old.version
             ));
         }
+
         for (variable, value, place) in [
             (variables::CLUSTER_NAME, &mut spec.name, "/clusterName"),
             (
@@ -176,12 +184,14 @@ impl RebuildConfiguration {
             }
             recorded.clone_into(value);
         }
+
         match cluster["imageRepository"].as_str() {
             Some(recorded) if !declared.is_declared(variables::KUBE_IMAGE_REPO) => {
                 recorded.clone_into(&mut spec.image_repository);
             }
             _ => cluster["imageRepository"] = json!(spec.image_repository),
         }
+
         let endpoint = spec.endpoint.host_and_port();
         if let Some(before) = old.endpoint().filter(|before| *before != endpoint) {
             notes.push(format!(
@@ -190,6 +200,7 @@ impl RebuildConfiguration {
         }
         adopt_manifest(&mut cluster, old);
         forget_machines(&mut cluster, &old.addresses);
+
         // Old kubeconfigs and add-ons use the old endpoint's name, which kubeadm doesn't list in `certSANs`.
         let before = old.endpoint().map(|text| {
             crate::facts::urls::host_and_port(text)
@@ -197,6 +208,7 @@ impl RebuildConfiguration {
         });
         spec.extra_names
             .extend(before.filter(|host| !old.addresses.contains(host)));
+
         protect_from_overrides(&mut spec.cluster_overrides, &cluster);
         let kubelet = old.kubelet.clone().map(|mut kubelet| {
             // kubeadm sets it again on machines that have systemd-resolved.
@@ -205,6 +217,7 @@ impl RebuildConfiguration {
             }
             kubelet
         });
+
         Self {
             spec,
             cluster,
@@ -220,11 +233,12 @@ fn remove_key(mapping: &mut Json, key: &str) {
     }
 }
 
-/// The API server gets the flags and mounts with which it really ran.
+/// Gives the API server the flags and mounts with which it actually ran.
 fn adopt_manifest(cluster: &mut Json, old: &RecordedCluster) {
     if !cluster["apiServer"].is_object() {
         cluster["apiServer"] = json!({});
     }
+
     let api_server = &mut cluster["apiServer"];
     let configured = &api_server["extraArgs"];
     let mut flags = old.flags();
@@ -237,12 +251,13 @@ fn adopt_manifest(cluster: &mut Json, old: &RecordedCluster) {
     api_server["extraArgs"] = flags
         .map(|(name, value)| json!({ "name": name, "value": value }))
         .collect();
+
     let mut mounts = old.api_server.mounts();
     mounts.retain(|mount| {
         !is_in(KUBEADM_VOLUMES, mount["name"].as_str().unwrap_or_default())
             || items(&api_server["extraVolumes"]).any(|one| one["name"] == mount["name"])
     });
-    // The set doesn't have directories that hold only output, such as the audit log's.
+    // The backup set lacks directories that hold only output, such as that of the audit log.
     for mount in &mut mounts {
         if mount["readOnly"] != true && mount["pathType"] == "Directory" {
             mount["pathType"] = json!("DirectoryOrCreate");
@@ -251,7 +266,9 @@ fn adopt_manifest(cluster: &mut Json, old: &RecordedCluster) {
     api_server["extraVolumes"] = mounts.into();
 }
 
-/// A list in the inventory takes the place of the set's. It must not take the encryption configuration away, for example.
+/// Keeps the inventory's overrides from removing what the data depends on. A list in the inventory
+/// replaces that of the backup set, and could otherwise drop the encryption configuration, for
+/// example.
 fn protect_from_overrides(overrides: &mut Json, cluster: &Json) {
     remove_key(overrides, "networking");
     if let Some(etcd) = overrides.pointer_mut("/etcd/local") {
@@ -260,19 +277,19 @@ fn protect_from_overrides(overrides: &mut Json, cluster: &Json) {
     for key in ["extraArgs", "extraVolumes"] {
         if let Some(Json::Array(list)) = overrides.pointer_mut(&format!("/apiServer/{key}")) {
             let is_missing = |old: &&Json| !list.iter().any(|one| one["name"] == old["name"]);
-            let missing = Vec::from_iter(
-                items(&cluster["apiServer"][key])
-                    .filter(is_missing)
-                    .cloned(),
-            );
+            let missing: Vec<_> = items(&cluster["apiServer"][key])
+                .filter(is_missing)
+                .cloned()
+                .collect();
             list.extend(missing);
         }
     }
 }
 
-/// Settings that name an old machine would keep a component from starting.
+/// Removes the settings that name an old machine, because they would keep a component from
+/// starting.
 fn forget_machines(cluster: &mut Json, addresses: &BTreeSet<String>) {
-    // These identify tokens. Nothing binds to them.
+    // These flags only identify tokens: no component binds to the addresses in them.
     let kept = "service-account-issuer api-audiences service-account-jwks-uri oidc-issuer-url";
     let is_old = |value: &Json| {
         !is_in(kept, value["name"].as_str().unwrap_or_default())

@@ -1,7 +1,7 @@
 use super::*;
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
 
-/// Its API server's manifest was edited by hand.
+/// Returns a recorded cluster whose API server manifest was edited manually.
 pub(crate) fn recorded_cluster() -> RecordedCluster {
     let api_server = json!({ "spec": {
         "containers": [{
@@ -15,25 +15,25 @@ pub(crate) fn recorded_cluster() -> RecordedCluster {
             { "name": "enc", "hostPath": { "path": "/srv/enc", "type": "Directory" } },
         ],
     } });
-    let flags = Vec::from_iter(
-        [
-            ("advertise-address", "10.0.0.1"),
-            ("authorization-mode", "Node,RBAC"),
-            ("bind-address", "10.0.0.1"),
-            ("encryption-provider-config", "/enc/keys.yaml"),
-            ("audit-log-path", "/enc/audit.log"),
-            ("service-account-issuer", "https://id.example.org"),
-            (
-                "service-account-issuer",
-                "https://kubernetes.default.svc.k8s.local",
-            ),
-        ]
-        .map(|(name, value)| (name.to_owned(), value.to_owned())),
-    );
+
+    let flags = [
+        ("advertise-address", "10.0.0.1"),
+        ("authorization-mode", "Node,RBAC"),
+        ("bind-address", "10.0.0.1"),
+        ("encryption-provider-config", "/enc/keys.yaml"),
+        ("audit-log-path", "/enc/audit.log"),
+        ("service-account-issuer", "https://id.example.org"),
+        (
+            "service-account-issuer",
+            "https://kubernetes.default.svc.k8s.local",
+        ),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()));
     let command = ComponentConfig {
-        flags,
+        flags: flags.to_vec(),
         ..ComponentConfig::default()
     };
+
     RecordedCluster {
         command,
         version: ReleaseVersion::parse("1.35.2").expect("a version"),
@@ -73,6 +73,7 @@ fn the_set_wins_where_the_data_depends_on_it() {
         new.notes
     );
     assert_eq!(new.kubelet, Some(json!({ "maxPods": 200 })));
+
     let moved = configure(&json!({ "kube_image_repo": "new" }), &recorded_cluster());
     assert_eq!(moved.cluster["imageRepository"], "new");
 }
@@ -80,7 +81,9 @@ fn the_set_wins_where_the_data_depends_on_it() {
 #[test]
 fn edits_of_the_manifest_stay_and_old_addresses_go() {
     let new = configure(&json!({}), &recorded_cluster()).cluster;
-    let names = Vec::from_iter(items(&new["apiServer"]["extraArgs"]).map(|flag| &flag["name"]));
+    let names: Vec<_> = items(&new["apiServer"]["extraArgs"])
+        .map(|flag| &flag["name"])
+        .collect();
     let issuer = "service-account-issuer";
     assert_eq!(
         names,
@@ -91,6 +94,7 @@ fn edits_of_the_manifest_stay_and_old_addresses_go() {
             issuer
         ]
     );
+
     assert_eq!(
         new["apiServer"]["extraVolumes"],
         json!([{ "name": "enc", "hostPath": "/srv/enc", "mountPath": "/enc", "readOnly": true, "pathType": "Directory" }])
@@ -99,6 +103,7 @@ fn edits_of_the_manifest_stay_and_old_addresses_go() {
         new["apiServer"]["certSANs"],
         json!(["10.0.0.10", "api.example.org"])
     );
+
     assert_eq!(
         new["etcd"]["local"],
         json!({ "dataDir": "/var/lib/etcd", "extraArgs": [] })
@@ -107,13 +112,14 @@ fn edits_of_the_manifest_stay_and_old_addresses_go() {
 
 #[test]
 fn flags_of_the_inventory_do_not_displace_the_encryption() {
-    let own = json!({ "apiServer": { "extraArgs": [{ "name": "audit-log-path", "value": "-" }] } });
+    let overrides =
+        json!({ "apiServer": { "extraArgs": [{ "name": "audit-log-path", "value": "-" }] } });
     let new = configure(
-        &json!({ "kubeadm_cluster_configuration": own }),
+        &json!({ "kubeadm_cluster_configuration": overrides }),
         &recorded_cluster(),
     );
     let flags = &new.spec.cluster_overrides["apiServer"]["extraArgs"];
-    let values = Vec::from_iter(items(flags).map(|flag| &flag["value"]));
+    let values: Vec<_> = items(flags).map(|flag| &flag["value"]).collect();
     assert_eq!(values[..2], ["-", "/enc/keys.yaml"]);
     assert_eq!(values.len(), 4);
 }

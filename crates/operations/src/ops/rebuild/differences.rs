@@ -1,4 +1,5 @@
-//! What differs between the record of a backup set and the new machines. A difference is reported, and stops nothing.
+//! Compares the software and manifests that a backup set records with those of the new machines. A
+//! difference is reported, but does not stop the rebuild.
 
 use super::set_contents::SetContents;
 use crate::facts::spec::ClusterSpec;
@@ -6,7 +7,7 @@ use crate::tools::backup::record::{InstalledSoftware, MANIFEST_DIR};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// Name, old value and new value, where both have the name.
+/// Returns the name, old value and new value of each entry that is in both maps and differs.
 fn changed_values<'a>(
     old: &'a BTreeMap<String, String>,
     new: &'a BTreeMap<String, String>,
@@ -21,7 +22,7 @@ pub(super) fn compare_software(old: &InstalledSoftware, new: &InstalledSoftware)
     let versions = changed_values(&old.system, &new.system)
         .chain(changed_values(&old.packages, &new.packages))
         .map(|(name, old, new)| format!("{name} is {new}, was {old}"));
-    // Another version explains another hash.
+    // A changed version already explains a changed hash, so only the version is reported.
     let programs = changed_values(&old.programs, &new.programs)
         .filter(|(name, ..)| old.packages.get(*name) == new.packages.get(*name))
         .map(|(name, old, new)| format!("{name} has the SHA-256 {new:.12}, had {old:.12}"));
@@ -37,11 +38,13 @@ pub(super) fn compare_images(
         .collect()
 }
 
-/// Manifests of the inventory that the set has not recorded with this content. A new controller may not have them at all.
+/// Returns a note for each manifest of the inventory whose content is not in the backup set.
+/// Unreadable manifests are skipped, because a new controller may not have them at all.
 pub(super) fn compare_manifests(spec: &ClusterSpec, contents: &SetContents) -> Vec<String> {
     let files = contents.files.iter();
     let recorded = files.filter(|(path, _)| path.starts_with(MANIFEST_DIR));
-    let recorded = Vec::from_iter(recorded.map(|(_, file)| file.content.expose()));
+    let recorded: Vec<_> = recorded.map(|(_, file)| file.content.expose()).collect();
+
     let differs = |path: &&PathBuf| {
         !recorded.is_empty() && std::fs::read(path).is_ok_and(|now| !recorded.contains(&&now))
     };

@@ -1,7 +1,8 @@
-//! Empty machines and a backup set become the cluster that the set was taken of.
+//! Rebuilds a cluster from a backup set on empty machines.
 //!
-//! It is a creation with a seed: kubeadm finds the old CAs and keys, and an etcd that has the old data. What the data says of the old
-//! machines is corrected before the first other machine joins.
+//! A rebuild is a cluster creation with a seed: kubeadm finds the old CAs and keys, and an etcd
+//! with the old data. References to the old machines in that data are corrected before any other
+//! machine joins.
 
 mod configuration;
 mod differences;
@@ -25,18 +26,19 @@ use set_contents::SetContents;
 use std::sync::{Arc, OnceLock};
 use steps::RebuildContext;
 
-/// The verb, as runs record it.
+/// The name of this command in run records.
 pub const COMMAND: &str = "rebuild";
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `rebuild`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RebuildOptions {
-    /// Name of the set.
+    /// The name of the backup set.
     pub set: String,
-    /// The old cluster may live where the controller reaches it. The new machines must still not reach it.
+    /// Continue although the controller can reach the old cluster. The new machines must still be
+    /// unable to reach it.
     pub isolated: bool,
-    /// How long pods may take to become ready.
+    /// The time limit for pods to become ready.
     pub workload_timeout: ReadyTimeout,
 }
 
@@ -64,14 +66,17 @@ impl Operation for RebuildOptions {
             declared.control_plane_hosts.clone(),
         )
         .await?;
+
         let presence = create::find_cluster(&cx.site).await?;
         if let ClusterPresence::Exists { evidence } = &presence {
             return Err(refuse_existing_cluster(evidence).into());
         }
+
         let configuration = RebuildConfiguration::new(&declared, &contents.cluster);
         let spec = configuration.spec;
         old_cluster::require_silence(&cx.site, &spec, &contents, &presence, self.isolated).await?;
         seed_files::require_named_files(&cx.site, &spec, &contents).await?;
+
         let files = seed_files::select_files(&contents);
         let notes = [
             describe_loss(&contents.set, &spec, Timestamp::now()),
@@ -80,6 +85,7 @@ impl Operation for RebuildOptions {
             seed_files::describe_outside(&files),
             differences::compare_manifests(&spec, &contents),
         ];
+
         let rebuild_context = Arc::new(RebuildContext {
             cx: cx.clone(),
             init_host: create::choose_init_host(&spec, &presence),
@@ -103,6 +109,7 @@ impl Operation for RebuildOptions {
             ReadyTimeout::default(),
         )
         .await?;
+
         Ok(RebuildFindings {
             context: rebuild_context,
             machines,
@@ -141,13 +148,15 @@ impl Operation for RebuildOptions {
     }
 }
 
-/// A half-made cluster of another origin is refused by the creation.
+/// Builds the refusal for machines that already have a cluster. A partly created cluster of another
+/// origin is refused by the creation code instead.
 fn refuse_existing_cluster(evidence: &str) -> StepFailure {
     StepFailure::new(format!("a rebuild needs empty machines, but {evidence}"))
         .hint("if the cluster is down, bring it back with the least data loss: kopsrun recover")
         .hint("to see whether it runs: kopsrun status")
 }
 
+/// Returns the notes of the plan about what the rebuild loses, and about its risks.
 fn describe_loss(set: &BackupSet, spec: &ClusterSpec, now: Timestamp) -> Vec<String> {
     let manifest = &set.manifest;
     let age = now.duration_since(manifest.taken).as_secs_f64();
@@ -160,16 +169,18 @@ fn describe_loss(set: &BackupSet, spec: &ClusterSpec, now: Timestamp) -> Vec<Str
         "the contents of volumes are not in a backup set".to_owned(),
         "the old machines must stay powered off: they have the same CAs and names".to_owned(),
     ];
+
     let hosts = spec.hosts();
     let old = manifest.nodes.iter().map(|archive| &archive.node);
     let old = old.chain(manifest.missing.iter().map(|missing| &missing.node));
-    let gone = Vec::from_iter(old.filter(|node| !hosts.contains(node)).cloned());
+    let gone: Vec<_> = old.filter(|node| !hosts.contains(node)).cloned().collect();
     if !gone.is_empty() {
         notes.push(format!(
             "nodes that are not in the inventory will be deleted, with their labels and unmanaged pods: {}",
             gone.join(", ")
         ));
     }
+
     if set.mark().is_none() {
         notes.push("the backup set is intact, but has not passed a restore drill".to_owned());
     }

@@ -1,4 +1,5 @@
-//! Whether the cluster of a backup set still lives. Two clusters with the same keys would both run its jobs and use its volumes.
+//! Checks that the cluster of a backup set no longer runs. Two clusters with the same keys would
+//! both run its jobs and use its volumes.
 
 use super::set_contents::SetContents;
 use crate::engine::StepFailure;
@@ -21,7 +22,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 const ETCD_PORT: u16 = 2379;
 
-/// The network as the controller sees it.
+/// Network access from the controller itself. It opens TCP connections and has no files.
 struct ControllerNetwork;
 
 impl HostAccess for ControllerNetwork {
@@ -45,7 +46,8 @@ impl HostAccess for ControllerNetwork {
     }
 }
 
-/// Refuses where an old address or an endpoint shows a certificate of the set's CAs, to the controller or to a new machine.
+/// Refuses if an old address or an API endpoint serves a certificate that a CA of the set signed.
+/// The probes start from the new control-plane machines and, unless `isolated`, the controller.
 pub(super) async fn require_silence(
     site: &ClusterSite,
     spec: &ClusterSpec,
@@ -60,14 +62,16 @@ pub(super) async fn require_silence(
     if !isolated {
         accesses.push(Box::new(ControllerNetwork));
     }
+
     let ports = list_ports(site, spec, contents, presence);
     let authorities =
         ["ca.crt", "etcd/ca.crt"].map(|name| contents.files.get(&format!("{KUBEADM_PKI}/{name}")));
     let probes = accesses.iter().flat_map(|access| {
         ports.iter().map(move |(address, port)| async move {
-            let shown = server_certificate(access.as_ref(), address, *port).await?;
+            let served = server_certificate(access.as_ref(), address, *port).await?;
             let mut authorities = authorities.iter().flatten();
-            (authorities.any(|ca| is_signed_by(&shown, ca.content.expose()))).then(|| {
+            let is_old_cluster = authorities.any(|ca| is_signed_by(&served, ca.content.expose()));
+            is_old_cluster.then(|| {
                 format!(
                     "{} reaches it at {}:{port}",
                     access.host(),
@@ -79,6 +83,7 @@ pub(super) async fn require_silence(
     let Some(evidence) = join_all(probes).await.into_iter().flatten().next() else {
         return Ok(());
     };
+
     Err(StepFailure::new(format!(
         "the cluster of {} is still running: {evidence}",
         contents.set.manifest.set
@@ -88,6 +93,7 @@ pub(super) async fn require_silence(
     .hint("to repair it instead, with its own inventory: kopsrun recover"))
 }
 
+/// Returns the addresses and ports at which the old API servers and etcd members could answer.
 fn list_ports(
     site: &ClusterSite,
     spec: &ClusterSpec,
@@ -100,25 +106,33 @@ fn list_ports(
         .flag("secure-port")
         .and_then(|port| port.parse().ok());
     let ports = [api_port.unwrap_or(PORT), ETCD_PORT];
-    let mut all: BTreeSet<_> = (old.addresses.iter())
+    let mut all: BTreeSet<_> = old
+        .addresses
+        .iter()
         .flat_map(|address| ports.map(|port| (address.clone(), port)))
         .collect();
+
     match presence {
         ClusterPresence::Absent => {
             let new = spec.endpoint.host_and_port();
             let endpoints = old.endpoint().into_iter().chain([new.as_str()]);
             all.extend(endpoints.filter_map(urls::host_and_port));
         }
-        // By now the endpoints and the machines' own addresses may lead to the rebuilt cluster.
+        // The rebuild has begun, so the endpoints and the addresses of the new machines may already
+        // lead to the rebuilt cluster.
         _ => {
             let hosts = spec.hosts();
-            let own = Vec::from_iter(hosts.iter().filter_map(|host| node::address(site, host)));
-            all.retain(|(address, _)| !own.contains(address));
+            let new_addresses: Vec<_> = hosts
+                .iter()
+                .filter_map(|host| node::address(site, host))
+                .collect();
+            all.retain(|(address, _)| !new_addresses.contains(address));
         }
     }
     all
 }
 
+/// Returns true if one of the CAs in the PEM text `authorities` signed the certificate `der`.
 fn is_signed_by(der: &[u8], authorities: &[u8]) -> bool {
     let Ok((_, shown)) = X509Certificate::from_der(der) else {
         return false;
@@ -141,7 +155,8 @@ mod tests {
                 .expect("made")
                 .cert
         };
-        let (ours, other) = (make(), make());
+        let ours = make();
+        let other = make();
         assert!(is_signed_by(ours.der(), ours.pem().as_bytes()));
         assert!(!is_signed_by(other.der(), ours.pem().as_bytes()));
     }

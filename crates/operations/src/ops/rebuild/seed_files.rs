@@ -1,4 +1,5 @@
-//! The files of an old control-plane node that all new ones get: CAs, keys, and whatever else the control plane had mounted.
+//! Selects the files of an old control-plane node that all new ones get: CAs, keys, and other files
+//! that the control-plane pods had mounted.
 
 use super::configuration::{RecordedCluster, StaticPod};
 use super::set_contents::SetContents;
@@ -17,21 +18,25 @@ use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBEADM_PKI, MANIFESTS};
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
 
-/// Below [`KUBEADM_PKI`].
+/// The CA files and service account keys that a rebuild needs, relative to [`KUBEADM_PKI`].
 const KEYS: &str =
     "ca.crt ca.key sa.key sa.pub front-proxy-ca.crt front-proxy-ca.key etcd/ca.crt etcd/ca.key";
-/// kubeadm issues these for each machine: below [`KUBEADM_PKI`], as `.crt` and `.key`.
+/// The leaf certificates that kubeadm issues for each machine, relative to [`KUBEADM_PKI`] and
+/// without `.crt` or `.key`.
 const LEAVES: &str = "apiserver apiserver-kubelet-client apiserver-etcd-client front-proxy-client etcd/server etcd/peer etcd/healthcheck-client";
-/// The same in /etc/kubernetes, as `.conf`.
+/// The kubeconfigs that kubeadm writes for each machine in /etc/kubernetes, without `.conf`.
 const KUBECONFIGS: &str = "admin super-admin controller-manager scheduler kubelet";
-/// Files of the API server's flags that it writes itself.
+/// Flags of the API server that name a path which the API server writes itself.
 const OUTPUT_FLAGS: [&str; 2] = ["audit-log-path", "cert-dir"];
 
+/// Returns the rest of `path` after `dir`, with its leading slash. Returns `None` if `path` is
+/// outside `dir`.
 fn relative_path<'a>(path: &'a str, dir: &str) -> Option<&'a str> {
     let rest = path.strip_prefix(dir.trim_end_matches('/'))?;
     (rest.is_empty() || rest.starts_with('/')).then_some(rest)
 }
 
+/// Returns true if the file is specific to one machine, so that other machines must not get it.
 fn belongs_to_machine(path: &str) -> bool {
     let stem = path.rsplit_once('.').map_or(path, |(stem, _)| stem);
     let is_one_of =
@@ -44,7 +49,8 @@ fn belongs_to_machine(path: &str) -> bool {
             .any(|dir| relative_path(path, dir).is_some())
 }
 
-/// A pod sees nothing else of its host, so this covers all that flags name, and all that those files name.
+/// Returns true if all new control-plane nodes get this file. A pod sees only its mounts of the
+/// host, so the mounts cover every file that a flag names, directly or through another file.
 fn is_shared(path: &str, cluster: &RecordedCluster) -> bool {
     let pods = cluster.other_pods.iter().chain([&cluster.api_server]);
     let is_mounted = pods.flat_map(StaticPod::mounts).any(|mount| {
@@ -54,14 +60,17 @@ fn is_shared(path: &str, cluster: &RecordedCluster) -> bool {
     (is_mounted || relative_path(path, KUBEADM_PKI).is_some()) && !belongs_to_machine(path)
 }
 
-/// A set from the middle of a rotation has two CAs in a file, and the key of the first. None: this file stays as it is.
+/// Returns a CA file without the other CAs that its rotation history lists. A set taken during a
+/// rotation has two CAs in one file, but only the key of the first.
+///
+/// Returns `None` if the file stays unchanged, because it has no history or no PEM block.
 fn keep_signing_authority(contents: &SetContents, path: &str) -> Option<Secret<Vec<u8>>> {
     let history = parse_history(contents.files.get(&history_path(path))?.content.expose());
     let all = PemBlock::parse_all(contents.files.get(path)?.content.expose());
     let (first, others) = all.split_first()?;
     let others = others
         .iter()
-        .filter(|one| !history.contains(&one.key_hash()));
+        .filter(|block| !history.contains(&block.key_hash()));
     Some(Secret::new(
         PemBlock::format_all([first].into_iter().chain(others))
             .expose()
@@ -70,6 +79,7 @@ fn keep_signing_authority(contents: &SetContents, path: &str) -> Option<Secret<V
     ))
 }
 
+/// Returns the shared files of the set, and an empty file for each missing output file.
 pub(super) fn select_files(contents: &SetContents) -> Vec<SeedFile> {
     let files = contents.files.iter();
     let shared = files.filter(|(path, _)| is_shared(path, &contents.cluster));
@@ -80,6 +90,7 @@ pub(super) fn select_files(contents: &SetContents) -> Vec<SeedFile> {
             mode: file.mode,
         })
     });
+
     let outputs = output_files(&contents.cluster).into_iter();
     let outputs = outputs.filter(|path| !contents.files.contains_key(path.as_str()));
     let outputs = outputs.map(|path| SeedFile {
@@ -87,25 +98,31 @@ pub(super) fn select_files(contents: &SetContents) -> Vec<SeedFile> {
         content: Secret::new(Vec::new()),
         mode: 0o600,
     });
+
     seeds.chain(outputs).collect()
 }
 
-/// Such as an audit log. The kubelet doesn't create the directory of a `FileOrCreate`, and then never starts the pod.
+/// Returns the mounted files that the API server writes, such as an audit log. The kubelet does not
+/// create the parent directory of a `FileOrCreate` mount, and never starts the pod without it.
 fn output_files(cluster: &RecordedCluster) -> Vec<HostPath> {
     let mounts = cluster.api_server.mounts();
     let written = mounts.iter().filter(|mount| {
         mount["readOnly"] != true
             && matches!(mount["pathType"].as_str(), Some("File" | "FileOrCreate"))
     });
-    Vec::from_iter(written.filter_map(|mount| HostPath::new(mount["hostPath"].as_str()?)))
+    written
+        .filter_map(|mount| HostPath::new(mount["hostPath"].as_str()?))
+        .collect()
 }
 
+/// Returns the path of the first file of [`KEYS`] that the archive lacks, or `None` if it has all.
 pub(super) fn missing_key(node: &NodeArchive) -> Option<String> {
     let mut paths = KEYS.split(' ').map(|name| format!("{KUBEADM_PKI}/{name}"));
     paths.find(|path| node.file(path).is_none_or(|file| file.sha256.is_empty()))
 }
 
-/// Nobody can tell which of two keys is the cluster's. A CA certificate may have been renewed on one node only: its key counts.
+/// Refuses if the control-plane nodes have different keys, because the right one is then unknown.
+/// CA certificates are compared by public key: one may have been renewed on a single node.
 pub(super) fn require_same_keys(
     source: ControlPlaneArchive<'_>,
     control_plane_hosts: &[ControlPlaneArchive<'_>],
@@ -115,6 +132,7 @@ pub(super) fn require_same_keys(
         let certified = file.certificate.as_ref().map(|ca| &ca.spki_sha256);
         Some(certified.unwrap_or(&file.sha256).clone())
     };
+
     for path in KEYS.split(' ').map(|name| format!("{KUBEADM_PKI}/{name}")) {
         let ours = key(&source, &path);
         let mut others = control_plane_hosts
@@ -131,18 +149,24 @@ pub(super) fn require_same_keys(
     Ok(())
 }
 
-/// For the plan: a mount can lead anywhere, also to files that root runs.
+/// Returns a note for the plan if files are written outside /etc/kubernetes. A mount can point
+/// anywhere, also at files that root executes.
 pub(super) fn describe_outside(files: &[SeedFile]) -> Vec<String> {
     let paths = files.iter().map(|file| file.path.as_str());
-    let outside = Vec::from_iter(paths.filter(|path| relative_path(path, KUBE_DIR).is_none()));
-    let note = format!(
+    let outside: Vec<_> = paths
+        .filter(|path| relative_path(path, KUBE_DIR).is_none())
+        .collect();
+    if outside.is_empty() {
+        return Vec::new();
+    }
+    vec![format!(
         "these files are written outside {KUBE_DIR}: {}",
         outside.join(", ")
-    );
-    Vec::from_iter((!outside.is_empty()).then_some(note))
+    )]
 }
 
-/// kubeadm would make a new key in silence, and nothing of the old cluster would trust it.
+/// Refuses if a CA or key is missing, or a CA has expired. kubeadm would silently replace a missing
+/// key with a new one, which nothing of the old cluster trusts.
 pub(super) fn require_keys(
     node: ControlPlaneArchive<'_>,
     now: Timestamp,
@@ -156,6 +180,7 @@ pub(super) fn require_keys(
             "with an external CA, set the machines up with kubeadm, then: kopsrun restore etcd SET",
         ));
     }
+
     let files = KEYS
         .split(' ')
         .filter_map(|name| node.file(&format!("{KUBEADM_PKI}/{name}")));
@@ -175,7 +200,7 @@ pub(super) fn require_keys(
     Ok(())
 }
 
-/// Flags of the API server that name a file, each with the file's path on the host.
+/// Returns the API server's flags that name an input file, each with the file's path on the host.
 fn named_files(cluster: &RecordedCluster) -> Vec<(&str, String)> {
     let mounts = cluster.api_server.mounts();
     let on_host = |path: &str| {
@@ -186,6 +211,7 @@ fn named_files(cluster: &RecordedCluster) -> Vec<(&str, String)> {
         });
         places.min().map(|(_, path)| path)
     };
+
     let flags = cluster.own_flags().into_iter();
     flags
         .filter(|(flag, _)| !OUTPUT_FLAGS.contains(flag))
@@ -193,7 +219,8 @@ fn named_files(cluster: &RecordedCluster) -> Vec<(&str, String)> {
         .collect()
 }
 
-/// A set from before sets followed the flags may lack such a file. Then the operator has to bring it.
+/// Refuses if a file that a flag of the API server names is neither in the set nor on all new
+/// control-plane machines. Older sets may lack such files, and then the operator must supply them.
 pub(super) async fn require_named_files(
     site: &ClusterSite,
     spec: &ClusterSpec,
@@ -215,7 +242,7 @@ pub(super) async fn require_named_files(
     Ok(())
 }
 
-/// What the old control-plane nodes had, and the new ones don't get.
+/// Returns notes about what the old control-plane nodes had and the new ones do not get.
 pub(super) fn describe_omissions(
     manifest: &SetManifest,
     source: ControlPlaneArchive<'_>,
@@ -228,7 +255,8 @@ pub(super) fn describe_omissions(
         "kube-controller-manager",
         "kube-scheduler",
     ];
-    let mut notes = Vec::from_iter(manifest.gaps.iter().map(ToString::to_string));
+    let mut notes: Vec<_> = manifest.gaps.iter().map(ToString::to_string).collect();
+
     for file in source.files.iter().filter(|file| !file.sha256.is_empty()) {
         let pod = relative_path(&file.path, MANIFESTS).and_then(|name| name.strip_suffix(".yaml"));
         if pod.is_some_and(|pod| !usual.contains(&pod.trim_start_matches('/'))) {
@@ -237,9 +265,12 @@ pub(super) fn describe_omissions(
                 file.path, manifest.set
             ));
         }
+
         let differs = |other: &&ControlPlaneArchive<'_>| {
             missing_key(other).is_none()
-                && (other.file(&file.path)).is_some_and(|other| other.sha256 != file.sha256)
+                && other
+                    .file(&file.path)
+                    .is_some_and(|other| other.sha256 != file.sha256)
         };
         if let Some(other) = control_plane_hosts.iter().find(differs)
             && is_shared(&file.path, cluster)

@@ -1,4 +1,5 @@
-//! A backup set, compared with its manifest and opened: all that a rebuild needs of it, or why it can't be used.
+//! Verifies a backup set against its manifest and reads all that a rebuild needs from it, or
+//! explains why the set cannot be used.
 
 use super::configuration::{RecordedCluster, StaticPod};
 use super::seed_files;
@@ -27,7 +28,7 @@ pub(super) struct ArchivedFile {
     pub(super) mode: u32,
 }
 
-/// By their paths on the node.
+/// The files of a node's archive, by their path on the node.
 pub(super) type ArchivedFiles = BTreeMap<String, ArchivedFile>;
 
 pub(super) struct SetContents {
@@ -38,28 +39,32 @@ pub(super) struct SetContents {
     pub(super) source_node: String,
     pub(super) files: ArchivedFiles,
     pub(super) cluster: RecordedCluster,
-    /// By host. Empty, as `images`, in a set from before the record.
+    /// The software of the old machines, by host. Empty, like `images`, if the set records none.
     pub(super) software: BTreeMap<String, InstalledSoftware>,
     pub(super) images: BTreeMap<String, String>,
-    /// For the plan.
+    /// Notes to show in the plan.
     pub(super) notes: Vec<String>,
 }
 
 impl SetContents {
-    /// `control_plane_hosts`: the inventory's control-plane nodes, for a set that records no roles.
+    /// Verifies, decrypts and reads the set. `control_plane_hosts` are the control-plane nodes of
+    /// the inventory. They are used if the set records no roles.
     pub(super) async fn open(
         set: BackupSet,
         keys: DecryptionKeys,
         control_plane_hosts: Vec<String>,
     ) -> Result<Self, StepFailure> {
-        let snapshot = set.manifest.snapshot.clone();
-        let Some(snapshot) = snapshot.filter(|_| !set.manifest.nodes.is_empty()) else {
-            return Err(StepFailure::new(format!(
-                "a rebuild needs an etcd snapshot and the nodes' keys, but {} has only one of them",
-                set.manifest.set
-            ))
-            .hint("choose a set whose name begins with `cluster-`: kopsrun backup list"));
+        let snapshot = match &set.manifest.snapshot {
+            Some(snapshot) if !set.manifest.nodes.is_empty() => snapshot.clone(),
+            _ => {
+                return Err(StepFailure::new(format!(
+                    "a rebuild needs an etcd snapshot and the nodes' keys, but {} has only one of them",
+                    set.manifest.set
+                ))
+                .hint("choose a set whose name begins with `cluster-`: kopsrun backup list"));
+            }
         };
+
         let api_server = set
             .read_api_server(choose_source(&set, &control_plane_hosts)?, &keys)
             .await?;
@@ -85,7 +90,7 @@ impl SetContents {
         let source = choose_source(&set, control_plane_hosts)?;
         let control_plane_hosts = set.manifest.control_planes(control_plane_hosts);
         let mut files = read_files(&set, &source.node, keys, &|_| true)?;
-        // What was a link on the old machine becomes a file.
+        // A symbolic link on the old machine becomes a regular file.
         for ApiServerFile {
             host_path, content, ..
         } in named
@@ -96,10 +101,11 @@ impl SetContents {
             };
             files.entry(host_path.to_string()).or_insert(file);
         }
+
         let snapshot = snapshot::open(&set, &snapshot_manifest, keys)?;
         let recorded: ClusterSoftware = parse_record(&files, record::CLUSTER_FILE);
         let [configuration, kubelet, proxy] =
-            CONFIG_MAPS.map(|place| read_document(&recorded, snapshot.path(), place));
+            CONFIG_MAPS.map(|(name, key)| read_document(&recorded, snapshot.path(), name, key));
         let configuration = configuration?
             .ok_or_else(|| refuse_layout(&set, "it has no readable ConfigMap kubeadm-config"))?;
         let [api_server, manager, scheduler] = [
@@ -108,6 +114,7 @@ impl SetContents {
             "kube-scheduler",
         ]
         .map(|name| read_static_pod(&files, name));
+
         let image = command
             .image
             .as_deref()
@@ -116,11 +123,13 @@ impl SetContents {
         let version = version.or(configuration["kubernetesVersion"]
             .as_str()
             .and_then(ReleaseVersion::parse));
+
         let members = snapshot_manifest.members.iter();
         let cluster = RecordedCluster {
             version: version
                 .ok_or_else(|| refuse_layout(&set, "its Kubernetes version is unknown"))?,
-            addresses: (members.flat_map(|member| &member.peer_urls))
+            addresses: members
+                .flat_map(|member| &member.peer_urls)
                 .map(|url| host_of(url).to_owned())
                 .chain(command.flag("advertise-address").map(str::to_owned))
                 .collect(),
@@ -131,11 +140,13 @@ impl SetContents {
             api_server: api_server?,
             other_pods: vec![manager?, scheduler?],
         };
+
         if let Some(why) = cluster.unsupported_layout() {
             return Err(refuse_layout(&set, why));
         }
         seed_files::require_keys(source, jiff::Timestamp::now())?;
         seed_files::require_same_keys(source, &control_plane_hosts)?;
+
         let mut notes =
             seed_files::describe_omissions(&set.manifest, source, &control_plane_hosts, &cluster);
         let software = read_software(&set, keys, &mut notes);
@@ -167,7 +178,8 @@ fn refuse_layout(set: &BackupSet, why: &str) -> StepFailure {
     ))
 }
 
-/// A control-plane node, if possible one with all keys.
+/// Chooses the control-plane node whose files are restored. It must have run the API server as a
+/// static pod. A node with all keys is preferred.
 fn choose_source<'a>(
     set: &'a BackupSet,
     control_plane_hosts: &[String],
@@ -206,13 +218,16 @@ fn read_files(
     Ok(files)
 }
 
+/// Parses a JSON file of the archive. Returns the default if the file is missing or invalid.
 fn parse_record<T: serde::de::DeserializeOwned + Default>(files: &ArchivedFiles, path: &str) -> T {
-    let parsed =
-        (files.get(path)).and_then(|file| serde_json::from_slice(file.content.expose()).ok());
+    let parsed = files
+        .get(path)
+        .and_then(|file| serde_json::from_slice(file.content.expose()).ok());
     parsed.unwrap_or_default()
 }
 
-/// A damaged archive of another node costs only the comparison.
+/// Reads the recorded software of each node. A damaged archive only adds a note, because the result
+/// is needed for nothing but the comparison with the new machines.
 fn read_software(
     set: &BackupSet,
     keys: &DecryptionKeys,
@@ -223,27 +238,31 @@ fn read_software(
     for NodeArchive { node, .. } in archives.filter(|node| node.file(record::NODE_FILE).is_some()) {
         match read_files(set, node, keys, &|path| path == record::NODE_FILE) {
             Ok(files) => {
-                drop(software.insert(node.clone(), parse_record(&files, record::NODE_FILE)));
+                software.insert(node.clone(), parse_record(&files, record::NODE_FILE));
             }
             Err(why) => notes.push(why.message),
         }
     }
+
     if software.is_empty() {
         notes.push("the backup set records no packages or hashes, so the new machines can't be compared with the old ones".to_owned());
     }
     software
 }
 
-/// From the record, else from the snapshot.
+/// Reads the document under `key` of the ConfigMap `name` in kube-system, from `recorded` or else
+/// from the snapshot. Returns `None` if neither has it.
 fn read_document(
     recorded: &ClusterSoftware,
     snapshot: &Path,
-    (name, key): (&str, &str),
+    name: &str,
+    key: &str,
 ) -> Result<Option<Json>, StepFailure> {
     let what = format!("the ConfigMap {name}");
     if let Some(text) = recorded.configuration.get(name) {
         return parse_mapping(text.as_bytes(), &what).map(Some);
     }
+
     let stored = format!("/registry/configmaps/kube-system/{name}").into_bytes();
     let found = objects::find(snapshot, &[stored]);
     let ObjectLookup::Found(entry) = found.map_err(|error| StepFailure::new(error.to_string()))?
@@ -254,6 +273,7 @@ fn read_document(
     text.map(|text| parse_mapping(&text, &what)).transpose()
 }
 
+/// Reads the manifest of a static pod. The result holds `null` if the archive has no such manifest.
 fn read_static_pod(files: &ArchivedFiles, name: &str) -> Result<StaticPod, StepFailure> {
     let file = [MANIFESTS, MANIFESTS_ASIDE].map(|dir| files.get(&format!("{dir}/{name}.yaml")));
     let Some(file) = file.into_iter().flatten().next() else {

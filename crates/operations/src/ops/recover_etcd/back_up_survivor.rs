@@ -1,4 +1,4 @@
-//! From the data of a stopped member to a proven set.
+//! Creates a verified backup set from the data of a stopped etcd member.
 
 use super::RescueOptions;
 use super::select_survivor::{SurvivingData, read_log};
@@ -19,12 +19,13 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// How long etcd may take to end.
+/// The time limit for etcd to stop.
 const ENDING: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(500);
 const STEP_FILE: &str = "restore-etcd.yml";
 
-/// The name of the set.
+/// Stops the surviving member, takes a snapshot from a copy of its data, and creates and verifies a
+/// backup set with it. Returns the name of the set.
 pub(super) async fn rescue(
     cx: &RunContext,
     options: &RescueOptions,
@@ -42,8 +43,10 @@ pub(super) async fn rescue(
         configured: options.programs.clone(),
         path: options.path.clone(),
     };
-    // Before it is stopped: a static pod takes its programs with it.
+    // Choose where the temporary etcd runs before the member is stopped: the binaries of a static
+    // pod disappear with the pod.
     let place = drill::place(&cx.site, version, &wanted, Some(&survivor.host.remote), cx).await?;
+
     run_playbook_tag(cx, survivor, "stop").await?;
     let mut wait = cx
         .wait()
@@ -64,6 +67,7 @@ pub(super) async fn rescue(
         wait.pause(PAUSE, "").await?;
     }
     drop(wait);
+
     let failed = |error: &dyn std::fmt::Display| {
         StepFailure::new(format!(
             "etcd doesn't start from the data on {name}: {error}"
@@ -99,6 +103,7 @@ pub(super) async fn rescue(
             }
         }
     };
+
     let taken = etcd.snapshot(into).await;
     let snapshot_manifest = match taken {
         Ok(()) => describe(survivor, &mut etcd, content.path(), version).await,
@@ -107,6 +112,7 @@ pub(super) async fn rescue(
     etcd.stop().await;
     drop(directory);
     let snapshot_manifest = snapshot_manifest?;
+
     cx.inform(
         None,
         format!(
@@ -115,6 +121,7 @@ pub(super) async fn rescue(
             snapshot_manifest.summary.revision
         ),
     );
+
     let create = CreateBackupOptions {
         hosts: survivor.hosts.clone(),
         more: Vec::new(),
@@ -129,7 +136,7 @@ pub(super) async fn rescue(
     Ok(set.manifest.set)
 }
 
-/// Start what was stopped.
+/// Starts etcd and the control plane on the survivor's host again.
 pub(super) async fn start_again(
     cx: &RunContext,
     survivor: &SurvivingData,
@@ -152,7 +159,8 @@ async fn run_playbook_tag(
         .await
 }
 
-/// The member's directory below `dir/data`, which nobody else can read.
+/// Copies the member's data directory to `data` in a new work directory on the controller, which
+/// other users cannot read.
 async fn copy(cx: &RunContext, survivor: &SurvivingData) -> Result<EtcdWorkDirectory, StepFailure> {
     let remote = &survivor.host.remote;
     let io = |error: std::io::Error| {
@@ -184,17 +192,19 @@ async fn copy(cx: &RunContext, survivor: &SurvivingData) -> Result<EtcdWorkDirec
                 .and_then(|wal| path.strip_prefix(wal.trim_start_matches('/')).ok());
             let (base, rest) = match (in_wal, path.strip_prefix(&prefix)) {
                 (Some(rest), _) => (data.join("member/wal"), rest),
-                // A log that was left at the usual place is not the member's.
+                // With a separate WAL directory, a log at the default path is only a leftover.
                 (None, Ok(rest)) if wal.is_none() || !rest.starts_with("wal") => {
                     (data.join("member"), rest)
                 }
                 _ => continue,
             };
+
             if HostPath::new(&format!("/{}", path.display())).is_none() {
                 return Err(std::io::Error::other(format!(
                     "the archive has an unsafe path: {path:?}"
                 )));
             }
+
             let kind = entry.header().entry_type();
             let to = rest
                 .iter()
@@ -215,6 +225,7 @@ async fn copy(cx: &RunContext, survivor: &SurvivingData) -> Result<EtcdWorkDirec
         }
         Ok(())
     };
+
     tokio::task::spawn_blocking(unpack)
         .await
         .map_err(|error| StepFailure::new(error.to_string()))?
@@ -222,7 +233,7 @@ async fn copy(cx: &RunContext, survivor: &SurvivingData) -> Result<EtcdWorkDirec
     Ok(directory)
 }
 
-/// What the manifest of the set will say of the snapshot.
+/// Checks the snapshot and builds its entry for the manifest of the backup set.
 async fn describe(
     survivor: &SurvivingData,
     etcd: &mut TrialResult,
@@ -237,6 +248,7 @@ async fn describe(
             StepFailure::new(format!("the snapshot of the copied data is damaged: {why}"))
         })?;
     let hash = etcd.hash_kv(checked.summary.revision).await.ok();
+
     Ok(SnapshotManifest {
         file: FileName::made_of(FILE),
         size: checked.size,

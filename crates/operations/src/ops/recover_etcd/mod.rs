@@ -1,8 +1,9 @@
-//! The first half of a recovery from a member that survived: its data become a backup set.
+//! The first half of a recovery from a surviving etcd member: its data becomes a backup set.
 //!
-//! The member whose log goes furthest is stopped, its data are copied here, and a throwaway etcd makes a cluster of its own
-//! of the copy. What it serves becomes a backup set, proven like any other; `recover` then restores that set. So
-//! nothing on the hosts has changed before there is a set that holds everything that was left.
+//! The member with the most advanced log is stopped, and its data is copied. A temporary etcd
+//! starts a cluster of its own from the copy. A snapshot of that cluster becomes a backup set,
+//! which is verified like any other. `recover` then restores that set. So no data on the hosts
+//! changes before a set holds everything that survived.
 
 mod back_up_survivor;
 pub(crate) mod select_survivor;
@@ -21,22 +22,22 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The verb, as runs record it.
+/// The name of this command in run records.
 pub const COMMAND: &str = "rescue etcd";
-/// The file of a run that names the set that was made.
+/// The file in the run record that names the created backup set.
 const RESCUED: &str = "rescued.json";
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `rescue etcd`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RescueOptions {
-    /// Hosts and members that are off for certain.
+    /// The hosts and members that are confirmed to be powered off.
     pub fenced: Vec<String>,
-    /// Take the data of this host instead of those that go furthest.
+    /// The host whose data to use, instead of the one with the most advanced log.
     pub from: Option<String>,
-    /// Directory of the controller with etcd and etcdutl or etcdctl.
+    /// A directory on the controller with etcd and etcdutl or etcdctl.
     pub programs: Option<PathBuf>,
-    /// Where etcd is looked for beside that.
+    /// Further directories in which to search for etcd.
     pub path: Vec<PathBuf>,
 }
 
@@ -55,7 +56,7 @@ impl RescueOptions {
 }
 
 impl Operation for RescueOptions {
-    /// With the notes for the plan.
+    /// The only step, and the notes for the plan.
     type Facts = (Arc<RescueStep>, Vec<String>);
 
     const WATCHES_KUBERNETES: bool = false;
@@ -66,12 +67,16 @@ impl Operation for RescueOptions {
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
         let (survivor, mut notes) = select_survivor::select_survivor(&cx.site, self).await?;
-        // Nothing is stopped for a set that couldn't be restored, and the one question covers the restore too.
-        let (restore, data) = (
-            self.restore_options(String::new()),
-            (survivor.host.version, survivor.size),
+
+        // Check the restore now, so that nothing is stopped for a set that could not be restored.
+        // The notes are needed too, because one confirmation covers both the rescue and the
+        // restore.
+        let restore = self.restore_options(String::new());
+        notes.extend(
+            restore_etcd::preview_restore(cx, &restore, survivor.host.version, survivor.size)
+                .await?,
         );
-        notes.extend(restore_etcd::preview_restore(cx, &restore, data).await?);
+
         let rescue = RescueStep {
             cx: cx.clone(),
             options: self.clone(),
@@ -104,7 +109,7 @@ impl Operation for RescueOptions {
     }
 }
 
-/// The name of the set that this finished run has made.
+/// Returns the name of the backup set that the finished run `run_id` created.
 pub(super) fn read_set_name(cx: &RunContext, run_id: &str) -> Result<String, StepFailure> {
     let rescued = read_intent::<RescuedSet>(&cx.site, run_id, RESCUED)?;
     rescued.map(|rescued| rescued.set).ok_or_else(|| {
@@ -112,7 +117,8 @@ pub(super) fn read_set_name(cx: &RunContext, run_id: &str) -> Result<String, Ste
     })
 }
 
-/// The name of the set that an earlier try has made, when it still holds all that is left.
+/// Returns the name of the backup set that an earlier attempt created. Returns `None` if there is
+/// no such set, or if it no longer holds all surviving data.
 pub(super) async fn find_earlier_set(
     cx: &RunContext,
     options: &RescueOptions,
@@ -121,7 +127,8 @@ pub(super) async fn find_earlier_set(
     let Some(rescued) = find_earlier_rescue(cx)?.filter(wanted) else {
         return Ok(None);
     };
-    // Without `--from`, the data of another member count if they have gone further since.
+
+    // Without `--from`, the set is outdated if the log of any member has advanced beyond it.
     if options.from.is_none() {
         for (host, end) in read_log_ends(&cx.site).await {
             let end = end.map_err(|why| {
@@ -133,16 +140,17 @@ pub(super) async fn find_earlier_set(
             }
         }
     }
+
     Ok(select_survivor::is_all(cx, &rescued)
         .await?
         .then_some(rescued.set))
 }
 
-/// Written down when the set is on the disk and proven.
+/// The record of a rescue. It is written once the backup set is on disk and verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct RescuedSet {
     set: String,
-    /// Whose data they were, of which cluster, and how far their log went.
+    /// The host whose data was used. `cluster` is its etcd cluster ID, `index` its last log index.
     host: String,
     #[serde(with = "kopsrun_cluster::etcd::hex_id")]
     cluster: u64,
@@ -155,7 +163,8 @@ fn note_rescued_set(run: &RecordedRun, rescued: &RescuedSet) -> Result<(), StepF
         .map_err(|error| StepFailure::new(error.to_string()))
 }
 
-/// What the newest try has rescued, unless a restore came to its end since: what is lost after that is another matter.
+/// Returns the newest rescue. Returns `None` if there is none, or if a restore has completed since:
+/// a failure after that restore is a new incident.
 fn find_earlier_rescue(cx: &RunContext) -> Result<Option<RescuedSet>, StepFailure> {
     let tries = cx.list_tries(
         &[COMMAND, restore_etcd::COMMAND],
@@ -197,7 +206,7 @@ impl RescueStep {
     }
 
     fn check(&self) -> std::future::Ready<Result<StepCheck, StepFailure>> {
-        // A run that is gone on with may have made one of other data before.
+        // A resumed run may have created a set from other data before.
         let made = read_intent::<RescuedSet>(&self.cx.site, self.cx.run.id(), RESCUED);
         std::future::ready(made.map(|made| match made {
             Some(made) if made == self.to_rescued_set(made.set.clone()) => {

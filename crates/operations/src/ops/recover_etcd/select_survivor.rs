@@ -1,4 +1,5 @@
-//! Which member's data go furthest, and whether recovering from them is the right thing. Nothing is changed here.
+//! Selects the member with the most advanced log, and checks that a recovery from its data is
+//! appropriate. This module changes nothing.
 
 use super::{RescueOptions, RescuedSet};
 use crate::engine::cluster_site::ClusterSite;
@@ -19,43 +20,38 @@ use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::wal::{self, WalIdentity, WalPosition};
 use std::collections::BTreeMap;
 
-/// A host with data of the cluster.
+/// A host that still has etcd data of the cluster.
 pub(super) struct SurvivingData {
     pub(super) host: RestoreHost,
     pub(super) identity: WalIdentity,
     pub(super) position: WalPosition,
-    /// Bytes of its database.
+    /// The size of the member's database, in bytes.
     pub(super) size: u64,
-    /// Everybody that the cluster had, as far as it is known.
+    /// All members that the cluster had, as far as they are known.
     pub(super) members: Vec<MemberThen>,
-    /// Hosts of the group that can be reached and aren't empty.
+    /// The hosts of the etcd group that are reachable and not empty.
     pub(super) hosts: Vec<String>,
 }
 
+/// Selects the member to recover from, and returns it with the notes for the plan. Refuses if etcd
+/// has or can regain quorum, or if a member that is not fenced may still run unnoticed.
 pub(super) async fn select_survivor(
     site: &ClusterSite,
     options: &RescueOptions,
 ) -> Result<(SurvivingData, Vec<String>), StepFailure> {
     let group = groups::list_group(site)?;
     let (remotes, unreachable) = etcd::connect_hosts(site, group.clone()).await;
-    let mut unreachable = unreachable.iter();
-    if let Some((name, why)) = unreachable.find(|(name, _)| !options.fenced.contains(name)) {
-        return Err(StepFailure::new(format!(
-            "{name} is unreachable, and its etcd may still be running: {why}"
-        ))
-        .hint("it may have newer data than the other members")
-        .hint(format!(
-            "bring it back, or confirm that it is lost or powered off: --fenced {name}"
-        )));
-    }
-    let roll = majority(site, &remotes).await?;
-    if let Some(quorum) = roll.quorum {
+    require_fenced(&unreachable, &options.fenced)?;
+
+    let census = majority(site, &remotes).await?;
+    if let Some(quorum) = census.quorum {
         return Err(StepFailure::new(format!(
             "etcd has quorum: {} of {} voters are healthy, so there is nothing to recover",
             quorum.healthy, quorum.voters
         ))
         .hint("to repair failed members instead: kopsrun recover"));
     }
+
     let mut found = Vec::new();
     for remote in &remotes {
         if let Some((host, identity)) = stored_data::member_with_data(remote).await? {
@@ -77,11 +73,13 @@ pub(super) async fn select_survivor(
         .iter()
         .map(|(host, identity, at)| (host.remote.name.clone(), *identity, *at))
         .collect();
+
     let mut index = furthest(&all, options.from.as_deref())?;
     let best = &found[index].0;
-    // The copy of a database that is in use may be torn, and etcd itself may be able to start from a damaged one.
+    // Ignore a database that can't be read: a copy of one that is in use may be inconsistent, and
+    // etcd itself may be able to start from a damaged one.
     let mut stored = stored_data::database(site, best).await?.ok();
-    let known = KnownMembers::new(site, &roll.members, Some(best).zip(stored.as_ref()));
+    let known = KnownMembers::new(site, &census.members, Some(best).zip(stored.as_ref()));
     let member = all[index].1.member;
     let is_removed = stored
         .as_ref()
@@ -103,6 +101,7 @@ pub(super) async fn select_survivor(
         index = furthest(&all, None)?;
         stored = stored_data::database(site, &found[index].0).await?.ok();
     }
+
     let disks = all.iter().map(|(_, identity, _)| *identity);
     if options.from.is_none() && known.count_voters(disks) >= quorum(known.voters()) {
         let names: Vec<&str> = all.iter().map(|(host, ..)| host.as_str()).collect();
@@ -116,43 +115,10 @@ pub(super) async fn select_survivor(
             all[index].0
         )));
     }
-    let members = members(&roll.members, &found);
-    let known: Vec<String> = group
-        .iter()
-        .flat_map(|host| collect_facts::addresses(site, host))
-        .collect();
-    let own: Vec<String> = found
-        .iter()
-        .flat_map(|(host, ..)| host.settings.peer_urls())
-        .collect();
-    let stranger = members.iter().find(|member| {
-        let here = |url: &String| own.contains(url) || collect_facts::is_at(url, &known);
-        !member.peer_urls.iter().any(here) && !options.fenced.contains(&member.name)
-    });
-    if let Some(member) = stranger {
-        // `replace-node --with` takes a host that is in no group yet.
-        let has_member = |host: &str| {
-            let addresses = collect_facts::addresses(site, host);
-            member
-                .peer_urls
-                .iter()
-                .any(|url| collect_facts::is_at(url, &addresses))
-        };
-        let host = site
-            .inventory
-            .hosts()
-            .into_iter()
-            .find(|host| has_member(host));
-        let host = host.map_or("its host".to_owned(), |host| host.to_string());
-        return Err(StepFailure::new(format!(
-            "etcd member {} is on no host of the inventory group 'etcd', and may still be running",
-            member.name
-        ))
-        .hint(format!(
-            "add {host} to the group 'etcd', or confirm that it is powered off: --fenced {}",
-            member.name
-        )));
-    }
+
+    let members = members(&census.members, &found);
+    require_hosts_for_members(site, &group, &members, &found, &options.fenced)?;
+
     let (host, identity, position) = found.swap_remove(index);
     notes.push(format!(
         "everything in the raft log of {} will be treated as committed. Writes that only other members had will be lost",
@@ -160,6 +126,7 @@ pub(super) async fn select_survivor(
     ));
     let seen = cluster_identity::last_seen(site, &cluster_identity::on_disks(&remotes).await)?;
     notes.extend(stored.map(|stored| describe_loss(stored.revision, seen.as_ref())));
+
     let mut hosts = Vec::new();
     for remote in remotes {
         if !stored_data::is_empty(&remote).await {
@@ -177,7 +144,75 @@ pub(super) async fn select_survivor(
     Ok((survivor, notes))
 }
 
-/// In numbers, as far as this controller knows them. The log may hold a moment more than the database, hence "up to".
+/// Refuses if a host is unreachable and not fenced.
+fn require_fenced(
+    unreachable: &[(String, StepFailure)],
+    fenced: &[String],
+) -> Result<(), StepFailure> {
+    if let Some((name, why)) = unreachable.iter().find(|(name, _)| !fenced.contains(name)) {
+        return Err(StepFailure::new(format!(
+            "{name} is unreachable, and its etcd may still be running: {why}"
+        ))
+        .hint("it may have newer data than the other members")
+        .hint(format!(
+            "bring it back, or confirm that it is lost or powered off: --fenced {name}"
+        )));
+    }
+    Ok(())
+}
+
+/// Refuses if a member is on no host of the etcd group and is not fenced: it may still be running.
+fn require_hosts_for_members(
+    site: &ClusterSite,
+    group: &[String],
+    members: &[MemberThen],
+    hosts_with_data: &[(RestoreHost, WalIdentity, WalPosition)],
+    fenced: &[String],
+) -> Result<(), StepFailure> {
+    let group_addresses: Vec<String> = group
+        .iter()
+        .flat_map(|host| collect_facts::addresses(site, host))
+        .collect();
+    let peer_urls: Vec<String> = hosts_with_data
+        .iter()
+        .flat_map(|(host, ..)| host.settings.peer_urls())
+        .collect();
+    let unknown_member = members.iter().find(|member| {
+        let is_in_group =
+            |url: &String| peer_urls.contains(url) || collect_facts::is_at(url, &group_addresses);
+        !member.peer_urls.iter().any(is_in_group) && !fenced.contains(&member.name)
+    });
+    let Some(member) = unknown_member else {
+        return Ok(());
+    };
+
+    // Search the whole inventory: `replace-node --with` accepts a host that is in no group yet.
+    let has_member = |host: &str| {
+        let addresses = collect_facts::addresses(site, host);
+        member
+            .peer_urls
+            .iter()
+            .any(|url| collect_facts::is_at(url, &addresses))
+    };
+    let host = site
+        .inventory
+        .hosts()
+        .into_iter()
+        .find(|host| has_member(host));
+    let host = host.map_or("its host".to_owned(), |host| host.to_string());
+
+    Err(StepFailure::new(format!(
+        "etcd member {} is on no host of the inventory group 'etcd', and may still be running",
+        member.name
+    ))
+    .hint(format!(
+        "add {host} to the group 'etcd', or confirm that it is powered off: --fenced {}",
+        member.name
+    )))
+}
+
+/// Describes how many changes are lost, compared with the last revision that the controller saw.
+/// The text says "up to", because the log may hold slightly more than the database.
 fn describe_loss(revision: i64, seen: Option<&KnownCluster>) -> String {
     let Some(seen) = seen else {
         return format!(
@@ -198,7 +233,7 @@ fn describe_loss(revision: i64, seen: Option<&KnownCluster>) -> String {
     }
 }
 
-/// How far the log on a disk goes.
+/// The end of a member's raft log on disk: the etcd cluster ID and the last index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct LogEnd {
     #[serde(with = "kopsrun_cluster::etcd::hex_id")]
@@ -206,7 +241,8 @@ pub(crate) struct LogEnd {
     pub(crate) index: u64,
 }
 
-/// By host, of the etcd hosts that are reachable and have data. An error: that host may have any data.
+/// Returns the end of the log of each etcd host that is reachable and has data. An error means that
+/// the host's data is unknown, and so may be newer than any other.
 pub(crate) async fn read_log_ends(
     site: &ClusterSite,
 ) -> BTreeMap<String, Result<LogEnd, StepFailure>> {
@@ -228,16 +264,17 @@ pub(crate) async fn read_log_ends(
         .collect()
 }
 
-/// What was rescued before is still all that there is: the data of that host haven't gone further since, as they would in a
-/// cluster that came back by other means.
+/// Returns true if the rescued set still holds all surviving data. The log on its host must not
+/// have advanced since, as it would if the cluster had been recovered by other means.
 pub(super) async fn is_all(cx: &RunContext, rescued: &RescuedSet) -> Result<bool, StepFailure> {
     let remote = cx.site.host(&rescued.host).await?;
     Ok(match stored_data::member_with_data(&remote).await? {
         Some((host, identity)) if identity.cluster == rescued.cluster => {
             position(&host).await?.index <= rescued.index
         }
-        // Those of the cluster that was made of the set: once it was verified, others may write to it. While it serves, what
-        // is left to do is done; when it is lost in its turn, its own data count.
+        // The data belongs to the cluster that was restored from the set. Once the controller has
+        // verified that cluster, clients may have written to it. While it has quorum, the restore
+        // is only finished. If it has lost quorum too, its own data counts instead of the set.
         Some((_, identity)) => {
             let id = format!("{:x}", identity.cluster);
             let mut known = KnownClusters::read(&cx.site.backups)?.0.into_values();
@@ -247,7 +284,8 @@ pub(super) async fn is_all(cx: &RunContext, rescued: &RescuedSet) -> Result<bool
                     .quorum
                     .is_some()
         }
-        // Moved aside by the restore of that set. A disk that was lost says nothing of what the others have written since.
+        // No data is acceptable only if the restore of that set moved it aside. If the disk was
+        // lost instead, it is unknown what the other members have written since.
         None => {
             match collect_facts::find_earlier_intent(cx)?.filter(|begun| begun.set == rescued.set) {
                 Some(begun) => {
@@ -260,7 +298,8 @@ pub(super) async fn is_all(cx: &RunContext, rescued: &RescuedSet) -> Result<bool
     })
 }
 
-/// Pure: the index of the one whose log goes furthest, or of the one that was named.
+/// Returns the index of the host `named`, or else of the host with the most advanced log. Without
+/// a name, refuses if the hosts have data of different clusters.
 fn furthest(
     all: &[(String, WalIdentity, WalPosition)],
     named: Option<&str>,
@@ -271,11 +310,13 @@ fn furthest(
             .position(|(host, ..)| host == named)
             .ok_or_else(|| StepFailure::new(format!("{named} has no readable etcd data")));
     }
+
     let best = all.iter().enumerate().max_by_key(|(_, (.., at))| *at);
     let Some((index, (first, identity, _))) = best else {
         return Err(StepFailure::new("no host has readable etcd data")
             .hint("restore the newest verified backup: kopsrun recover"));
     };
+
     let other = all
         .iter()
         .find(|(_, other, _)| other.cluster != identity.cluster);
@@ -300,24 +341,25 @@ async fn size(host: &RestoreHost) -> Result<u64, StepFailure> {
         .map_or(0, |file| file.size))
 }
 
-/// How far the log of a host goes: its last two files, which a crash may have cut at any byte.
+/// Returns the end of a host's raft log. Reads its last two files, because a crash may have
+/// truncated the log at any byte.
 pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFailure> {
     read_log(host, wal::position).await
 }
 
-/// What `read` finds in the last two files of its write-ahead log.
+/// Fetches the last two files of the host's write-ahead log, and applies `read` to them.
 pub(super) async fn read_log<T>(
     host: &RestoreHost,
     read: fn(&[&[u8]]) -> T,
 ) -> Result<T, StepFailure> {
     let names = list_matching(&host.remote, &host.service.wal_dir(), "*.wal").await?;
-    let names = Vec::from_iter(
-        names
-            .iter()
-            .skip(names.len().saturating_sub(2))
-            .map(String::as_str),
-    );
-    // etcd makes each file 64 MB long, mostly zeros: they are read where they arrive.
+    let names: Vec<_> = names
+        .iter()
+        .skip(names.len().saturating_sub(2))
+        .map(String::as_str)
+        .collect();
+
+    // etcd preallocates each file with 64 MB, mostly zeros, so they are read in place, not copied.
     let fetched = host_files::fetch(&host.remote, &names).await?;
     let tar = fetched.expose();
     let unreadable = |error: std::io::Error| {
@@ -326,23 +368,25 @@ pub(super) async fn read_log<T>(
             host.remote.name
         ))
     };
+
     let mut files = Vec::new();
     let mut archive = tar::Archive::new(std::io::Cursor::new(tar));
     for entry in archive.entries_with_seek().map_err(unreadable)? {
         let entry = entry.map_err(unreadable)?;
-        // A sparse entry of a few bytes may stand for any number of them.
+        // Skip sparse entries: one of a few bytes can expand to any size.
         if !entry.header().entry_type().is_file() {
             continue;
         }
-        let (at, size) = (entry.raw_file_position() as usize, entry.size() as usize);
+        let at = entry.raw_file_position() as usize;
+        let size = entry.size() as usize;
         let bytes = tar.get(at..).and_then(|rest| rest.get(..size));
         files.push(bytes.ok_or_else(|| unreadable(std::io::ErrorKind::UnexpectedEof.into()))?);
     }
     Ok(read(&files))
 }
 
-/// All members as whoever runs lists them, else as the hosts were configured at their first start: kubeadm lists for each only those that
-/// were there before it.
+/// Returns all members as a running member lists them. If none runs, merges the initial cluster
+/// settings of all hosts, because kubeadm lists in each only the members that existed at that time.
 fn members(
     listed: &[ObservedMember],
     hosts: &[(RestoreHost, WalIdentity, WalPosition)],
@@ -350,6 +394,7 @@ fn members(
     if !listed.is_empty() {
         return listed.iter().map(snapshot::member_entry).collect();
     }
+
     let configured = hosts
         .iter()
         .flat_map(|(host, ..)| host.settings.initial_cluster());

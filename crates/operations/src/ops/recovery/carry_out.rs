@@ -1,4 +1,4 @@
-//! Runs the first action of each assessment, until none is left.
+//! Assesses the cluster and runs the first resulting action, repeatedly, until no action is left.
 
 use super::{RecoverOptions, RecoveryAction, RecoveryPlan, assess, certificates};
 use crate::OperationRequest;
@@ -23,17 +23,18 @@ use kopsrun_journal::{EventSink, RunEnd, RunEvent, RunState};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The file of a run that says how far the disks were when it first set out to replace data.
+/// The file in the run record that holds the end of each member's log, from the time when the run
+/// first decided to replace data.
 const LOG_ENDS: &str = "log-ends.json";
-/// How long controllers and pods may take after the last operation.
+/// The time that Kubernetes controllers and pods get to recover after the last operation.
 const SETTLE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What this process has finished of a recovery.
+/// The actions of a recovery that this process has finished.
 #[derive(Default)]
 struct RecoveryProgress {
     actions: Vec<RecoveryAction>,
-    /// What they have left to the operator.
+    /// The hints of these actions, with the tasks that remain for the operator.
     hints: Vec<String>,
 }
 
@@ -57,11 +58,13 @@ impl RecoverOptions {
         cx.progress("reading the certificates".to_owned());
         let search = async { Ok(Box::pin(self.find_expired_hosts(cx)).await?) };
         let mut expired = cx.read_before_steps(search).await?;
+
         loop {
             let action = if !expired.is_empty() {
                 RecoveryAction::RenewCerts(std::mem::take(&mut expired))
             } else if self.from.is_some() && !has_begun {
-                // No assessment comes first: it refuses in the very situations in which a person has to choose the data.
+                // Skip the assessment: it refuses in exactly those situations in which the operator
+                // must choose the data with `--from`.
                 RecoveryAction::FromSurvivor(self.from.clone())
             } else {
                 cx.progress("reading the etcd hosts".to_owned());
@@ -76,7 +79,9 @@ impl RecoverOptions {
                     }
                 }
             };
-            // Data are replaced only for the disaster that the person has called us for.
+
+            // Data is replaced only for the failure that the operator started this recovery for,
+            // never for one that appears after an action.
             let replaces_data = matches!(
                 action,
                 RecoveryAction::Restore(_) | RecoveryAction::FromSurvivor(_)
@@ -86,6 +91,7 @@ impl RecoverOptions {
                 let why = StepFailure::new(why).hint("find the cause: kopsrun doctor");
                 return Ok(OperationReport::failed(why));
             }
+
             if replaces_data {
                 Box::pin(self.fence_unreachable(cx)).await?;
             }
@@ -100,12 +106,14 @@ impl RecoverOptions {
             if replaces_data && let Err(why) = Box::pin(self.taint_fenced_nodes(cx)).await {
                 cx.warn(None, format!("the fenced nodes have no out-of-service taint, so their pods may not move: {why}"));
             }
+
             let command = format!("kopsrun {action}");
             done.hints.retain(|hint| !hint.ends_with(&command));
             done.hints.extend(report.next);
             done.hints.retain(|hint| {
                 !hint.ends_with("kopsrun recover") && !outcome::is_about_health(hint)
             });
+
             has_begun |= !matches!(action, RecoveryAction::RenewCerts(_));
             done.actions.push(action);
         }
@@ -140,7 +148,8 @@ impl RecoverOptions {
         Ok(show_whole(&request, false).run(cx).await?.0)
     }
 
-    /// The survivor's data become a backup set, and that is restored. The one question covers both.
+    /// Creates a backup set from the survivor's data, unless an earlier attempt did, and restores
+    /// it. One confirmation covers both.
     async fn recover_from_survivor(
         &self,
         cx: &RunContext,
@@ -150,6 +159,7 @@ impl RecoverOptions {
         let is_new = earlier.is_none();
         self.require_no_new_writes(cx, earlier.as_deref().unwrap_or_default())
             .await?;
+
         let set = if let Some(set) = earlier {
             set
         } else {
@@ -159,6 +169,7 @@ impl RecoverOptions {
             }
             recover_etcd::read_set_name(cx, &id)?
         };
+
         let restore = rescue.restore_options(set.clone()).into();
         let (mut report, _) = show_whole(&restore, is_new).run(cx).await?;
         if is_new && report.end == RunEnd::Refused {
@@ -169,12 +180,15 @@ impl RecoverOptions {
         Ok(report)
     }
 
-    /// Before data are replaced. `--yes` and `--from` were given for the disks as they were then, so a resumed run refuses if etcd has
-    /// written to them since. `set`: the one to restore; empty if it has yet to be made.
+    /// Records the end of each member's log before data is replaced. If the run is resumed, refuses
+    /// if etcd has written since, because `--yes` and `--from` were given for the earlier state.
+    ///
+    /// `set` is the backup set to restore, or empty if it has yet to be created.
     async fn require_no_new_writes(&self, cx: &RunContext, set: &str) -> Result<(), OperationStop> {
         if cx.mode.plan_only {
             return Ok(());
         }
+
         let mut now = BTreeMap::new();
         let mut unread = BTreeMap::new();
         for (host, end) in read_log_ends(&cx.site).await {
@@ -187,13 +201,15 @@ impl RecoverOptions {
                 }
             }
         }
+
         let Some(then) = read_intent::<BTreeMap<String, LogEnd>>(&cx.site, cx.run.id(), LOG_ENDS)?
         else {
             return Ok(cx
                 .run
                 .write_file(LOG_ENDS, serde_json::json!(now).to_string().as_bytes())?);
         };
-        // One that couldn't be read at the beginning either was part of what the operator agreed to.
+
+        // Ignore a host that was already unreadable when the run began: the operator accepted that.
         unread.retain(|host, _| then.contains_key(host) && Some(host) != self.from.as_ref());
         if let Some((host, why)) = unread.pop_first() {
             let why = format!(
@@ -203,7 +219,8 @@ impl RecoverOptions {
                 .hint("try again, or see what a new recovery would keep: kopsrun recover --plan")
                 .into());
         }
-        // A restore of this set that was interrupted has written its own data.
+
+        // Ignore the data that an interrupted restore of this set has written itself.
         let begun = find_earlier_intent(cx)?.filter(|begun| begun.set == set);
         let restored = begun.map(|begun| begun.cluster_id());
         now.retain(|host, end| Some(end.cluster) != restored && Some(host) != self.from.as_ref());
@@ -231,6 +248,7 @@ impl RecoverOptions {
     }
 }
 
+/// Describes a child run that is shown like a command of its own, not as a step of this run.
 pub(super) fn show_whole(request: &OperationRequest, is_confirmed: bool) -> ChildRun<'_> {
     ChildRun {
         request,
@@ -240,7 +258,8 @@ pub(super) fn show_whole(request: &OperationRequest, is_confirmed: bool) -> Chil
     }
 }
 
-/// Before this run was resumed. A rescue alone is only half an action, and a renewal only prepares one.
+/// Returns true if this run finished an action before it was resumed. A rescue does not count,
+/// because it is only half an action. Nor does a certificate renewal, which only prepares one.
 fn has_finished_action(cx: &RunContext) -> Result<bool, StepFailure> {
     let runs = kopsrun_journal::list_since(&cx.site.runs, cx.run.meta().started)
         .map_err(|error| StepFailure::new(format!("earlier runs can't be read: {error}")))?;
@@ -252,7 +271,7 @@ fn has_finished_action(cx: &RunContext) -> Result<bool, StepFailure> {
 }
 
 fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> {
-    let actions = Vec::from_iter(plan.actions.iter().map(ToString::to_string));
+    let actions: Vec<_> = plan.actions.iter().map(ToString::to_string).collect();
     let title = if actions.is_empty() {
         "The cluster now".to_owned()
     } else {
@@ -265,7 +284,9 @@ fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> 
     })
 }
 
-/// After a recovery, a pod has to be scheduled, and the workloads get some time. Returns those that are still short of pods.
+/// Checks the control plane, and returns the workloads that still lack pods. If the recovery
+/// changed something, also checks that a test pod is scheduled, and gives the workloads time to
+/// recover.
 async fn check_workloads(
     cx: &RunContext,
     node: &str,
@@ -274,7 +295,8 @@ async fn check_workloads(
 ) -> Result<Vec<String>, StepFailure> {
     let kube = node::open(&cx.site).await?;
     cx.progress("checking the control plane and the workloads".to_owned());
-    // What fails here was started already, so no hint may lead to `recover` again.
+
+    // These components were already started, so no hint may suggest `recover` again.
     let planes = groups::control_plane_hosts(&cx.site);
     let planes = planes.iter().filter(|host| !fenced.contains(host));
     try_join_all(
@@ -288,16 +310,18 @@ async fn check_workloads(
         let why = controllers::describe_stalled(program).message;
         return Err(StepFailure::new(why).hint(controllers::advise_log(program)));
     }
+
     if has_changed {
         let proof = drain::prove_scheduler(&kube, node, cx.wait()).await;
         proof.map_err(|why| {
             StepFailure::new(why.message).hint(controllers::advise_log("kube-scheduler"))
         })?;
     }
+
     let mut wait = cx.wait().begin("the workloads");
     loop {
         let now = WorkloadSet::read(&kube, &kube.nodes().await?, None).await?;
-        let short = Vec::from_iter(now.find_short().into_values());
+        let short: Vec<_> = now.find_short().into_values().collect();
         match short.first() {
             Some(first) if has_changed && wait.duration() < SETTLE => {
                 wait.pause(PAUSE, first).await?;
@@ -307,20 +331,24 @@ async fn check_workloads(
     }
 }
 
-/// `plan` has no action left.
+/// Builds the final report from a plan that has no action left.
 async fn report_end(
     cx: &RunContext,
     plan: RecoveryPlan,
     fenced: &[String],
     has_changed: bool,
 ) -> OperationReport {
-    let (mut problems, mut short) = (plan.problems, Vec::new());
-    if let Some(node) = plan.any_node.filter(|_| problems.is_empty()) {
+    let mut problems = plan.problems;
+    let mut short = Vec::new();
+    if problems.is_empty()
+        && let Some(node) = plan.any_node
+    {
         match check_workloads(cx, &node, fenced, has_changed).await {
             Ok(found) => short = found,
             Err(why) => problems.extend([why.message].into_iter().chain(why.hints)),
         }
     }
+
     let unchanged = if has_changed {
         ""
     } else {

@@ -1,4 +1,5 @@
-//! Before all else: with expired certificates nothing can be asked, and nothing that is started works.
+//! Finds expired certificates. They are renewed first, because with them no component can be
+//! queried, and none that is started works.
 
 use super::RecoverOptions;
 use crate::engine::{RunContext, StepFailure, groups};
@@ -8,7 +9,8 @@ use futures::future::join_all;
 use kopsrun_journal::EventSink;
 use std::time::Duration;
 
-/// A host that is off costs this once more. The assessment names it.
+/// The time limit for connecting to a host. A powered-off host delays the recovery by this much. It
+/// is reported later, by the assessment.
 const CONNECT: Duration = Duration::from_secs(10);
 
 pub(super) fn renew_options(hosts: Vec<String>) -> RenewOptions {
@@ -21,32 +23,36 @@ pub(super) fn renew_options(hosts: Vec<String>) -> RenewOptions {
 }
 
 impl RecoverOptions {
-    /// The reachable hosts with a certificate that has expired and can be renewed. What keeps that from being known stops no recovery.
+    /// Returns all reachable hosts if one of them has an expired certificate that can be renewed,
+    /// and no host otherwise. A failure to find that out is only a warning.
     ///
     /// # Errors
-    /// A CA has expired. Whatever is restored would not work.
+    /// A CA has expired, so a restored cluster would not work.
     pub(super) async fn find_expired_hosts(
         &self,
         cx: &RunContext,
     ) -> Result<Vec<String>, StepFailure> {
         let mut hosts = groups::planes_and_workers(&cx.site);
         hosts.extend(groups::etcd_hosts(&cx.site));
-        let each = hosts
-            .iter()
-            .filter(|host| !self.fenced.contains(host))
-            .map(async |host| {
-                cx.site
-                    .host_within(host, CONNECT)
-                    .await?
-                    .ok()
-                    .map(|_| host.clone())
-            });
-        let options = renew_options(join_all(each).await.into_iter().flatten().collect());
+        let connections =
+            hosts
+                .iter()
+                .filter(|host| !self.fenced.contains(host))
+                .map(async |host| {
+                    cx.site
+                        .host_within(host, CONNECT)
+                        .await?
+                        .ok()
+                        .map(|_| host.clone())
+                });
+        let options = renew_options(join_all(connections).await.into_iter().flatten().collect());
+
         rotate_certs::refuse_expired_authority(&cx.site, &options.hosts).await?;
         Ok(
             match renew_certs::find_due_certificates(&cx.site, &options, Some(cx)).await {
                 Ok(due) if due.hosts.is_empty() => Vec::new(),
-                // All of them, so that a later try has the same options, and finishes this one.
+                // Return all hosts, so that a later attempt has the same options and finishes an
+                // interrupted renewal.
                 Ok(_) => options.hosts,
                 Err(why) => {
                     cx.warn(None, format!("no certificate is renewed: {why}"));

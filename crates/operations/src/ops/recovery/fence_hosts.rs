@@ -1,4 +1,5 @@
-//! Unreachable etcd hosts must be off before the cluster's data are replaced, and their pods must move afterwards.
+//! Fences unreachable etcd hosts before the cluster's data is replaced, and lets their pods move to
+//! other nodes afterwards.
 
 use super::RecoverOptions;
 use super::carry_out::show_whole;
@@ -12,13 +13,16 @@ use crate::steps::fence::release_pods::set_out_of_service;
 use kopsrun_journal::{EventSink, RunEnd};
 
 impl RecoverOptions {
-    /// Powers off the unreachable hosts, and adds them to `fenced`. Where the recovery will be refused anyway, none is touched.
+    /// Powers off the unreachable hosts, and adds them to `fenced`. Powers off none if the recovery
+    /// will be refused anyway.
     pub(super) async fn fence_unreachable(&mut self, cx: &RunContext) -> Result<(), OperationStop> {
-        let (site, mut hosts) = (&cx.site, groups::list_group(&cx.site)?);
+        let site = &cx.site;
+        let mut hosts = groups::list_group(site)?;
         hosts.retain(|host| !self.fenced.contains(host));
         if !hosts.iter().any(|host| fence::has_device(site, host)) {
             return Ok(());
         }
+
         let (remotes, closed) = etcd::connect_hosts(site, hosts).await;
         if remotes.is_empty()
             || closed
@@ -27,12 +31,18 @@ impl RecoverOptions {
         {
             return Ok(());
         }
-        // With a quorum, this is the end of an interrupted restore, or a mistake.
+
+        // If etcd has quorum, this run either finishes an interrupted restore or is a mistake, so
+        // nothing is powered off.
         let has_quorum = detect_quorum::majority(site, &remotes)
             .await?
             .quorum
             .is_some();
-        for (node, _) in closed.into_iter().filter(|_| !has_quorum) {
+        if has_quorum {
+            return Ok(());
+        }
+
+        for (node, _) in closed {
             if fence::has_running_sshd(site, &node).await {
                 return Err(StepFailure::new(format!(
                     "{node} is running, but kopsrun can't log in, so it is not powered off"
@@ -40,6 +50,7 @@ impl RecoverOptions {
                 .hint("see why: kopsrun doctor")
                 .into());
             }
+
             let request = FenceOptions {
                 node: node.clone(),
                 is_cluster_down: true,
@@ -54,20 +65,22 @@ impl RecoverOptions {
         Ok(())
     }
 
-    /// Their Node objects have come back with the data, and a StatefulSet's pod would wait on them for ever.
+    /// Taints the nodes of the fenced hosts as out of service. The restored data contains their
+    /// Node objects, and a StatefulSet's pod would otherwise wait for them forever.
     pub(super) async fn taint_fenced_nodes(&self, cx: &RunContext) -> Result<(), StepFailure> {
-        let hosts = Vec::from_iter(
-            self.fenced
-                .iter()
-                .filter(|host| cx.site.inventory.has_host(host))
-                .cloned(),
-        );
+        let hosts: Vec<_> = self
+            .fenced
+            .iter()
+            .filter(|host| cx.site.inventory.has_host(host))
+            .cloned()
+            .collect();
         if hosts.is_empty() {
             return Ok(());
         }
         let Some(kube) = node::open_if_there(&cx.site).await? else {
             return Ok(());
         };
+
         let nodes = addresses::read_nodes_of_hosts(&cx.site, &kube, &hosts).await?;
         for host in hosts {
             if let Some(found) = node::find(&cx.site, &nodes, &host)

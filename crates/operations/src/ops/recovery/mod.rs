@@ -1,5 +1,6 @@
-//! `kopsrun recover`: looks at all machines and disks, and chooses the operations that lose least. Each of them is a child
-//! run, and checks its own preconditions again. After each, the cluster is assessed anew.
+//! `kopsrun recover`: examines all machines and disks, and chooses the operations that lose the
+//! least data. Each operation is a child run that checks its own preconditions again. The cluster
+//! is assessed again after each.
 
 mod carry_out;
 mod certificates;
@@ -29,30 +30,30 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::path::PathBuf;
 
-/// The verb, as runs record it.
+/// The name of this command in run records.
 pub const COMMAND: &str = "recover";
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `recover`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RecoverOptions {
-    /// Hosts and members that are off for certain.
+    /// The hosts and members that are confirmed to be powered off.
     pub fenced: Vec<String>,
-    /// Take the data of this host, whatever the others have.
+    /// The host whose data to use, even if other hosts have newer data.
     pub from: Option<String>,
-    /// Directory of the controller with etcd and etcdutl or etcdctl.
+    /// A directory on the controller with etcd and etcdutl or etcdctl.
     pub programs: Option<PathBuf>,
-    /// Where etcd is looked for beside that.
+    /// Further directories in which to search for etcd.
     pub path: Vec<PathBuf>,
 }
 
-/// One operation on the way back. Shown as the command that does the same, where there is one.
+/// One operation of a recovery. It is displayed as the equivalent command, if there is one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum RecoveryAction {
-    /// Those that have expired, on these hosts.
+    /// Renew the expired certificates on these hosts.
     RenewCerts(Vec<String>),
     Coldstart,
-    /// From this host, or from the one whose log goes furthest.
+    /// Recover from the data of this host or, if `None`, of the host with the most advanced log.
     FromSurvivor(Option<String>),
     Restore(String),
     Reclaim,
@@ -60,7 +61,7 @@ pub(crate) enum RecoveryAction {
         ids: Vec<u64>,
         has_alarm: bool,
     },
-    /// By its id.
+    /// Remove the etcd member with this hexadecimal ID.
     RemoveMember(String),
     ReplaceNode(String),
     UpdateEtcdServers,
@@ -86,14 +87,14 @@ impl fmt::Display for RecoveryAction {
     }
 }
 
-/// What was found, and what follows from it. After the first action it is made again.
+/// The findings of an assessment, and the resulting actions. It is rebuilt after its first action.
 #[derive(Debug, Default)]
 pub(crate) struct RecoveryPlan {
     pub notes: Vec<String>,
     pub actions: Vec<RecoveryAction>,
-    /// What no action mends, with what a person can do.
+    /// The problems that no action can fix, each with advice for the operator.
     pub problems: Vec<String>,
-    /// Any node, where Kubernetes answers. It owns the test pod.
+    /// The name of any node, to own the test pod. `None` if no node was read from Kubernetes.
     pub any_node: Option<String>,
 }
 
@@ -106,10 +107,11 @@ struct DisasterFacts<'a> {
     identity: RunIdentity,
 }
 
-/// `fenced`: hosts that are off for certain.
+/// Examines the cluster and plans its recovery. `fenced` are the hosts that are confirmed to be
+/// powered off.
 ///
 /// # Errors
-/// Nothing is left to recover from, or a person has to say whose data count.
+/// Nothing is left to recover from, or the operator must choose whose data to keep.
 pub(crate) async fn assess(
     site: &ClusterSite,
     fenced: &[String],
@@ -120,6 +122,7 @@ pub(crate) async fn assess(
     plan.problems
         .extend(closed.iter().map(|(host, _)| describe_unreached(host)));
     closed.retain(|(host, _)| !fenced.contains(host));
+
     let mut data = Vec::new();
     for remote in &remotes {
         data.extend(stored_data::member_with_data(remote).await?);
@@ -134,6 +137,7 @@ pub(crate) async fn assess(
         known,
         identity: RunIdentity::read_from_hosts(site).await,
     };
+
     let serving = census.quorum.as_ref();
     let serving = serving.map(|majority| (majority.cluster_id, majority.voters));
     if let Some(action) = facts.find_interrupted_restore(serving).await? {
@@ -144,15 +148,16 @@ pub(crate) async fn assess(
         facts.with_quorum(&mut plan).await?;
     } else {
         let action = facts.without_quorum(&census.members, &mut plan.notes).await;
-        // Those with a fence device are powered off before the action.
+        // Hosts with a fence device are powered off before the action, so they need no `--fenced`.
         if action.is_ok() && !facts.remotes.is_empty() {
             closed.retain(|(host, _)| !crate::facts::fence::has_device(site, host));
         }
-        if let Some(why) =
-            refuse_unreachable(closed).filter(|_| action != Ok(RecoveryAction::Coldstart))
+        if action != Ok(RecoveryAction::Coldstart)
+            && let Some(why) = refuse_unreachable(closed)
         {
             return Err(why);
         }
+
         plan.actions.push(action?);
         for remote in &facts.remotes {
             if stored_data::is_empty(remote).await {
@@ -183,7 +188,8 @@ fn refuse_unreachable(mut hosts: Vec<(String, StepFailure)>) -> Option<StepFailu
     })
 }
 
-/// One text for members and nodes: a host that is both is listed once.
+/// Describes an unreachable host. The text is the same for etcd members and nodes, so that a host
+/// that is both is listed only once.
 fn describe_unreached(host: &str) -> String {
     format!(
         "{host} is unreachable; after replacing its machine: kopsrun recover --accept-new-host-key {host}"
@@ -191,7 +197,8 @@ fn describe_unreached(host: &str) -> String {
 }
 
 impl DisasterFacts<'_> {
-    /// The newest such run of the last day, if it was begun and has come to no end.
+    /// Returns the newest run that `is_meant` accepts, if it was killed or got stuck within the
+    /// last day. Refused runs and runs that only planned are skipped.
     fn find_unfinished_run(&self, is_meant: impl Fn(&RunSummary) -> bool) -> Option<RunSummary> {
         let mut runs = cluster_identity::cluster_runs(self.site, None, &self.identity)
             .into_iter()
@@ -218,7 +225,10 @@ impl DisasterFacts<'_> {
         run.is_some()
     }
 
-    /// A restore that has moved data already. What the disks show then is neither the old cluster nor the new one.
+    /// Returns the action that finishes a restore which has already moved data. The disks then hold
+    /// neither the old cluster nor the new one.
+    ///
+    /// `serving` is the cluster ID and number of voters of the running etcd, if it has quorum.
     async fn find_interrupted_restore(
         &self,
         serving: Option<(u64, usize)>,
@@ -232,6 +242,7 @@ impl DisasterFacts<'_> {
         let Some(intent) = run.as_ref().and_then(intent).transpose()? else {
             return Ok(None);
         };
+
         let id = intent.cluster_id();
         let mut has_begun = self.data.iter().any(|(_, identity)| identity.cluster == id);
         for remote in &self.remotes {
@@ -240,7 +251,8 @@ impl DisasterFacts<'_> {
                 .iter()
                 .any(|(path, _)| path.ends_with(&intent.old_data_name()));
         }
-        // Once it has served, its own data are newer than the set.
+
+        // Once the restored cluster has served, its data is newer than the set.
         let has_served = self
             .known
             .as_ref()

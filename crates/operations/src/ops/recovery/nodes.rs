@@ -1,4 +1,4 @@
-//! etcd is whole: what the control plane and the nodes lack.
+//! Plans the recovery of the control plane and the nodes, once etcd needs no more repair.
 
 use super::{DisasterFacts, RecoveryAction, RecoveryPlan, describe_unreached};
 use crate::engine::groups;
@@ -10,11 +10,13 @@ use futures::future::join_all;
 use kopsrun_cluster::kube::is_ready;
 use std::time::Duration;
 
-/// Pause and limit for a kubelet to tell an API server that is back that it is ready.
+/// The pause between polls and the time limit for a kubelet to report Ready to an API server that
+/// has come back.
 const READY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 
 impl DisasterFacts<'_> {
-    /// Last, so that no broken node holds up etcd: what has stopped is started, nodes that have a new machine are replaced, and the others have to be ready.
+    /// Plans to start stopped components and to replace nodes that have a new machine, and checks
+    /// that the other nodes are Ready. Runs last, so that no broken node delays the repair of etcd.
     pub(super) async fn check_nodes(&self, plan: &mut RecoveryPlan) -> Result<(), StepFailure> {
         let mut stopped = !kubelet::find_stopped(self.site).await.is_empty();
         for remote in separate_planes::connect(self.site).await.0 {
@@ -24,30 +26,37 @@ impl DisasterFacts<'_> {
             plan.actions.push(RecoveryAction::Coldstart);
             return Ok(());
         }
+
         let Some(kube) = node::open_if_there(self.site).await? else {
             return Ok(());
         };
         let nodes = addresses::list_nodes(self.site, &kube).await?;
         let mut hosts = groups::planes_and_workers(self.site);
         hosts.retain(|host| !self.fenced.contains(host));
-        // Its node may be deleted already.
+
+        // Check this before matching nodes: the replacement may already have deleted the node.
         if let Some(host) = hosts.iter().find(|host| self.is_being_replaced(host)) {
             plan.actions.push(RecoveryAction::ReplaceNode(host.clone()));
             return Ok(());
         }
-        let strangers = hosts
+
+        let hosts_without_node = hosts
             .iter()
             .filter(|host| node::find(self.site, &nodes, host).is_none());
         let workers = groups::workers(self.site);
-        plan.problems
-            .extend(strangers.filter(|host| workers.contains(host)).map(|host| {
-                format!("{host} is not a Kubernetes node; to add it: kopsrun add-node {host}")
-            }));
+        plan.problems.extend(
+            hosts_without_node
+                .filter(|host| workers.contains(host))
+                .map(|host| {
+                    format!("{host} is not a Kubernetes node; to add it: kopsrun add-node {host}")
+                }),
+        );
+
         let known = hosts
             .iter()
             .filter_map(|host| Some((host, node::find(self.site, &nodes, host)?)));
         let kube = &kube;
-        let looks = known.map(|(host, found)| async move {
+        let probes = known.map(|(host, found)| async move {
             let remote = self
                 .site
                 .host(host)
@@ -59,7 +68,8 @@ impl DisasterFacts<'_> {
             {
                 return Ok(Some(host.clone()));
             }
-            let look = async || {
+
+            let read_ready_node = async || {
                 Ok(kube
                     .node(node::name(found))
                     .await?
@@ -72,15 +82,16 @@ impl DisasterFacts<'_> {
                 sink: &kopsrun_journal::NullSink,
                 stop: Some(&self.site.request.cancel),
             }
-            .until(&format!("{host} to be Ready"), READY, look, late)
+            .until(&format!("{host} to be Ready"), READY, read_ready_node, late)
             .await
             .map_err(|why| why.message)?;
             Ok::<_, String>(None)
         });
-        plan.any_node = nodes.first().map(|one| node::name(one).to_owned());
+
+        plan.any_node = nodes.first().map(|first| node::name(first).to_owned());
         let mut ready = 0;
-        for look in join_all(looks).await {
-            match look {
+        for result in join_all(probes).await {
+            match result {
                 Ok(Some(host)) => plan.actions.push(RecoveryAction::ReplaceNode(host)),
                 Ok(None) => ready += 1,
                 Err(problem) if plan.problems.contains(&problem) => {}

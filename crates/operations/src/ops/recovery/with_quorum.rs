@@ -1,4 +1,5 @@
-//! etcd serves: which members are started, removed or replaced, and which alarms are cleared.
+//! Plans a recovery while etcd has quorum: which members are started, removed or replaced, and
+//! which alarms are cleared.
 
 use super::{DisasterFacts, RecoveryAction, RecoveryPlan};
 use crate::engine::{StepFailure, groups};
@@ -10,13 +11,16 @@ use crate::steps::update_apiservers;
 use kopsrun_cluster::ClusterView;
 
 impl DisasterFacts<'_> {
-    /// Data that don't serve are neither started when they are damaged, nor given up when they are ahead.
+    /// Checks the data of members that are not serving. Refuses if it is damaged, so that it is not
+    /// started, or if it is ahead of the running etcd, so that it is not discarded.
     async fn check_idle_disks(&self, view: &ClusterView, revision: i64) -> Result<(), StepFailure> {
         for (host, identity) in &self.data {
-            let (name, listed) = (&host.remote.name, view.by_id(identity.member));
+            let name = &host.remote.name;
+            let listed = view.by_id(identity.member);
             if listed.is_some_and(|seen| seen.status.is_some() || seen.member.learner) {
                 continue;
             }
+
             let failure = match stored_data::database(self.site, host).await? {
                 Ok(stored) if listed.is_some() || stored.revision <= revision => continue,
                 Ok(stored) if stored.removed.contains(&identity.member) => continue,
@@ -36,7 +40,8 @@ impl DisasterFacts<'_> {
         Ok(())
     }
 
-    /// The end of a hint. Under NOSPACE, `replace-node` refuses and leads back here.
+    /// Returns the end of a hint on how to discard the data of `host`. During a NOSPACE alarm it
+    /// does not suggest `replace-node`, which would refuse and refer back to `recover`.
     fn advise_discarding(&self, view: &ClusterView, host: &str) -> String {
         if !view.has_alarm("NOSPACE") {
             return format!(": kopsrun replace-node {host} --discard-data");
@@ -50,12 +55,18 @@ impl DisasterFacts<'_> {
         }
     }
 
-    /// The etcd that runs is the one that the disks and this controller know.
+    /// Checks that the running etcd is the cluster that the disks and the controller know.
     fn check_running_cluster(&self, view: &ClusterView, revision: i64) -> Result<(), StepFailure> {
-        // kubeadm's first member comes back from an empty disk as a cluster of its own. Nobody may join that.
+        // With an empty disk, kubeadm's first member starts a new cluster of its own. No other
+        // member may join that cluster.
         if let Some(seen) = self.known.as_ref().filter(|seen| seen.revision > revision) {
-            return Err(StepFailure::new(format!("the running etcd has restarted empty or from older data: it is at revision {revision}, but the cluster had reached {}", seen.revision)).hint("stop that etcd and move its data directory aside, then run this command again"));
+            return Err(StepFailure::new(format!(
+                "the running etcd has restarted empty or from older data: it is at revision {revision}, but the cluster had reached {}",
+                seen.revision
+            ))
+            .hint("stop that etcd and move its data directory aside, then run this command again"));
         }
+
         if let Some((host, _)) = self
             .data
             .iter()
@@ -76,7 +87,8 @@ impl DisasterFacts<'_> {
         Ok(())
     }
 
-    /// False: all members have the same data, and there is no alarm.
+    /// Plans to remove and replace the members whose data differs from the others. Returns false if
+    /// all members have the same data and there is no CORRUPT alarm.
     async fn plan_for_outliers(
         &self,
         view: &ClusterView,
@@ -87,6 +99,7 @@ impl DisasterFacts<'_> {
         if ids.is_empty() && !has_alarm {
             return Ok(false);
         }
+
         plan.actions.push(RecoveryAction::RemoveCorrupt {
             ids: ids.clone(),
             has_alarm,
@@ -105,6 +118,7 @@ impl DisasterFacts<'_> {
         if let Some(split) = split {
             return Err(StepFailure::new(split).hint(status::SPLIT_ADVICE));
         }
+
         let revision = view
             .members
             .iter()
@@ -121,17 +135,23 @@ impl DisasterFacts<'_> {
             "etcd is available: {} of {} voters are healthy",
             voters.healthy, voters.total
         ));
-        let (mut stopped, mut missing, mut lost) = (false, Vec::new(), self.fenced.to_vec());
+
+        let mut stopped = false;
+        let mut missing = Vec::new();
+        let mut lost = self.fenced.to_vec();
         for remote in &self.remotes {
             let name = &remote.name;
             lost.retain(|host| host != name);
             let disk = self.data.iter().find(|(host, _)| host.remote.name == *name);
-            let member = disk.and_then(|(_, identity)| view.by_id(identity.member));
             let has_moved = match disk {
                 Some((host, _)) => stored_data::has_moved(self.site, remote, &host.settings).await,
                 None => false,
             };
-            match member.filter(|_| !has_moved) {
+            let member = match disk {
+                Some((_, identity)) if !has_moved => view.by_id(identity.member),
+                _ => None,
+            };
+            match member {
                 Some(seen)
                     if !seen.member.learner
                         && !self.is_being_replaced(name)
@@ -140,7 +160,7 @@ impl DisasterFacts<'_> {
                     stopped |=
                         !seen.healthy() || control_plane::why_not_serving(remote).await?.is_some();
                 }
-                // What is half done comes first: etcd has one learner at a time.
+                // Finish a partial replacement first, because etcd allows only one learner.
                 Some(_) => missing.insert(0, name.clone()),
                 None => {
                     missing.push(name.clone());
@@ -150,11 +170,14 @@ impl DisasterFacts<'_> {
                 }
             }
         }
-        plan.actions
-            .extend(stopped.then_some(RecoveryAction::Coldstart));
+
+        if stopped {
+            plan.actions.push(RecoveryAction::Coldstart);
+        }
         let is_full = view.has_alarm("NOSPACE");
-        // A replacement removes its own dead member. But it needs an etcd without alarms, and no other member may be down.
-        let next = missing.first().filter(|_| !is_full);
+        // A replacement removes its own dead member. But it needs an etcd without alarms and with
+        // no other member down, so those are removed first.
+        let next = if is_full { None } else { missing.first() };
         let in_the_way =
             self.members_in_the_way(&view, &lost, next, is_full || !missing.is_empty());
         plan.actions
@@ -162,10 +185,12 @@ impl DisasterFacts<'_> {
         if is_full && plan.actions.is_empty() {
             check_can_reclaim(&view)?;
         }
-        plan.actions
-            .extend(is_full.then_some(RecoveryAction::Reclaim));
+        if is_full {
+            plan.actions.push(RecoveryAction::Reclaim);
+        }
         plan.actions
             .extend(missing.into_iter().map(RecoveryAction::ReplaceNode));
+
         let unhealthy = view.members.iter().filter(|seen| !seen.healthy());
         plan.problems.extend(unhealthy.map(|seen| {
             format!(
@@ -178,21 +203,26 @@ impl DisasterFacts<'_> {
                 .iter()
                 .map(|alarm| format!("etcd has raised an alarm: {alarm}")),
         );
+
         if plan.actions.is_empty() {
             self.check_nodes(plan).await?;
         }
-        // While a host is down its member may come back, and each API server that restarts is one fewer.
+
+        // Update the API servers only if all else is healthy: the member of a host that is down may
+        // come back, and each restart takes one more API server out of service.
         if plan.actions.is_empty() && plan.problems.is_empty() {
             let hosts = groups::control_plane_hosts(self.site);
             let outdated = update_apiservers::find_outdated_hosts(self.site, &view, &hosts).await;
-            plan.actions
-                .extend(outdated.first().map(|_| RecoveryAction::UpdateEtcdServers));
+            if !outdated.is_empty() {
+                plan.actions.push(RecoveryAction::UpdateEtcdServers);
+            }
         }
         Ok(())
     }
 
-    /// Ids of learners on no host of the inventory; and where something `has_to_change`, of the other learners and of the dead members on
-    /// `lost` hosts. Not that of the host that is replaced `next`.
+    /// Returns the IDs of the unhealthy members to remove: learners that do not answer and are on
+    /// no host of the inventory and, if `has_to_change`, all other learners and the members on
+    /// `lost` hosts. The member of `next`, the host that is replaced next, is left out.
     fn members_in_the_way(
         &self,
         view: &ClusterView,
@@ -212,9 +242,11 @@ impl DisasterFacts<'_> {
             .collect();
         let lost: Vec<u64> = lost.iter().filter_map(|host| id(host)).collect();
         let next = next.and_then(|host| id(host));
+
         let unhealthy = view.members.iter().filter(|seen| !seen.healthy());
         let in_the_way = unhealthy.filter(move |seen| {
-            let (id, learner) = (seen.member.id, seen.member.learner);
+            let id = seen.member.id;
+            let learner = seen.member.learner;
             Some(id) != next
                 && (learner && seen.status.is_none() && !owned.contains(&id)
                     || has_to_change && (learner || lost.contains(&id)))
@@ -223,7 +255,8 @@ impl DisasterFacts<'_> {
     }
 }
 
-/// `etcd reclaim` needs all members, and its refusal leads back here.
+/// Refuses if a member is unhealthy. `etcd reclaim` needs all members, and its own refusal would
+/// only refer back to `recover`.
 fn check_can_reclaim(view: &ClusterView) -> Result<(), StepFailure> {
     let Some(seen) = view.members.iter().find(|seen| !seen.healthy()) else {
         return Ok(());

@@ -1,4 +1,5 @@
-//! etcd doesn't serve: whether the members, one survivor or a backup set has the best data.
+//! Plans a recovery while etcd has no quorum: decides if the members together, one survivor, or a
+//! backup set has the best data.
 
 use super::{DisasterFacts, RecoveryAction};
 use crate::engine::StepFailure;
@@ -29,12 +30,14 @@ impl DisasterFacts<'_> {
                 Err(why) => notes.push(format!("the etcd data on {name} is damaged: {why}")),
             }
         }
+
         let all_sound = sound.len() == self.data.len();
         sound.sort_by_key(|(stored, ..)| (stored.revision, stored.applied));
         let newest = sound.last().map(|(stored, host, _)| (*host, stored));
         let known = KnownMembers::new(self.site, listed, newest);
         sound.retain(|(.., identity)| !known.is_learner(identity.member));
         let best = sound.last();
+
         if let Some(set) = self
             .newer_backup(best.map(|(stored, ..)| stored.revision), notes)
             .await?
@@ -44,14 +47,17 @@ impl DisasterFacts<'_> {
         let Some((stored, host, _)) = best else {
             return Err(StepFailure::new("no voter has usable data, and this controller has no verified backup of the cluster").hint("look for a backup, also in the stores: kopsrun backup list; then: kopsrun restore etcd SET"));
         };
-        let (mut revision, voters) = (stored.revision, known.voters());
-        let there = known.count_voters(sound.iter().map(|(.., identity)| *identity));
-        if there >= quorum(voters) && all_sound {
+
+        let voters = known.voters();
+        let with_data = known.count_voters(sound.iter().map(|(.., identity)| *identity));
+        if with_data >= quorum(voters) && all_sound {
             notes.push(format!(
-                "{there} of {voters} members have their data: nothing is lost"
+                "{with_data} of {voters} members have their data: nothing is lost"
             ));
             return Ok(RecoveryAction::Coldstart);
         }
+
+        let mut revision = stored.revision;
         let mut host = *host;
         if !all_sound {
             if self
@@ -64,15 +70,18 @@ impl DisasterFacts<'_> {
                         .hint("choose the host whose data to keep: kopsrun recover --from NODE"),
                 );
             }
-            // Acknowledged writes are in the log before they are in the database.
+            // Compare the logs: an acknowledged write is in the log before it is in the database.
             let mut furthest = None;
             for (stored, other, _) in &sound {
                 let position = Some(recover_etcd::select_survivor::position(other).await?);
                 if position > furthest {
-                    (furthest, host, revision) = (position, other, stored.revision);
+                    furthest = position;
+                    host = other;
+                    revision = stored.revision;
                 }
             }
         }
+
         notes.push(format!(
             "best recovery source: the data on {}, up to revision {revision}",
             host.remote.name
@@ -82,7 +91,9 @@ impl DisasterFacts<'_> {
         ))
     }
 
-    /// The set that goes further than the best disk. Where it isn't certain that it is the best there is, a person decides.
+    /// Returns the backup set with the highest revision if that is above `on_disk`, the revision of
+    /// the best disk. Refuses if it is not certain that this set has the best data, so that the
+    /// operator decides.
     async fn newer_backup(
         &self,
         on_disk: Option<i64>,
@@ -100,7 +111,8 @@ impl DisasterFacts<'_> {
             return Ok(None);
         };
         let name = &set.manifest.set;
-        // Without a voter's data, `--from` would only lead back here.
+
+        // If no voter has data, do not suggest `--from`: it would only refer back to `recover`.
         let offer_disks = |why: StepFailure| match on_disk {
             Some(_) => why.hint("or keep the data on a disk: kopsrun recover --from NODE --plan"),
             None => why,
@@ -115,6 +127,7 @@ impl DisasterFacts<'_> {
             .hint("if that fails, restore another backup set: kopsrun restore etcd SET");
             return Err(offer_disks(why));
         }
+
         for remote in &self.remotes {
             let why = match stored_data::member_host(remote)
                 .await?
@@ -137,6 +150,7 @@ impl DisasterFacts<'_> {
             ));
             return Err(offer_disks(why));
         }
+
         notes.push(format!(
             "best recovery source: the backup taken {}, at revision {}",
             set.manifest.taken.strftime("%F %T UTC"),

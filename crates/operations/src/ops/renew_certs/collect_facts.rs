@@ -1,4 +1,4 @@
-//! Every certificate of every host, read now. Nothing is changed here, and no key leaves its host.
+//! Reads the certificates of all hosts. This module changes nothing, and no key leaves its host.
 
 use super::facts::{
     CertificateLocation, LeafCertificate, RenewIntent, RenewOptions, SigningAuthority,
@@ -24,7 +24,7 @@ use kopsrun_cluster::machine::layout::{
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Kubeconfigs that carry certificates.
+/// The kubeconfigs that contain client certificates.
 const KUBECONFIGS: &[&str] = &[
     ADMIN_KUBECONFIG,
     SUPER_ADMIN_KUBECONFIG,
@@ -34,7 +34,7 @@ const KUBECONFIGS: &[&str] = &[
     KUBELET_KUBECONFIG,
 ];
 const CLIENT: &str = "client-certificate-data:";
-/// For how long a renewal that came to no end may be gone on with.
+/// The time for which an unfinished renewal can be continued.
 const STALE: SignedDuration = SignedDuration::from_hours(24);
 
 pub(super) struct RenewAccess {
@@ -81,6 +81,7 @@ pub(super) async fn gather(
                     .map(String::as_str),
             )
             .collect();
+
         let (mut files, links) = host_files::files_and_links(&remote, &paths).await?;
         files.retain(|path, _| {
             let is_wanted = !path.starts_with(kubelet_files::DIRECTORY)
@@ -91,6 +92,7 @@ pub(super) async fn gather(
         Ok::<_, StepFailure>((remote, files, etcd))
     }))
     .await;
+
     let mut observed = RenewAccess {
         remotes: BTreeMap::new(),
         leaves: Vec::new(),
@@ -116,14 +118,17 @@ pub(super) async fn gather(
                 }
                 observed.remotes.insert(host, remote);
             }
-            // The key of an authority may lie there, but who signs is found without it, or not at all.
+            // A host that is not selected is read only for its CA keys. Without it, the signing CA
+            // is found on another host, or reported as missing.
             Err(_) if !options.hosts.contains(&host) => {}
             Err(why) => unread.push((host, why)),
         }
     }
+
     if unread.is_empty() {
         return Ok(observed);
     }
+
     let hosts: Vec<&str> = unread.iter().map(|(host, _)| host.as_str()).collect();
     let names = hosts.join(", ");
     let limit = crate::engine::groups::advise_limit(site, &options.hosts, &hosts);
@@ -136,6 +141,7 @@ pub(super) async fn gather(
 }
 
 impl RenewAccess {
+    /// Adds the leaf certificates and the signing CAs among a host's files.
     fn sort(
         &mut self,
         host: &str,
@@ -153,23 +159,26 @@ impl RenewAccess {
                     path: path.clone(),
                     rights: content.rights(),
                 };
+                // A kubeconfig has no separate key file.
+                let key = if data(content.bytes.expose()).is_none() {
+                    find_certificates::find_key(path, files)
+                } else {
+                    None
+                };
                 self.leaves.push(LeafCertificate {
                     place,
                     roles,
                     issued,
-                    key: data(content.bytes.expose())
-                        .is_none()
-                        .then(|| find_certificates::find_key(path, files))
-                        .flatten(),
+                    key,
                     is_read_by_etcd: etcd.is_named(path),
                 });
             }
         }
+
         for found in find_certificates::find_authorities(files) {
             let is_of_etcd =
                 etcd.files.contains_key(&found.path) && !is_in_usual_directory(&found.path);
-            let authority =
-                SigningAuthority::new((host, roles), found.issued, [found.path, found.key]);
+            let authority = SigningAuthority::new(host, roles, found.issued, found.path, found.key);
             self.authorities.extend(authority.map(|mut authority| {
                 authority.is_of_etcd |= is_of_etcd;
                 authority
@@ -178,7 +187,8 @@ impl RenewAccess {
     }
 }
 
-/// The certificate of a file: the first of PEM text, or the client's that a kubeconfig carries.
+/// Returns the client certificate of a kubeconfig, or the first certificate of a PEM file. Returns
+/// `None` if the file has neither.
 pub(super) fn certificate(content: &[u8]) -> Option<IssuedCertificate> {
     match data(content) {
         Some(data) => IssuedCertificate::read(
@@ -190,7 +200,7 @@ pub(super) fn certificate(content: &[u8]) -> Option<IssuedCertificate> {
     }
 }
 
-/// The text behind the first `client-certificate-data:`.
+/// Returns the value of the first `client-certificate-data:`, or `None` if there is none.
 fn data(content: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(content).ok()?;
     let after = &text[text.find(CLIENT)? + CLIENT.len()..];
@@ -198,7 +208,8 @@ fn data(content: &[u8]) -> Option<&str> {
     Some(line.trim_matches(['"', '\'']))
 }
 
-/// The file with another certificate in place of its first one; everything else stays.
+/// Returns the file's content with `new` in place of its first certificate, and all else unchanged.
+/// Returns `None` if the file has no certificate.
 pub(super) fn replace_certificate(content: &[u8], new: &IssuedCertificate) -> Option<Vec<u8>> {
     let text = std::str::from_utf8(content).ok()?;
     if let Some(old) = data(content) {
@@ -221,7 +232,8 @@ fn replace_first_block(text: &str, new: &IssuedCertificate) -> Option<Vec<u8>> {
     Some([&text[..begin], &new.pem(), after].concat().into())
 }
 
-/// What this run, or the newest one before it that came to no end, set out to do.
+/// Returns the intent of this run or of the newest unfinished one, if it is recent and has the same
+/// options. Otherwise returns a new intent.
 pub(super) fn intent(cx: &RunContext, options: &RenewOptions) -> Result<RenewIntent, StepFailure> {
     let now = Timestamp::now();
     let options = RenewOptions {
@@ -232,6 +244,7 @@ pub(super) fn intent(cx: &RunContext, options: &RenewOptions) -> Result<RenewInt
     let earlier = earlier
         .map(|(_, intent)| intent)
         .filter(|intent| intent.options == options && now.duration_since(intent.begin) < STALE);
+
     let begin = now - super::facts::SKEW;
     Ok(earlier.unwrap_or(RenewIntent {
         options,
@@ -251,9 +264,12 @@ mod tests {
             let params = rcgen::CertificateParams::new(vec![name.to_owned()]).expect("names");
             params.self_signed(&key).expect("signed").pem()
         };
-        let (old, chain, new) = (sign("old"), sign("chain"), sign("new"));
+        let old = sign("old");
+        let chain = sign("chain");
+        let new = sign("new");
         let issued = IssuedCertificate::read(new.as_bytes()).expect("read");
         let normal = |text: &str| text.replace('\r', "");
+
         let file =
             format!("-----BEGIN PRIVATE KEY-----\nAA==\n-----END PRIVATE KEY-----\n{old}{chain}");
         let after = replace_certificate(file.as_bytes(), &issued).expect("replaced");

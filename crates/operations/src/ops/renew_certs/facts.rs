@@ -1,4 +1,4 @@
-//! Which certificates there are, who signed them, and which of them are to be made anew. Pure.
+//! Decides which certificates are renewed, and by which CA. Performs no I/O.
 
 use super::remaining::{RemainingCertificates, signing_request_hint};
 use super::{kubelet, subjects};
@@ -13,10 +13,10 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// How far the clocks of nodes may be apart.
+/// The tolerated difference between the clocks of nodes.
 pub(super) const SKEW: SignedDuration = SignedDuration::from_mins(5);
 
-/// What a certificate is for.
+/// The system that a certificate belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CertificateUse {
@@ -24,27 +24,28 @@ pub enum CertificateUse {
     Kubernetes,
 }
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `certs renew`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RenewOptions {
-    /// Hosts whose files are written.
+    /// The hosts whose certificates are renewed.
     pub hosts: Vec<String>,
-    /// Files and directories beside the usual ones.
+    /// Files and directories to search in addition to the usual ones.
     pub paths: Vec<String>,
-    /// Only certificates of one realm.
+    /// Renew only the certificates of etcd, or only those of Kubernetes.
     pub only: Option<CertificateUse>,
-    /// Only those that end within so many days.
+    /// Renew only certificates that expire within this many days.
     pub within: Option<i64>,
-    /// How many days new ones last; none: as long as the old ones.
+    /// The lifetime of new certificates in days, or `None` for that of the old ones.
     pub days: Option<i64>,
-    /// A due certificate that can't be renewed is only a note of the plan: the later steps of `apply` and `recover` don't depend on it.
+    /// Only add a note to the plan, and do not fail, if a due certificate cannot be renewed. The
+    /// later steps of `apply` and `recover` do not depend on such a certificate.
     #[serde(skip)]
     pub is_best_effort: bool,
 }
 
 impl RenewOptions {
-    /// The operator has asked for this file with `--path`.
+    /// Returns true if the operator has named this file or its directory with `--path`.
     pub(super) fn names_path(&self, file: &str) -> bool {
         self.paths
             .iter()
@@ -52,27 +53,29 @@ impl RenewOptions {
     }
 }
 
-/// Written down before the first change: another try knows by it which certificates are new.
+/// The decisions of a renewal. They are recorded before the first change, so that a later attempt
+/// can recognize the new certificates.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RenewIntent {
     pub(super) options: RenewOptions,
-    /// When all certificates of this renewal begin; to the second.
+    /// The `notBefore` of all certificates of this renewal, in whole seconds.
     pub(super) begin: Timestamp,
-    /// Hosts whose control plane worked when a try began. If one is down later, the renewal may be the cause.
+    /// The hosts whose control plane was healthy when an attempt began. If one of them is down
+    /// later, the renewal may be the cause.
     #[serde(default)]
     pub(super) healthy_hosts: BTreeSet<String>,
 }
 
-/// Where a certificate lies.
+/// The host and file in which a certificate is stored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CertificateLocation {
     pub(super) host: String,
-    /// The file; a kubeconfig carries it inside.
+    /// The path of a PEM file, or of a kubeconfig that embeds the certificate.
     pub(super) path: String,
     pub(super) rights: FileRights,
 }
 
-/// A certificate that may sign, and the host and file that hold its key.
+/// A CA that may sign, with the host and the file that hold its private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SigningAuthority {
     pub(super) issued: IssuedCertificate,
@@ -84,11 +87,14 @@ pub(super) struct SigningAuthority {
 }
 
 impl SigningAuthority {
-    /// None on a worker: it can make a CA of any name, and must not sign for other hosts.
+    /// Returns `None` if the host is a worker. A worker can create a CA with any name, and must not
+    /// sign for other hosts.
     pub(super) fn new(
-        (host, roles): (&str, HostRoles),
+        host: &str,
+        roles: HostRoles,
         issued: IssuedCertificate,
-        [path, key]: [String; 2],
+        path: String,
+        key: String,
     ) -> Option<Self> {
         (!roles.is_worker()).then(|| Self {
             is_of_etcd: path.contains("etcd"),
@@ -109,11 +115,11 @@ impl SigningAuthority {
     }
 }
 
-/// A certificate that was found.
+/// A leaf certificate that was found in a file on a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct LeafCertificate {
     pub(super) place: CertificateLocation,
-    /// Of the host that has it.
+    /// The roles of the host that has the file.
     pub(super) roles: HostRoles,
     pub(super) issued: IssuedCertificate,
     /// The file with its private key.
@@ -122,7 +128,7 @@ pub(super) struct LeafCertificate {
 }
 
 impl LeafCertificate {
-    /// For one whose CA can't say it.
+    /// Guesses the use from the file, for a certificate whose signing CA is not available.
     fn certificate_use(&self) -> CertificateUse {
         if self.is_read_by_etcd || self.place.path.contains("etcd") {
             CertificateUse::Etcd
@@ -132,32 +138,37 @@ impl LeafCertificate {
     }
 }
 
-/// A certificate to be made anew: one, however many files it lies in.
+/// A certificate to renew. All files with a copy of it form one target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RenewTarget {
-    /// The newest that there is.
+    /// The newest of the existing copies.
     pub(super) issued: IssuedCertificate,
     pub(super) authority: SigningAuthority,
     pub(super) places: Vec<CertificateLocation>,
     pub(super) not_after: Timestamp,
-    /// It is new already: an earlier try made it.
+    /// True if an earlier attempt has already created the new certificate.
     pub(super) made: bool,
 }
 
-/// What will be done, and what a person has to know first.
+/// The certificates to renew, and the notes that the operator must read first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RenewPlan {
     pub(super) targets: Vec<RenewTarget>,
     pub(super) notes: Vec<String>,
-    /// A certificate that is still valid was due, and is left because of its subject. Somebody may depend on it.
+    /// True if a due certificate that is still valid is not renewed because of its subject.
+    /// Somebody may depend on it.
     pub(super) leaves_valid_ones: bool,
     pub(super) remaining: RemainingCertificates,
 }
 
-/// Choose. `now` is when it is judged what ends soon.
+/// The copies of each certificate, by the index of its CA and by its identity. A value holds the
+/// newest copy and the files that are due. All copies get the same successor.
+type CertificateGroups = BTreeMap<(usize, String), (IssuedCertificate, Vec<CertificateLocation>)>;
+
+/// Chooses the certificates to renew. Remaining lifetimes are measured from `now`.
 ///
-/// Whether a file is renewed depends on that file alone, and only a certificate with the signature of a known CA counts: any host can
-/// show a look-alike of another host's.
+/// The decision for a file depends on that file alone, and only a certificate that a known CA has
+/// signed counts, because any host can present an imitation of another host's certificate.
 pub(super) fn plan(
     leaves: Vec<LeafCertificate>,
     authorities: &[SigningAuthority],
@@ -165,52 +176,51 @@ pub(super) fn plan(
     now: Timestamp,
 ) -> Result<RenewPlan, StepFailure> {
     let options = &intent.options;
-    let (mut targets, mut notes) = (Vec::new(), Vec::new());
-    // Copies of a certificate get one successor. For each: the newest copy, and the files that are due.
-    let mut groups: BTreeMap<(usize, String), (IssuedCertificate, Vec<CertificateLocation>)> =
-        BTreeMap::new();
+    let mut notes = Vec::new();
+    let mut groups = CertificateGroups::new();
     let mut signers: BTreeMap<Vec<u8>, Option<usize>> = BTreeMap::new();
-    let (mut reported, mut leaves_valid_ones) = (BTreeSet::new(), false);
+    let mut reported = BTreeSet::new();
+    let mut leaves_valid_ones = false;
     let mut remaining = RemainingCertificates::default();
-    // Without --within every certificate is renewed, but one that can't be is a failure only when its end is near.
+    // Without --within all certificates are due, but one that can't be renewed is a failure only if
+    // it expires soon.
     let soon = now + options.within.map_or(SOON, hours);
+
     for leaf in leaves {
         let LeafCertificate { place, issued, .. } = &leaf;
-        let signer = *(signers.entry(issued.der.clone()))
-            .or_insert_with(|| authorities.iter().position(|a| issued.signed_by(&a.issued)));
-        let made = issued.not_before == intent.begin;
-        let limit = options.within.map(|days| now + hours(days));
+        let signer = *signers.entry(issued.der.clone()).or_insert_with(|| {
+            authorities
+                .iter()
+                .position(|ca| issued.signed_by(&ca.issued))
+        });
         let is_selected = options.hosts.contains(&place.host);
         let is_named = options.names_path(&place.path);
-        let renews_itself =
-            is_rotated(&place.path) && !is_named && !kubelet::is_overdue(issued, now);
-        let used_for = signer.map_or_else(
-            || leaf.certificate_use(),
-            |signer| authorities[signer].certificate_use(),
-        );
-        let mut is_due = is_selected
-            && options.only.is_none_or(|only| only == used_for)
-            && (made || !renews_itself && limit.is_none_or(|limit| issued.not_after <= limit));
+        let authority = signer.map(|signer| &authorities[signer]);
+        let mut is_due = is_selected && needs_renewal(&leaf, authority, intent, now);
         // The system's trust store holds certificates of other machines.
         let is_counted =
             is_selected && !place.path.starts_with("/usr/local/share/ca-certificates/");
-        let mut tell = |why: String| {
+
+        let subject = &issued.subject;
+        let CertificateLocation { host, path, .. } = place;
+        let mut report_skipped = |why: String| {
             if reported.insert((issued.der.clone(), why.clone())) {
-                let (subject, path, host) = (&issued.subject, &place.path, &place.host);
                 notes.push(format!(
                     "not renewed: '{subject}' ({path} on {host}), {why}"
                 ));
             }
         };
+
         let Some(signer) = signer else {
-            // Those of somebody else's authority, self-signed ones.
+            // The certificate is self-signed, or comes from an external CA.
             if is_due {
-                tell(format!(
+                report_skipped(format!(
                     "because no control-plane node or etcd member has the private key of its CA '{}'",
                     issued.issuer
                 ));
             }
-            // Root on a worker could else plant any subject, and have the operator get it signed.
+            // Ignore other identities on a worker. Otherwise root on a worker could plant any
+            // subject, and have the operator get it signed.
             let is_foreign =
                 leaf.roles.is_worker() && subjects::reason_to_leave(&leaf, now).is_some();
             if is_counted && !is_foreign {
@@ -221,11 +231,12 @@ pub(super) fn plan(
             }
             continue;
         };
+
         if is_due
             && !is_named
             && let Some(why) = subjects::reason_to_leave(&leaf, now)
         {
-            tell(format!(
+            report_skipped(format!(
                 "{why}; to renew it: --limit {} --path {}",
                 place.host, place.path
             ));
@@ -235,20 +246,63 @@ pub(super) fn plan(
             if issued.not_after <= soon
                 && (issued.not_after > now || is_client_certificate(&place.path))
             {
-                let (subject, path, host) = (&issued.subject, &place.path, &place.host);
                 remaining.add_due(&leaf, format!("if '{subject}' belongs on {host}, renew it: kopsrun certs renew --limit {host} --path {path}"));
             }
         }
+
         if is_counted && !is_due {
             remaining.add_leaf(&leaf);
         }
+
         let group = groups.entry((signer, issued.identity.clone()));
         let (newest, places) = group.or_insert_with(|| (issued.clone(), Vec::new()));
         if issued.not_before > newest.not_before {
             newest.clone_from(issued);
         }
-        places.extend(is_due.then(|| place.clone()));
+        if is_due {
+            places.push(place.clone());
+        }
     }
+
+    let targets = build_targets(groups, authorities, intent, now)?;
+    notes.splice(0..0, describe_targets(&targets));
+    Ok(RenewPlan {
+        targets,
+        notes,
+        leaves_valid_ones,
+        remaining,
+    })
+}
+
+/// Returns true if the certificate matches `--only`, and either is due or was created by an earlier
+/// attempt of this renewal. `authority` is the CA that signed it, if its key is available.
+fn needs_renewal(
+    leaf: &LeafCertificate,
+    authority: Option<&SigningAuthority>,
+    intent: &RenewIntent,
+    now: Timestamp,
+) -> bool {
+    let LeafCertificate { place, issued, .. } = leaf;
+    let options = &intent.options;
+    let made = issued.not_before == intent.begin;
+    let limit = options.within.map(|days| now + hours(days));
+    let is_named = options.names_path(&place.path);
+    let renews_itself = is_rotated(&place.path) && !is_named && !kubelet::is_overdue(issued, now);
+    let used_for =
+        authority.map_or_else(|| leaf.certificate_use(), SigningAuthority::certificate_use);
+
+    options.only.is_none_or(|only| only == used_for)
+        && (made || !renews_itself && limit.is_none_or(|limit| issued.not_after <= limit))
+}
+
+/// Builds one target for each group that has a due file, sorted by use and subject.
+fn build_targets(
+    groups: CertificateGroups,
+    authorities: &[SigningAuthority],
+    intent: &RenewIntent,
+    now: Timestamp,
+) -> Result<Vec<RenewTarget>, StepFailure> {
+    let mut targets = Vec::new();
     for ((signer, _), (newest, places)) in groups {
         if places.is_empty() {
             continue;
@@ -262,24 +316,21 @@ pub(super) fn plan(
             places,
         });
     }
+
     targets.sort_by(|a, b| {
         (a.authority.certificate_use(), &a.issued.subject)
             .cmp(&(b.authority.certificate_use(), &b.issued.subject))
     });
-    notes.splice(0..0, describe_targets(&targets));
-    Ok(RenewPlan {
-        targets,
-        notes,
-        leaves_valid_ones,
-        remaining,
-    })
+    Ok(targets)
 }
 
+/// Converts a number of days to a duration, limited to between zero and 100 years.
 pub(super) fn hours(days: i64) -> SignedDuration {
     SignedDuration::from_hours(days.clamp(0, 36_500) * 24)
 }
 
-/// As long as the old one lasted, or as was asked; never beyond the authority.
+/// Returns the expiry time of the new certificate. Its lifetime is that of `--days` or of the old
+/// certificate, but it never outlasts the CA.
 fn end(
     old: &IssuedCertificate,
     authority: &SigningAuthority,
@@ -295,10 +346,11 @@ fn end(
         ))
         .hint("renew the CA first: kopsrun certs renew --ca"));
     }
+
     let old_length = old.not_after.duration_since(old.not_before);
     let length = match intent.options.days {
         Some(days) => hours(days),
-        // A copy of such a lifetime would expire at once. A year is kubeadm's.
+        // With so short a lifetime it would expire at once. One year is kubeadm's default.
         None if old_length < hours(1) => hours(365),
         None => old_length,
     };
@@ -317,6 +369,7 @@ fn describe_targets(targets: &[RenewTarget]) -> Vec<String> {
             count => format!("{} in {count} files", target.places[0].path),
         };
         let day = |at: Timestamp| at.strftime("%F").to_string();
+
         if target.made {
             format!(
                 "{realm}: '{}' ({copies}) was renewed by an earlier run and expires {}",

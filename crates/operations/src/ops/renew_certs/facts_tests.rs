@@ -18,11 +18,14 @@ fn pki(name: &str, path: &str, end: i32) -> TestPki {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.not_after = rcgen::date_time_ymd(end, 1, 1);
     let pem = params.self_signed(&key).expect("signed").pem();
+
     TestPki {
         authority: SigningAuthority::new(
-            ("node1", MEMBER),
+            "node1",
+            MEMBER,
             IssuedCertificate::read(pem.as_bytes()).expect("read"),
-            [path.to_owned(), "key".to_owned()],
+            path.to_owned(),
+            "key".to_owned(),
         )
         .expect("a member's"),
         issuer: Issuer::new(params, key),
@@ -50,6 +53,7 @@ fn leaf_for(
     params.not_before = rcgen::date_time_ymd(begin, 1, 1);
     params.not_after = rcgen::date_time_ymd(end, 1, 1);
     let pem = params.signed_by(key, &pki.issuer).expect("signed").pem();
+
     LeafCertificate {
         place: CertificateLocation {
             host: host.to_owned(),
@@ -93,6 +97,7 @@ fn a_due_certificate_of_an_outside_ca_gets_a_signing_request() {
             .expect("a plan")
             .remaining
     };
+
     let hints = remaining(Some(60), None).hints();
     assert!(
         hints[0].ends_with("-in '/etc/ssl/etcd/ssl/leaf.pem' -signkey '/leaf-key.pem'"),
@@ -151,6 +156,7 @@ fn copies_of_a_certificate_are_one() {
         ),
     ];
     let authorities = [etcd.authority];
+
     let found = plan(
         leaves.clone(),
         &authorities,
@@ -158,12 +164,13 @@ fn copies_of_a_certificate_are_one() {
         now(),
     );
     let found = found.expect("a plan");
+
     assert_eq!(found.targets.len(), 1);
     let target = &found.targets[0];
     let newest = leaves[1].issued.not_before;
     assert_eq!(target.issued.not_before, newest, "the newest counts");
     assert_eq!(target.places.len(), 2);
-    // As long as the newest lasted.
+    // The new certificate has the lifetime of the newest copy.
     assert_eq!(target.not_after.strftime("%F").to_string(), "2029-11-20");
     assert!(found.notes[0].starts_with("etcd: 'CN=leaf' (/etc/ssl/etcd/ssl/leaf.pem in 2 files)"));
 }
@@ -174,10 +181,12 @@ fn only_what_was_asked_for_is_renewed() {
     let key = KeyPair::generate().expect("a key");
     let leaves = vec![leaf(&kubernetes, &key, [2024, 2027], "node1")];
     let authorities = [kubernetes.authority];
+
     let count = |options: RenewOptions| {
         let found = plan(leaves.clone(), &authorities, &intent(options), now());
         found.expect("a plan").targets
     };
+
     let realm = |only| {
         count(RenewOptions {
             only,
@@ -192,6 +201,7 @@ fn only_what_was_asked_for_is_renewed() {
         ),
         (0, 1)
     );
+
     let within = |days| {
         count(RenewOptions {
             within: Some(days),
@@ -199,7 +209,8 @@ fn only_what_was_asked_for_is_renewed() {
         })
     };
     assert_eq!((within(30).len(), within(60).len()), (0, 1));
-    // Never beyond the authority.
+
+    // A certificate never outlasts its CA.
     let long = count(RenewOptions {
         days: Some(36_500),
         ..RenewOptions::default()
@@ -212,7 +223,8 @@ fn what_nobody_can_sign_stays() {
     let etcd = pki("etcd-ca", "/etc/ssl/etcd/ssl/ca.pem", 2100);
     let key = KeyPair::generate().expect("a key");
     let leaves = vec![leaf(&etcd, &key, [2024, 2027], "node1")];
-    // Another authority of the same name.
+
+    // This CA has the same name, but another key.
     let other = pki("etcd-ca", "/etc/ssl/etcd/ssl/ca.pem", 2100).authority;
     let found = plan(
         leaves.clone(),
@@ -226,6 +238,7 @@ fn what_nobody_can_sign_stays() {
         found.notes[0]
             .contains("no control-plane node or etcd member has the private key of its CA")
     );
+
     let ended = pki("old", "/etc/ssl/etcd/ssl/ca.pem", 2020);
     let leaves = vec![leaf(&ended, &key, [2019, 2027], "node1")];
     let refused = plan(
@@ -251,6 +264,7 @@ fn an_expired_certificate_of_a_person_gets_no_new_life_unnamed() {
         leaf.place.path = path.to_owned();
         leaf
     };
+
     let leaves = vec![
         at("/etc/kubernetes/ssl/apiserver.crt", "kube-apiserver"),
         at("/etc/kubernetes/ssl/admin-alice.crt", "alice"),
@@ -265,6 +279,7 @@ fn an_expired_certificate_of_a_person_gets_no_new_life_unnamed() {
         let found = plan(leaves.clone(), &authorities, &intent(options), now()).expect("a plan");
         (found.targets.len(), found.notes.join("\n"))
     };
+
     let (count, notes) = planned(&[]);
     assert_eq!(count, 1, "{notes}");
     assert!(
@@ -289,16 +304,24 @@ fn on_worker(leaf: LeafCertificate) -> LeafCertificate {
 #[test]
 fn a_worker_has_no_say_in_the_certificates_of_others() {
     let [real, forged] = [(); 2].map(|()| pki("etcd-ca", "/etc/ssl/etcd/ssl/ca.pem", 2100));
-    let paths = [String::new(), String::new()];
     let issued = forged.authority.issued.clone();
-    assert!(SigningAuthority::new(("node2", HostRoles::default()), issued, paths).is_none());
+    let of_worker = SigningAuthority::new(
+        "node2",
+        HostRoles::default(),
+        issued,
+        String::new(),
+        String::new(),
+    );
+    assert!(of_worker.is_none());
+
     let key = KeyPair::generate().expect("a key");
     let options = intent(RenewOptions {
         within: Some(60),
         ..RenewOptions::default()
     });
     let authorities = [real.authority.clone()];
-    // The member's own years, and those of the worker's look-alike: it would bring a renewal about, or hide one.
+    // Each case has the validity years of the member's certificate and of the worker's imitation.
+    // The imitation must neither cause a renewal nor prevent one.
     for (own, look_alike, due) in [
         ([2024, 2030], [2026, 2027], 0),
         ([2024, 2027], [2026, 2099], 1),
@@ -314,7 +337,8 @@ fn a_worker_has_no_say_in_the_certificates_of_others() {
                 .all(|target| target.issued == own.issued && target.places.len() == 1)
         );
     }
-    // A real copy that lasts longer hides nothing either.
+
+    // A genuine copy that expires later does not prevent the renewal either.
     let leaves = vec![
         leaf(&real, &key, [2024, 2027], "node1"),
         on_worker(leaf(&real, &key, [2026, 2030], "node2")),

@@ -1,4 +1,5 @@
-//! Whether etcd bears it: before the first change, and after each node, no member may be worse than it was.
+//! Checks the health of etcd before the first change and after each node. No member that was
+//! healthy may become unhealthy.
 
 use super::facts::RenewTarget;
 use crate::engine::cluster_site::ClusterSite;
@@ -12,19 +13,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a member may take to be well after it got new certificates.
+/// The time limit for a member to become healthy after it got new certificates.
 const SETTLE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What was found before the first change.
+/// The health of etcd before the first change.
 pub(super) enum HealthBefore {
-    /// No host of the group has something to change.
+    /// No host of the etcd group has a certificate to renew.
     Apart,
-    /// Certificates have expired, and etcd doesn't serve. It can't before they are new, and may not afterwards.
+    /// Certificates have expired, and etcd is not serving. It cannot serve before they are renewed,
+    /// and may not afterwards either.
     Ended,
     Known {
         etcd: Arc<EtcdCluster>,
-        /// Members that were unwell before.
+        /// The IDs of the voters that were already unhealthy.
         unwell: BTreeSet<u64>,
         voters: String,
     },
@@ -37,20 +39,21 @@ impl HealthBefore {
         targets: &[RenewTarget],
         now: Timestamp,
     ) -> Result<Self, StepFailure> {
-        let mut places = targets.iter().flat_map(|t| &t.places);
+        let mut places = targets.iter().flat_map(|target| &target.places);
         if !places.any(|place| members.contains(&place.host)) {
             return Ok(Self::Apart);
         }
-        let ended = |t: &RenewTarget| t.issued.not_after <= now;
-        let looked = connect_etcd(site).await;
-        let (etcd, view) = match looked {
-            Ok(looked) => looked,
-            Err(_) if targets.iter().any(ended) => return Ok(Self::Ended),
+
+        let has_expired = |target: &RenewTarget| target.issued.not_after <= now;
+        let (etcd, view) = match connect_etcd(site).await {
+            Ok(connected) => connected,
+            Err(_) if targets.iter().any(has_expired) => return Ok(Self::Ended),
             Err(why) => return Err(why),
         };
+
         let voters = view.voters();
         if view.stale || !voters.has_quorum() {
-            if targets.iter().any(ended) {
+            if targets.iter().any(has_expired) {
                 return Ok(Self::Ended);
             }
             return Err(StepFailure::new(format!(
@@ -59,6 +62,7 @@ impl HealthBefore {
             ))
             .hint("check the members: kopsrun etcd status"));
         }
+
         Ok(Self::Known {
             etcd: Arc::new(etcd),
             unwell: unhealthy_voters(&view).map(|seen| seen.member.id).collect(),
@@ -71,7 +75,7 @@ impl HealthBefore {
         })
     }
 
-    /// A way into the cluster that keeps a lock there.
+    /// Returns the connection to etcd, for the cluster lock. `None` if etcd is down or unaffected.
     pub(super) fn etcd(&self) -> Option<&Arc<EtcdCluster>> {
         match self {
             Self::Known { etcd, .. } => Some(etcd),
@@ -79,7 +83,7 @@ impl HealthBefore {
         }
     }
 
-    /// etcd serves only when certificates are new on more than one node.
+    /// Returns true if etcd can serve only after the certificates on several nodes are renewed.
     pub(super) fn comes_later(&self) -> bool {
         matches!(self, Self::Ended)
     }
@@ -104,13 +108,15 @@ impl HealthBefore {
         }
     }
 
-    /// Wait until all members that were well before are well, asked with the certificates that lie on the hosts now.
+    /// Waits until all members that were healthy before are healthy again. Connects with the
+    /// certificates that are on the hosts now.
     pub(super) async fn gate(&self, cx: &RunContext) -> Result<String, StepFailure> {
         let before = match self {
             Self::Apart => return Ok("etcd is not affected".to_owned()),
             Self::Ended => return Ok("etcd is checked at the end".to_owned()),
             Self::Known { unwell, .. } => unwell,
         };
+
         let look = || async {
             let view = match connect_etcd(&cx.site).await {
                 Ok((_, view)) => view,
@@ -123,6 +129,7 @@ impl HealthBefore {
             StepFailure::new(format!("etcd is still unhealthy after {waited} s: {why}"))
                 .hint("check the members: kopsrun etcd status")
         };
+
         let voters = cx
             .wait()
             .uninterruptible()
@@ -135,11 +142,14 @@ impl HealthBefore {
     }
 }
 
-/// What new certificates have made of an etcd that was down. None: it doesn't answer. Members may be stopped or lost for other reasons.
+/// Waits for an etcd that was down to come back with its new certificates. Returns the count of its
+/// voters, or `None` if it does not answer. Members that do not come back are no error, because
+/// they may be stopped or lost for other reasons.
 pub(super) async fn wait_for_members(cx: &RunContext) -> Result<Option<VoterCount>, StepFailure> {
     let remotes = status::remotes(&cx.site).await;
     let running = join_all(remotes.iter().map(detect_quorum::may_run_etcd)).await;
     let running = running.into_iter().filter(|runs| *runs).count();
+
     let mut wait = cx.wait().uninterruptible().begin("etcd to be healthy");
     loop {
         let view = connect_etcd(&cx.site).await.ok().map(|(_, view)| view);
@@ -154,7 +164,7 @@ pub(super) async fn wait_for_members(cx: &RunContext) -> Result<Option<VoterCoun
     }
 }
 
-/// Through new connections.
+/// Opens new connections to etcd, and reads the state of its members.
 async fn connect_etcd(site: &ClusterSite) -> Result<(EtcdCluster, ClusterView), StepFailure> {
     let (etcd, _) = status::open(site).await?;
     let view = etcd.cluster_view().await?;
@@ -167,6 +177,8 @@ fn unhealthy_voters(view: &ClusterView) -> impl Iterator<Item = &ObservedMember>
         .filter(|s| !s.healthy() && !s.member.learner)
 }
 
+/// Describes how etcd is less healthy than before, or returns `None` if it is not. `before` has the
+/// IDs of the voters that were already unhealthy.
 fn find_regression(view: &ClusterView, before: &BTreeSet<u64>) -> Option<String> {
     if view.stale || view.leader.is_none() {
         return Some("the members have no agreed leader".to_owned());

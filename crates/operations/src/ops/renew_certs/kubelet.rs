@@ -1,4 +1,5 @@
-//! A kubelet renews its client certificate while that is valid. With an expired one it can't ask for another.
+//! Renews the client certificate of a kubelet that has failed to. A kubelet renews it itself while
+//! it is valid, but cannot request a new one with an expired certificate.
 
 use super::facts::RenewTarget;
 use super::renew_context::RenewContext;
@@ -13,7 +14,8 @@ use std::time::Duration;
 const READY: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A kubelet renews between 70 and 90 percent of the lifetime. After that it has failed to.
+/// Returns true if the kubelet has missed its own renewal, which is due between 70 and 90 percent
+/// of the certificate's lifetime.
 pub(super) fn is_overdue(issued: &IssuedCertificate, now: Timestamp) -> bool {
     let lifetime = issued.not_after.duration_since(issued.not_before);
     issued.not_after <= now || issued.not_after.duration_since(now) < lifetime / 10
@@ -31,7 +33,9 @@ impl RenewContext {
         found.map(|(target, _)| target)
     }
 
-    /// No file shows which certificate a kubelet has loaded, so a resumed run restarts it once more. Its pods keep running.
+    /// Returns true if the kubelet's certificate is renewed and this process has not restarted it
+    /// yet. No file shows which certificate a kubelet has loaded, so a resumed run restarts it
+    /// again. Its pods keep running.
     pub(super) async fn needs_kubelet_restart(&self, host: &str) -> bool {
         self.kubelet_target(host).is_some() && !self.restarted_kubelets.lock().await.contains(host)
     }
@@ -56,6 +60,7 @@ impl RenewContext {
         let Some(name) = self.kubelet_target(host).and_then(node_name) else {
             return Ok(());
         };
+
         let look = || async {
             let node = async {
                 let kube = crate::facts::node::open(&self.cx.site).await?;
@@ -76,6 +81,7 @@ impl RenewContext {
                 "check its log: kopsrun exec {host} -b -m command -a 'journalctl -u kubelet -n 50'"
             ))
         };
+
         self.cx
             .wait()
             .until(

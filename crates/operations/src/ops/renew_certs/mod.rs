@@ -1,7 +1,8 @@
-//! Make certificates anew with the cluster's own authorities, one node at a time.
+//! Renews certificates with the cluster's own CAs, one node at a time.
 //!
-//! Keys, names and extensions stay, so a certificate and its key fit at every moment, and one rename puts the new one in
-//! place. etcd reads its files for every new connection and isn't restarted; parts of Kubernetes' control plane are.
+//! Keys, names and extensions are kept, so a certificate matches its key at every moment, and one
+//! rename installs the new one. etcd reads its files for every new connection and is not restarted.
+//! The Kubernetes control-plane components are restarted.
 
 mod collect_facts;
 mod facts;
@@ -25,18 +26,18 @@ use jiff::Timestamp;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The verb, as runs record it.
+/// The name of this command in run records.
 pub const COMMAND: &str = "certs renew";
-/// The file of a run that says what it set out to do.
+/// The file in the run record that holds the decisions of the renewal.
 const INTENT: &str = "intent.json";
 
 pub(crate) struct RenewFindings {
-    /// None: no certificate can or needs to be renewed.
+    /// The context of the steps, or `None` if no certificate can or needs to be renewed.
     context: Option<Arc<renew_context::RenewContext>>,
     notes: Vec<String>,
-    /// Certificates that are due and can't be renewed here, and what to do about them.
+    /// The failure to report for due certificates that kopsrun cannot renew, with hints.
     unrenewed: Option<StepFailure>,
-    /// The notes name certificates that are left as they are.
+    /// True if the notes name certificates that are not renewed.
     is_incomplete: bool,
 }
 
@@ -64,6 +65,7 @@ impl Operation for RenewOptions {
             let hint = "put those hosts into the groups kube_control_plane and etcd";
             return Err(StepFailure::new(why).hint(hint).into());
         }
+
         let mut intent = collect_facts::intent(cx, self)?;
         let observed = collect_facts::gather(&cx.site, self).await?;
         let now = Timestamp::now();
@@ -71,6 +73,7 @@ impl Operation for RenewOptions {
         let mut plan = facts::plan(observed.leaves, &observed.authorities, &intent, now)?;
         plan.remaining
             .add_authorities(issuers, &observed.trusted, now);
+
         let due = plan.remaining.count_due();
         let unrenewed = (!self.is_best_effort && due > 0).then(|| {
             format!(
@@ -78,6 +81,7 @@ impl Operation for RenewOptions {
                 count_of(due, "certificate")
             )
         });
+
         let group = cx.site.inventory.group_hosts(GROUP).unwrap_or_default();
         let members: Vec<String> = group.iter().map(ToString::to_string).collect();
         let health =
@@ -97,6 +101,7 @@ impl Operation for RenewOptions {
         if plan.targets.is_empty() {
             return Ok(findings);
         }
+
         let mut unwell = BTreeSet::new();
         for (host, fault) in node::find_faults(&observed.remotes, &plan.targets, now).await? {
             let Some(fault) = fault else {
@@ -111,7 +116,8 @@ impl Operation for RenewOptions {
             };
             findings.notes.push(format!("{host}: {fault}; {note}"));
         }
-        // With expired certificates there is no way into etcd, and no lock there.
+
+        // With expired certificates etcd is unreachable, so the cluster lock can't be taken.
         if let Some(etcd) = health.etcd() {
             cx.lock_etcd(etcd).await?;
         }
@@ -172,10 +178,11 @@ impl Operation for RenewOptions {
             )),
             None => OperationReport::done("no certificate needs renewal; nothing was changed"),
         };
+
         let has_quorum = facts
             .context
             .as_ref()
-            .and_then(|one| one.quorum_of_damaged_etcd.get());
+            .and_then(|renewal| renewal.quorum_of_damaged_etcd.get());
         if let Some(has_quorum) = has_quorum {
             done.next.insert(0, "the new certificates are in place; bring the rest of the cluster back: kopsrun recover".to_owned());
             if !has_quorum && !self.is_best_effort {
@@ -186,6 +193,7 @@ impl Operation for RenewOptions {
             why.message = format!("{}; {}", why.message, done.message.unwrap_or_default());
             done = OperationReport::failed(why).hints(done.next);
         }
+
         Ok(ended.into_report(
             cx,
             done,
@@ -194,15 +202,17 @@ impl Operation for RenewOptions {
     }
 }
 
-/// What a renewal would do, and what it would leave.
+/// The hosts that need a renewal, and hints for the due certificates that it would leave.
 pub(crate) struct DueCertificates {
-    /// Those on which it would give a certificate more than `within` days, or finish an earlier try.
+    /// The hosts on which a renewal would make a certificate valid for more than `within` days, or
+    /// would finish an earlier attempt.
     pub(crate) hosts: BTreeSet<String>,
-    /// What to do about certificates that are due too, and that kopsrun can't renew.
+    /// Hints for the certificates that are also due, but that kopsrun cannot renew.
     pub(crate) hints: Vec<String>,
 }
 
-/// Changes nothing. Earlier tries count only with a `cx`.
+/// Finds the certificates that are due, without changing anything. Earlier attempts are considered
+/// only if `cx` is given.
 pub(crate) async fn find_due_certificates(
     site: &ClusterSite,
     options: &RenewOptions,
@@ -217,13 +227,15 @@ pub(crate) async fn find_due_certificates(
             healthy_hosts: BTreeSet::new(),
         },
     };
+
     let observed = collect_facts::gather(site, options).await?;
     let issuers = observed.list_issuers();
     let mut plan = facts::plan(observed.leaves, &observed.authorities, &intent, now)?;
     plan.remaining
         .add_authorities(issuers, &observed.trusted, now);
 
-    // One that is short-lived, or whose CA expires soon, would be due again at once.
+    // Skip a certificate that is short-lived or whose CA expires soon: it would be due again at
+    // once.
     let limit = now + facts::hours(options.within.unwrap_or_default());
     let due = plan
         .targets
@@ -238,14 +250,14 @@ pub(crate) async fn find_due_certificates(
     })
 }
 
-/// Hosts that have something to change: members of etcd first, as the inventory has them.
+/// Returns the hosts with files to renew: the etcd members first, in the order of the inventory.
 fn order(targets: &[facts::RenewTarget], members: &[String]) -> Vec<String> {
-    let with: BTreeSet<&String> = targets
+    let affected: BTreeSet<&String> = targets
         .iter()
         .flat_map(|target| target.places.iter().map(|place| &place.host))
         .collect();
-    let first = members.iter().filter(|host| with.contains(host));
-    let others = with.iter().filter(|host| !members.contains(host));
+    let first = members.iter().filter(|host| affected.contains(host));
+    let others = affected.iter().filter(|host| !members.contains(host));
     first.chain(others.copied()).cloned().collect()
 }
 
@@ -256,7 +268,8 @@ mod tests {
 
     #[test]
     fn hosts_are_renewed_one_at_a_time_and_verified_together() {
-        let (cluster, options) = (TestCluster::new(), RenewOptions::default());
+        let cluster = TestCluster::new();
+        let options = RenewOptions::default();
         let context = renew_context::RenewContext {
             cx: cluster.cx.clone(),
             remotes: Default::default(),
@@ -281,6 +294,7 @@ mod tests {
             unrenewed: None,
             is_incomplete: false,
         };
+
         assert_plan("renew-certificates", &cluster.draw_plan(&options, &facts));
     }
 }

@@ -1,4 +1,5 @@
-//! One node: its files, what its etcd shows, and the processes that read the files. Changes none of the files.
+//! Examines one node: its certificate files, the certificates that its etcd serves, and the
+//! processes that read the files. This module changes none of the files.
 
 use super::collect_facts::certificate;
 use super::facts::{CertificateLocation, RenewTarget};
@@ -17,36 +18,39 @@ use kopsrun_cluster::{RemoteHost, etcd::etcd_settings, pki::port_certificate};
 use kopsrun_safe_types::secret::Secret;
 use std::collections::BTreeMap;
 
-/// For each host whose control plane reads one of the files: why it isn't at work now, if so. Empty if a certificate has expired, which
-/// explains any fault.
+/// Maps each host whose control plane reads one of the files to the reason why that control plane
+/// is unhealthy, or to `None` if it is healthy. The map is empty if a certificate has expired,
+/// because that explains any fault.
 ///
 /// # Errors
-/// A process that reads one of the files could not be restarted.
+/// A process that reads one of the files runs in a way that kopsrun cannot restart.
 pub(super) async fn find_faults(
     remotes: &BTreeMap<String, RemoteHost>,
     targets: &[RenewTarget],
     now: Timestamp,
 ) -> Result<BTreeMap<String, Option<String>>, StepFailure> {
     let mut faults = BTreeMap::new();
-    let has_ended = targets.iter().any(|target| target.issued.not_after <= now);
+    let has_expired = targets.iter().any(|target| target.issued.not_after <= now);
     for (host, remote) in remotes {
         let places = targets.iter().flat_map(|target| &target.places);
-        let own = Vec::from_iter(places.filter(|place| place.host == *host));
-        if own.is_empty() {
+        let on_host: Vec<_> = places.filter(|place| place.host == *host).collect();
+        if on_host.is_empty() {
             continue;
         }
+
         let machine = read_machine(remote).await?;
-        if !own
+        if !on_host
             .iter()
             .any(|place| processes::is_read_by_control_plane(&machine, &place.path))
         {
             continue;
         }
+
         refuse_obstacles(
             host,
             machine.unsupervised_obstacles(&ComponentKind::CONTROL_PLANE),
         )?;
-        if !has_ended {
+        if !has_expired {
             let fault = control_plane::find_fault(remote, &machine).await;
             faults.insert(host.clone(), fault);
         }
@@ -85,7 +89,7 @@ impl RenewContext {
             })
     }
 
-    /// What isn't as it should be on a node yet; none: nothing.
+    /// Describes the first thing that is not finished on a node, or returns `None` if all is done.
     pub(super) async fn unfinished_on(&self, host: &str) -> Result<Option<String>, StepFailure> {
         let remote = self.remote(host)?;
         for (_, place) in self.places(host) {
@@ -97,9 +101,11 @@ impl RenewContext {
                 )));
             }
         }
+
         if let Some(url) = self.stale_endpoint(remote).await? {
             return Ok(Some(format!("{url} still serves an old certificate")));
         }
+
         let machine = read_machine(remote).await?;
         let old = processes::find_stale_processes(remote, &machine, &self.paths(host)).await?;
         if let Some(old) = old.first() {
@@ -108,15 +114,17 @@ impl RenewContext {
                 old.kind.program()
             )));
         }
+
         if !self.has_control_plane(host, &machine) {
             return Ok(None);
         }
-        // Without etcd no API server gets ready: then all are looked at in the end.
+        // No API server gets ready while etcd is down, so they are then checked in the last step.
         if !self.health.comes_later()
             && let Some(why) = control_plane::find_fault(remote, &machine).await
         {
             return Ok(Some(why));
         }
+
         let shown = control_plane::served_certificate(remote, &machine).await;
         let is_old = |shown: &IssuedCertificate| {
             let renewed = |(target, _): (&RenewTarget, _)| target.issued.identity == shown.identity;
@@ -127,14 +135,15 @@ impl RenewContext {
             .map(|_| "the API server still serves an old certificate".to_owned()))
     }
 
-    /// Parts of the control plane read some of the new files there, and were at work before.
+    /// Returns true if control-plane components on the host read a renewed file, and were healthy
+    /// before.
     fn has_control_plane(&self, host: &str, machine: &MachineModel) -> bool {
         let mut paths = self.paths(host).into_iter();
         !self.unwell.contains(host)
             && paths.any(|path| processes::is_read_by_control_plane(machine, path))
     }
 
-    /// Wait until the control plane of this node is at work with its new certificates.
+    /// Waits until the control plane of this node is healthy with its new certificates.
     pub(super) async fn wait_for_control_plane(&self, host: &str) -> Result<(), StepFailure> {
         if self.has_control_plane(host, &read_machine(self.remote(host)?).await?) {
             supervise::start_and_wait(self.remote(host)?, supervise::START_LIMIT, self.cx.wait())
@@ -144,8 +153,8 @@ impl RenewContext {
         }
     }
 
-    /// An address at which the etcd of this node shows another certificate than that of its file, although its file is one
-    /// of those that were made anew. Where nobody answers, nothing is shown.
+    /// Returns a URL at which this node's etcd serves another certificate than the one in its
+    /// renewed file, or `None` if there is no such URL. A URL that does not answer is skipped.
     pub(super) async fn stale_endpoint(
         &self,
         remote: &RemoteHost,
@@ -154,6 +163,7 @@ impl RenewContext {
         let Some(settings) = etcd_settings::settings(remote).await.map_err(failed)? else {
             return Ok(None);
         };
+
         for (path, urls) in settings.served_certificates() {
             if !self.paths(&remote.name).contains(&path) {
                 continue;

@@ -1,5 +1,6 @@
-//! The control plane and kube-proxy read their certificates when they start. Units of systemd are restarted, and static pods
-//! ended, which their kubelet starts again; which of them are older than their certificates shows without any record.
+//! Finds the processes to restart: the control plane and kube-proxy read their certificates only
+//! when they start. systemd units are restarted. Static pods are stopped, and their kubelet starts
+//! them again. Start times show which processes are older than their files, so no record is needed.
 
 use crate::engine::RunContext;
 use crate::engine::StepFailure;
@@ -13,7 +14,8 @@ use kopsrun_cluster::machine::{ProcessSelector, ProcessSignal};
 use kopsrun_journal::EventSink;
 use std::time::Duration;
 
-/// Which part reads a file of this name; none for those that people and programs of their own use.
+/// Returns the component that reads a file of this name. Returns `None` for files that only people
+/// and other programs use.
 fn reader(path: &str) -> Option<&'static str> {
     let name = path.rsplit('/').next().unwrap_or_default();
     if name.starts_with("controller-manager") || name.starts_with("kube-controller-manager") {
@@ -36,10 +38,15 @@ fn reads_file(component: &ComponentState, path: &str) -> bool {
 }
 
 pub(super) fn is_read_by_control_plane(machine: &MachineModel, path: &str) -> bool {
-    reader(path).is_some() || machine.components.iter().any(|one| reads_file(one, path))
+    reader(path).is_some()
+        || machine
+            .components
+            .iter()
+            .any(|component| reads_file(component, path))
 }
 
-/// Processes that read one of these files and are older than it. One that doesn't run reads nothing.
+/// Returns the components that read one of these files and started before it changed. A component
+/// that is not running is left out.
 pub(super) async fn find_stale_processes(
     remote: &RemoteHost,
     machine: &MachineModel,
@@ -56,16 +63,19 @@ pub(super) async fn find_stale_processes(
                 .map(|file| (*path, file.mtime as i64)),
         )
     });
-    let times = Vec::from_iter(try_join_all(times).await?.into_iter().flatten());
-    let stale = machine.components.iter().filter(|one| {
-        (one.process.as_ref())
-            .is_some_and(|process| is_stale(|path| reads_file(one, path), process.started, &times))
+    let times: Vec<_> = try_join_all(times).await?.into_iter().flatten().collect();
+
+    let stale = machine.components.iter().filter(|component| {
+        component.process.as_ref().is_some_and(|process| {
+            is_stale(|path| reads_file(component, path), process.started, &times)
+        })
     });
     Ok(stale.cloned().collect())
 }
 
-/// Ends the containers that have mounted one of these files by itself, as kube-vip does with `admin.conf`. A new file takes the place of
-/// the old one by a rename, so such a container would keep the old certificate for ever. The kubelet starts it again with the new one.
+/// Stops the containers that have mounted one of these files individually, as kube-vip does with
+/// `admin.conf`. A new file replaces the old one by a rename, so such a container would keep the
+/// old certificate forever. The kubelet starts it again with the new one.
 pub(super) async fn restart_mounting_pods(
     cx: &RunContext,
     remote: &RemoteHost,
@@ -88,27 +98,30 @@ pub(super) async fn restart_mounting_pods(
     Ok(())
 }
 
-/// `started` is a second, and `times` has the second of each file's last change.
+/// Returns true if the process may have started before a file that it reads changed. `started` and
+/// the modification times in `times` are Unix times in seconds.
 fn is_stale(reads: impl Fn(&str) -> bool, started: i64, times: &[(&str, i64)]) -> bool {
     times
         .iter()
         .any(|(path, changed)| reads(path) && started <= changed.saturating_add(TIME_BLUR))
 }
 
-/// The control-plane components that read one of these files.
+/// Returns the control-plane components that read one of these files.
 pub(super) fn list_readers(machine: &MachineModel, paths: &[&str]) -> Vec<ComponentKind> {
-    let reads_any = |one: &&ComponentState| paths.iter().any(|path| reads_file(one, path));
+    let reads_any =
+        |component: &&ComponentState| paths.iter().any(|path| reads_file(component, path));
     let kinds = machine
         .components
         .iter()
         .filter(reads_any)
-        .map(|one| one.kind);
+        .map(|component| component.kind);
     kinds
         .filter(|kind| ComponentKind::CONTROL_PLANE.contains(kind))
         .collect()
 }
 
-/// Returns the components to restart, as soon as a restart can be told from the files' times. Starts what should run and doesn't.
+/// Returns the components to restart, after waiting until a restarted process is clearly newer than
+/// the files. Also starts the units that should be running and are not.
 pub(super) async fn prepare_restart(
     cx: &RunContext,
     remote: &RemoteHost,
@@ -118,18 +131,24 @@ pub(super) async fn prepare_restart(
     if stale.is_empty() {
         return Ok(stale);
     }
-    let names = Vec::from_iter(stale.iter().map(|one| one.kind.program()));
+
+    let names: Vec<_> = stale
+        .iter()
+        .map(|component| component.kind.program())
+        .collect();
     cx.inform(
         Some(&remote.name),
         format!("restarting {}", names.join(", ")),
     );
-    // A process that starts now would look older than the files.
+
+    // Times are imprecise, so a process that starts right now would seem older than the files.
     let pause = Duration::from_secs(TIME_BLUR.unsigned_abs() + 2);
     cx.wait()
         .uninterruptible()
         .begin("the new files to be older than a restart")
         .pause(pause, "")
         .await?;
+
     let stale = find_stale_processes(remote, &read_machine(remote).await?, paths).await?;
     supervise::start_units(remote).await?;
     Ok(stale)

@@ -1,4 +1,5 @@
-//! The certificates that a renewal leaves as they are: which ends first, which are due, and the way on for those. Pure.
+//! Tracks the certificates that a renewal leaves unchanged: which one expires first, which are due,
+//! and what the operator can do about those. Performs no I/O.
 
 use super::facts::LeafCertificate;
 use crate::facts::certs::list_certs::SOON;
@@ -7,14 +8,15 @@ use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::quote;
 use std::collections::BTreeMap;
 
-/// The plan's notes name all.
+/// The maximum number of hints. The notes of the plan name all certificates.
 const MOST_HINTS: usize = 10;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RemainingCertificates {
-    /// The earliest end, and whose it is.
+    /// The earliest expiry time, and a description of that certificate.
     pub(super) first: Option<(Timestamp, String)>,
-    /// By the certificate's bytes: whether etcd does without it, and what to do.
+    /// The due certificates by their DER bytes. A value has a flag that is true for a leaf
+    /// certificate that etcd does not read, which sorts it last, and the hint.
     due: BTreeMap<Vec<u8>, (bool, String)>,
 }
 
@@ -30,7 +32,8 @@ impl RemainingCertificates {
         }
     }
 
-    /// Of the copies of a certificate, the hint names one that etcd reads.
+    /// Records a due certificate with its hint. If it has several copies, the hint for one that
+    /// etcd reads is preferred.
     pub(super) fn add_due(&mut self, leaf: &LeafCertificate, hint: String) {
         let new = (!leaf.is_read_by_etcd, hint);
         let known = self.due.entry(leaf.issued.der.clone());
@@ -40,7 +43,9 @@ impl RemainingCertificates {
         }
     }
 
-    /// The CAs with these names, and those above them. A bundle may hold others, and an old certificate of a CA beside its new one.
+    /// Records the CAs named in `issuers`, and the CAs above them. Other CAs in a bundle are
+    /// ignored. If a bundle has an old and a new certificate of one CA, the one that expires last
+    /// counts.
     pub(super) fn add_authorities(
         &mut self,
         mut issuers: Vec<String>,
@@ -54,6 +59,7 @@ impl RemainingCertificates {
                 *known = ca;
             }
         }
+
         while let Some(issuer) = issuers.pop() {
             let Some(ca) = latest.remove(issuer.as_str()) else {
                 continue;
@@ -75,16 +81,19 @@ impl RemainingCertificates {
     }
 
     pub(super) fn hints(&self) -> Vec<String> {
-        let mut all = Vec::from_iter(self.due.values());
+        let mut all: Vec<_> = self.due.values().collect();
         all.sort();
         let hints = all.into_iter().take(MOST_HINTS);
         hints.map(|(_, hint)| hint.clone()).collect()
     }
 }
 
-/// For a certificate whose CA has its key elsewhere. The request keeps the subject, the names and the key.
+/// Returns the hint for a certificate whose CA key is outside the cluster. The suggested signing
+/// request keeps the subject, the SANs and the key.
 pub(super) fn signing_request_hint(leaf: &LeafCertificate) -> String {
-    let (issuer, path, host) = (&leaf.issued.issuer, &leaf.place.path, &leaf.place.host);
+    let issuer = &leaf.issued.issuer;
+    let path = &leaf.place.path;
+    let host = &leaf.place.host;
     let advice = format!("have the CA '{issuer}' sign a new {path} for {host}");
     match &leaf.key {
         Some(key) => format!(

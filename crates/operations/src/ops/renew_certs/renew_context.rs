@@ -1,4 +1,5 @@
-//! What all steps share; the new certificates, signed where the key of their authority lies.
+//! The state that all steps of a renewal share, and the signing of new certificates on the host
+//! that has the key of their CA.
 
 use super::facts::{RenewIntent, RenewTarget};
 use super::health::HealthBefore;
@@ -14,20 +15,21 @@ pub(super) struct RenewContext {
     pub(super) cx: RunContext,
     pub(super) remotes: BTreeMap<String, RemoteHost>,
     pub(super) targets: Vec<RenewTarget>,
-    /// Those that have something to change, in their order.
+    /// The hosts with files to renew, in the order of their steps.
     pub(super) hosts: Vec<String>,
-    /// New certificates, by the bytes of those that they replace.
+    /// The new certificates, by the DER bytes of those that they replace.
     pub(super) signed: tokio::sync::Mutex<BTreeMap<Vec<u8>, IssuedCertificate>>,
     pub(super) intent: RenewIntent,
     pub(super) health: HealthBefore,
-    /// Hosts whose control plane wasn't at work before, for other reasons than its certificates: those are no part of this.
+    /// The hosts whose control plane was already unhealthy for a reason other than its
+    /// certificates. Their control plane is not checked.
     pub(super) unwell: BTreeSet<String>,
     pub(super) restarted_kubelets: tokio::sync::Mutex<BTreeSet<String>>,
-    /// Of the certificates that stay, the earliest end and whose it is.
+    /// The earliest expiry time among the certificates that are not renewed, and its description.
     pub(super) first_remaining: Option<(Timestamp, String)>,
-    /// Set where etcd was down and isn't whole now: whether it has a quorum.
+    /// Set only if etcd was down and still has unhealthy voters. True if it has quorum now.
     pub(super) quorum_of_damaged_etcd: OnceLock<bool>,
-    /// What the last step found.
+    /// The summary of the last step, for the final report.
     pub(super) done: OnceLock<String>,
 }
 
@@ -38,12 +40,12 @@ impl RenewContext {
             .ok_or_else(|| StepFailure::new(format!("{host} is not connected")))
     }
 
-    /// The certificate was made by this renewal.
+    /// Returns true if this renewal created the certificate.
     pub(super) fn is_new(&self, issued: &IssuedCertificate) -> bool {
         issued.not_before == self.intent.begin
     }
 
-    /// The new certificate in place of this one: the same for all files that hold it.
+    /// Returns the new certificate for `target`. It is signed once, and shared by all its files.
     pub(super) async fn successor(
         &self,
         target: &RenewTarget,
@@ -60,7 +62,7 @@ impl RenewContext {
         Ok(new)
     }
 
-    /// By the openssl of the host that holds the authority's key, which stays there.
+    /// Signs the new certificate with openssl on the host that has the CA's key, which stays there.
     async fn sign(&self, target: &RenewTarget) -> Result<IssuedCertificate, StepFailure> {
         let authority = &target.authority;
         let remote = self.remote(&authority.host)?;

@@ -1,11 +1,13 @@
-//! Which certificates a host gets renewed without being named. To renew one is to extend somebody's access to the cluster.
+//! Decides by their subject which certificates are renewed without being named with `--path`.
+//! Renewing a certificate extends somebody's access to the cluster.
 
 use super::facts::LeafCertificate;
 use jiff::Timestamp;
 use kopsrun_backup::HostRoles;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 
-/// What common names begin with that kubeadm, kubespray and etcd's own guide give to the parts of a control plane.
+/// The prefixes of the common names that kubeadm, kubespray and etcd's own guide give to
+/// control-plane components.
 const CONTROL_PLANE_NAMES: [&str; 8] = [
     "etcd",
     "front-proxy-client",
@@ -17,27 +19,35 @@ const CONTROL_PLANE_NAMES: [&str; 8] = [
     "system:node:",
 ];
 const CONTROL_PLANE_WHOLE_NAMES: [&str; 4] = ["admin", "client", "peer", "server"];
-/// kubeadm makes these out to the machine's host name, which may differ from its name in the inventory.
+/// Certificates that kubeadm issues for the machine's host name, which may differ from its name in
+/// the inventory.
 const NAMED_AFTER_MACHINE: [&str; 2] = ["/etcd/peer.crt", "/etcd/server.crt"];
-/// What stands before a worker's name in the common names of its own certificates.
+/// The prefixes before a worker's name in the common names of its own certificates.
 const WORKER_PREFIXES: [&str; 4] = ["", "etcd-node-", "system:kube-proxy:", "system:node:"];
 const WORKER_GROUPS: [&str; 3] = ["system:kube-proxy", "system:node-proxier", "system:nodes"];
 
-/// Why this file is renewed only when the operator names it. None: it is renewed.
+/// Returns why this file is renewed only if the operator names it, or `None` if it is renewed
+/// anyway.
 pub(super) fn reason_to_leave(leaf: &LeafCertificate, now: Timestamp) -> Option<String> {
-    let why = judge_subject(
+    if leaf.is_read_by_etcd && !leaf.roles.is_worker() {
+        return None;
+    }
+    judge_subject(
         &leaf.issued,
-        (&leaf.place.host, &leaf.place.path),
+        &leaf.place.host,
+        &leaf.place.path,
         leaf.roles,
         now,
-    );
-    why.filter(|_| leaf.roles.is_worker() || !leaf.is_read_by_etcd)
+    )
 }
 
-/// The same for a certificate at this path of this host.
+/// Returns why the certificate at `path` on `host` must not be renewed automatically, or `None` if
+/// it may be. On a worker, only its own certificates are renewed. On other hosts, expired user
+/// certificates are not renewed.
 pub(crate) fn judge_subject(
     issued: &IssuedCertificate,
-    (host, path): (&str, &str),
+    host: &str,
+    path: &str,
     roles: HostRoles,
     now: Timestamp,
 ) -> Option<String> {
@@ -45,7 +55,8 @@ pub(crate) fn judge_subject(
         let parts = issued.subject.split([',', '+']);
         parts.filter_map(move |part| part.trim().strip_prefix(key))
     };
-    // A node may have the short form of its host's name. The first part of an address is no name.
+
+    // A node may use the short form of its host name. The first part of an IP address is no name.
     let short = host
         .split('.')
         .next()
@@ -62,19 +73,22 @@ pub(crate) fn judge_subject(
             .filter_map(|prefix| name.strip_prefix(prefix));
         name == "system:kube-proxy" || hosts.any(is_host)
     };
+
     if roles.is_worker() {
         if !issued.is_fully_parsed() {
             return Some("whose subject or extensions can't be parsed".to_owned());
         }
-        let is_for_it = values("CN=").next().is_some()
+        let is_workers_own = values("CN=").next().is_some()
             && values("CN=").all(is_own)
             && values("O=").all(|group| WORKER_GROUPS.contains(&group));
-        return (!is_for_it).then(|| "which is not a worker's own certificate".to_owned());
+        return (!is_workers_own).then(|| "which is not a worker's own certificate".to_owned());
     }
+
     if issued.not_after > now {
         return None;
     }
-    // Somebody may still have its key who isn't to get in.
+    // Renew an expired certificate only for a known component: somebody who must no longer have
+    // access may still have the key of any other.
     let is_usual = |name: &str| {
         is_own(name)
             || CONTROL_PLANE_WHOLE_NAMES.contains(&name)

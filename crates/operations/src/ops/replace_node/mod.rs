@@ -1,5 +1,6 @@
-//! Replace a node: the steps of `remove-node` for the old one and those of `add-node` for the new one, in the order of `steps::order`.
-//! Where the host is an etcd member, they surround the steps of `steps::membership`.
+//! Replaces a node: runs the steps of `remove-node` for the old one and those of `add-node` for the
+//! new one, in the order of `steps::order`. If the host is an etcd member, they surround the steps
+//! of `steps::membership`.
 
 mod collect_facts;
 mod plan;
@@ -25,61 +26,64 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The verb, as runs record it.
+/// The name of this command in run records.
 pub const COMMAND: &str = intents::REPLACE_NODE;
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `replace-node`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReplaceOptions {
-    /// Inventory name of the node whose member is replaced.
+    /// The inventory name of the host to replace.
     pub node: String,
-    /// The inventory name of another node that takes its place.
+    /// The inventory name of another host that takes its place.
     pub with: Option<String>,
     pub in_place: bool,
     pub discard_data: bool,
-    /// The machine's new host key was confirmed on the command line.
+    /// Accept the new host key of the machine, as confirmed on the command line.
     pub accept_new_host_key: bool,
     /// The fingerprint of the only host key that the new machine may present.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_key: Option<String>,
     pub drain: drain::DrainSettings,
     pub hooks: HookFiles,
-    /// How old a proven backup may be; none: there needn't be one.
+    /// The maximum age of the required verified backup, or `None` if no backup is required.
     pub backup_age: Option<Duration>,
     pub ready_timeout: readiness::ReadyTimeout,
     /// The operator confirms that the unreachable old machine is powered off.
     pub fenced: bool,
-    /// Others may be at work on the nodes.
+    /// Continue although kured or another operator has cordoned nodes.
     pub despite_others: bool,
-    /// Volumes that have their data on the old machine are given up.
+    /// Give up the volumes whose data is on the old machine.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub abandon_volumes: bool,
 }
 
 impl ReplaceOptions {
-    /// Where the new member will live.
+    /// Returns the host of the new node and member: that of `--with`, or else the same host.
     pub fn target_host(&self) -> &str {
         self.with.as_deref().unwrap_or(&self.node)
     }
 
+    /// Returns the names of the old and the new host.
     fn hosts(&self) -> (&str, &str) {
         (&self.node, self.target_host())
     }
 
-    /// Also for a run that finds the old node gone, or that changes only the etcd member.
+    /// Returns the effects of the replacement. They also apply to a run that finds the old node
+    /// gone, or that changes only the etcd member.
     fn list_effects(&self, site: &ClusterSite) -> PlanEffects {
         let (old, new) = self.hosts();
-        PlanEffects {
-            retired_hosts: Vec::from_iter((old != new).then(|| old.to_owned())),
-            new_planes: Vec::from_iter(
-                (old != new && is_plane_host(site, old)).then(|| new.to_owned()),
-            ),
-            ..PlanEffects::default()
+        let mut effects = PlanEffects::default();
+        if old != new {
+            effects.retired_hosts.push(old.to_owned());
+            if is_plane_host(site, old) {
+                effects.new_planes.push(new.to_owned());
+            }
         }
+        effects
     }
 
-    /// The old machine leaves for good, and can be reached.
+    /// Returns true if the old machine leaves the cluster permanently, and is reachable.
     fn retires_machine(&self, facts: &ReplaceFindings) -> bool {
         let (old, new) = self.hosts();
         let leave = facts.node.as_ref().and_then(|found| found.leave.as_ref());
@@ -102,7 +106,8 @@ impl ReplaceOptions {
     }
 }
 
-/// `etcd status` shows the names of members, which kubespray doesn't take from their hosts.
+/// Builds the refusal for a name that is not in the inventory. It may be the name of an etcd
+/// member, as `etcd status` shows it: kubespray does not name members after their hosts.
 fn describe_unknown_host(site: &ClusterSite, name: &str) -> StepFailure {
     let failure = StepFailure::new(format!("{name} is not in the inventory"))
         .suggest(name, &site.inventory.hosts());
@@ -121,24 +126,25 @@ fn is_plane_host(site: &ClusterSite, host: &str) -> bool {
 }
 
 pub(crate) struct ReplaceFindings {
-    /// None: there is no Kubernetes, or it doesn't answer.
+    /// The facts about the node, or `None` if there is no Kubernetes or it does not answer.
     node: Option<NodeReplacement>,
-    /// Where the old or the new host is in the group `etcd`.
+    /// The facts about the etcd member, if the old or the new host is in the group `etcd`.
     member: Option<MemberFindings>,
-    /// Otherwise: a host key that has to be confirmed.
+    /// A host key that must still be confirmed. Used only if `member` is `None`.
     new_key: Option<host_key::UnconfirmedKey>,
 }
 
-/// What was found about the Kubernetes node. Without `join` it stays as it is, and only the host's etcd member is replaced.
+/// The facts about the Kubernetes node. If `join` is `None`, the node is kept, and only the host's
+/// etcd member is replaced.
 #[derive(Default)]
 pub(crate) struct NodeReplacement {
     placement: NodePlacement,
     before: Option<join::ReplacedNode>,
-    /// None: an earlier run has removed the old node.
+    /// The removal of the old node, or `None` if an earlier run has already removed it.
     leave: Option<remove::RemoveFindings>,
     join: Option<join::JoinFindings>,
     routes: route::RouteFindings,
-    /// Of a control-plane node that keeps its name: the addresses that its new machine doesn't have.
+    /// The addresses that a control-plane node had and its new machine lacks, if it keeps its name.
     former: BTreeSet<String>,
     is_old_machine_off: bool,
 }
@@ -170,6 +176,7 @@ impl Operation for ReplaceOptions {
             (old, new) if old == new => format!("Replace {old}"),
             (old, new) => format!("Replace {old} with {new}"),
         };
+
         if let Some(member) = &facts.member {
             let has_node = facts
                 .node
@@ -185,6 +192,7 @@ impl Operation for ReplaceOptions {
                 order_steps(&node, &member.plan_parts()).ends_with(remove_keys),
             ));
         }
+
         let key = facts
             .new_key
             .as_ref()
@@ -209,6 +217,7 @@ impl Operation for ReplaceOptions {
         if let Some(member) = &facts.member {
             return Ok(member.report(cx, ended).await);
         }
+
         let (old, new) = self.hosts();
         let mut done = OperationReport::done("");
         if ended.is_done() {
@@ -225,7 +234,8 @@ impl Operation for ReplaceOptions {
     }
 }
 
-/// For who lost sight of the run that did it, and begins it again.
+/// Returns a hint if this node was replaced in the last hour, so that a repeated command is not a
+/// surprise.
 fn replaced_lately(cx: &RunContext, options: &ReplaceOptions) -> Option<String> {
     let now = Timestamp::now();
     let tries = cx.list_tries(&[COMMAND], now - SignedDuration::from_hours(24));
@@ -235,19 +245,21 @@ fn replaced_lately(cx: &RunContext, options: &ReplaceOptions) -> Option<String> 
             && run.meta.options["node"] == options.node
             && !run.meta.only_plans()
     })?;
+
     let ago = now.duration_since(run.last).as_mins();
-    let (node, id) = (&options.node, &run.meta.id);
+    let node = &options.node;
+    let id = &run.meta.id;
     Some(format!(
         "{node} was replaced {ago} min ago: kopsrun runs show {id}"
     ))
 }
 
-/// What is known of the machine that takes the node's place.
+/// The known properties of the machine that replaces the node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NewMachine {
-    /// It gets an etcd member too, so a healthy node is no reason to refuse.
+    /// True if the machine also gets an etcd member. A healthy node is then no reason to refuse.
     pub(crate) has_member: bool,
-    /// Its host key is not confirmed, so it can't be inspected: only a plan is shown.
+    /// True if its host key is not confirmed. It cannot be inspected then, so only a plan is shown.
     pub(crate) is_unconfirmed: bool,
 }
 
@@ -274,6 +286,7 @@ impl ReplaceOptions {
                 new_key: key,
             });
         }
+
         let request = MembershipRequest {
             node: self.node.clone(),
             with: self.with.clone().filter(|with| with != old),
@@ -284,6 +297,7 @@ impl ReplaceOptions {
             backup_age: self.backup_age,
         };
         let member = membership::observe(cx, &request).await?;
+
         let machine = NewMachine {
             has_member: true,
             is_unconfirmed: member.new_key.is_some(),

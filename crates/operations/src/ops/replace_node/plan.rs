@@ -1,4 +1,5 @@
-//! The steps for the Kubernetes node: the old one leaves, and the new one joins with its labels and taints. `steps::order` has their order.
+//! Plans the steps for the Kubernetes node: the old one leaves, and the new one joins with its
+//! labels and taints. `steps::order` decides their order.
 
 use super::{COMMAND, NodeReplacement, ReplaceOptions, is_plane_host};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
@@ -12,7 +13,9 @@ use std::collections::BTreeSet;
 impl ReplaceOptions {
     pub(crate) fn plan_node(&self, cx: &RunContext, found: &NodeReplacement) -> NodeParts {
         let (old, new) = self.hosts();
-        let (was_plane, moves) = (is_plane_host(&cx.site, old), old != new);
+        let was_plane = is_plane_host(&cx.site, old);
+        let moves = old != new;
+
         let mut parts = found
             .join
             .as_ref()
@@ -27,14 +30,15 @@ impl ReplaceOptions {
         if let Some(before) = &found.before {
             parts.leave = before.add_as_intent(parts.leave);
         }
-        // The API server of a node that leaves may end with its etcd member, so the hook and the clients come before all else. For a
-        // worker, the hook is a step of `leave`.
+
+        // The API server of a leaving node may stop together with its etcd member, so the hook runs
+        // and the clients move before all else. For a worker, the hook is a step of `leave`.
         if was_plane {
             let files = HookFiles {
                 machine_is_off: found.is_old_machine_off,
                 ..self.hooks.clone()
             };
-            parts.before_hook = hooks::plan_part(&files, HookMoment::Before, cx, (COMMAND, old));
+            parts.before_hook = hooks::plan_part(&files, HookMoment::Before, cx, COMMAND, old);
             let balancers = moves.then(|| UpdateBalancers {
                 cx: cx.clone(),
                 without: Some(old.to_owned()),
@@ -47,22 +51,24 @@ impl ReplaceOptions {
                 .move_clients()
                 .ends_with(balancers.map(UpdateBalancers::step));
         }
+
         if was_plane || is_plane_host(&cx.site, new) {
             let balancers = UpdateBalancers {
                 cx: cx.clone(),
                 without: moves.then(|| old.to_owned()),
-                // One that stays under its name is no newcomer, who would go again when this is undone.
+                // A host that keeps its name is not added: an undo would then remove it.
                 with: moves.then(|| new.to_owned()),
                 later: None,
                 former: found.former.clone(),
             };
             parts.balancers = PlanPart::from_steps([balancers.step()]);
         }
+
         parts.keepalived = found
             .routes
             .update_keepalived()
             .followed_by(found.routes.start_keepalived(cx, new));
-        parts.after_hook = hooks::plan_part(&self.hooks, HookMoment::After, cx, (COMMAND, new));
+        parts.after_hook = hooks::plan_part(&self.hooks, HookMoment::After, cx, COMMAND, new);
         parts
     }
 }

@@ -2,7 +2,8 @@ use super::*;
 use crate::steps::remove::{RemoveFacts, RemoveFindings, RemoveGoal, RemoveOptions};
 use crate::test_cluster::{TestCluster, assert_plan};
 
-/// `health`: of etcd, where the node has a member. With `NewMachine` the old machine is dead.
+/// Renders the plan of a replacement. `health` describes etcd's members, if the node has one. With
+/// `NodePlacement::NewMachine`, the old machine is dead.
 fn draw_replacement(
     node: &str,
     with: Option<&str>,
@@ -20,15 +21,18 @@ fn draw_replacement(
         },
         ..ReplaceOptions::default()
     };
+
     let mut old = RemoveFacts::for_test(node);
     if placement == NodePlacement::NewMachine {
-        (old.ready, old.other_machine) = ("Unknown".to_owned(), true);
+        old.ready = "Unknown".to_owned();
+        old.other_machine = true;
     }
     let leaving = RemoveOptions {
         goal: RemoveGoal::Remove,
         replaced: true,
         ..RemoveOptions::default()
     };
+
     let request = MembershipRequest {
         node: node.to_owned(),
         with: options.with.clone(),
@@ -37,6 +41,7 @@ fn draw_replacement(
     let routes = health
         .and(with)
         .map(|_| route::RouteFindings::for_test(&cluster, node));
+
     let facts = ReplaceFindings {
         node: Some(NodeReplacement {
             placement,

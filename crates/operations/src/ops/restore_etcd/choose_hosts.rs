@@ -1,4 +1,5 @@
-//! The hosts on which members are to live, with their settings and programs. Nothing is changed here.
+//! Chooses the hosts that get a restored member, and finds their etcd settings and binaries. This
+//! module changes nothing on the hosts.
 
 use super::RestoreEtcdOptions;
 use crate::engine::RunContext;
@@ -19,20 +20,25 @@ use std::path::PathBuf;
 
 pub(super) struct ChosenHosts {
     pub(super) hosts: Vec<RestoreHost>,
-    /// Empty machines that the set can't make members. They join afterwards, as any new node does.
+    /// Empty machines that cannot become members from the set. They join after the restore, like
+    /// any new node.
     pub(super) empty: Vec<String>,
-    /// For the plan.
+    /// Notes to show in the plan.
     pub(super) notes: Vec<String>,
 }
 
-/// For data of the version `of`, which may not be in a set yet.
+/// Chooses the hosts for data that the etcd version `data_version` wrote. `set` is `None` if the
+/// data is not in a backup set yet.
 pub(super) async fn choose_hosts(
     cx: &RunContext,
     options: &RestoreEtcdOptions,
-    (set, of): (Option<&BackupSet>, Option<ReleaseVersion>),
+    set: Option<&BackupSet>,
+    data_version: Option<ReleaseVersion>,
     remotes: &[RemoteHost],
 ) -> Result<ChosenHosts, StepFailure> {
-    let (mut hosts, mut empty, mut first_lack) = (Vec::new(), Vec::new(), None);
+    let mut hosts = Vec::new();
+    let mut empty = Vec::new();
+    let mut first_lack = None;
     for remote in remotes {
         let name = &remote.name;
         let in_set = set.is_some_and(|set| set.manifest.member_archive(name).is_some());
@@ -50,13 +56,16 @@ pub(super) async fn choose_hosts(
                 continue;
             }
         };
+
         if !stored_data::is_empty(remote).await {
             return Err(lack);
         }
         first_lack.get_or_insert(lack);
         empty.push(name.clone());
     }
-    // A host that is said to be off and answers isn't off. The name of an empty one stands for the machine that it replaces.
+
+    // A host that answers is not powered off, whatever `--fenced` says. Empty hosts are exempt:
+    // their name refers to the old machine that they replace.
     let mut names = hosts.iter().map(|host| &host.remote.name);
     if let Some(name) = names.find(|name| options.overrides.fenced.contains(name)) {
         return Err(StepFailure::new(format!(
@@ -64,10 +73,14 @@ pub(super) async fn choose_hosts(
         ))
         .hint("omit --fenced for this host: its etcd is then stopped and its data moved aside, as on the other hosts"));
     }
-    if let Some(why) = first_lack.filter(|_| hosts.is_empty()) {
+    if hosts.is_empty()
+        && let Some(why) = first_lack
+    {
         return Err(why);
     }
-    collect_binaries(options, &cx.run, of, &mut hosts).await?;
+
+    collect_binaries(options, &cx.run, data_version, &mut hosts).await?;
+
     let mut notes = Vec::new();
     for host in &hosts {
         if let (Some(own), Some(new)) = (host.version, host.machine.version)
@@ -85,6 +98,7 @@ pub(super) async fn choose_hosts(
             "{host} is an empty machine and is left out of this restore"
         ));
     }
+
     Ok(ChosenHosts {
         hosts,
         empty,
@@ -92,16 +106,18 @@ pub(super) async fn choose_hosts(
     })
 }
 
-/// What becomes of the etcd for events, whose data are in no set.
+/// Returns a note about the separate etcd cluster for events, whose data is in no backup set.
+/// Returns `None` if no host has a member of such a cluster.
 fn describe_events(hosts: &[RestoreHost]) -> Option<String> {
     let has_member = |host: &&RestoreHost| {
         let machine = (*host.service.instance.machine).clone();
         let instances = EtcdInstances::from_machine(machine, EtcdClusterKind::Events);
         events::find_member(&instances).is_some()
     };
-    let with_member = Vec::from_iter(hosts.iter().filter(has_member));
+    let with_member: Vec<_> = hosts.iter().filter(has_member).collect();
     let lost = with_member.iter().filter(|host| host.bare);
-    let lost = Vec::from_iter(lost.map(|host| host.remote.name.as_str()));
+    let lost: Vec<_> = lost.map(|host| host.remote.name.as_str()).collect();
+
     let fate = match lost.len() {
         _ if with_member.is_empty() => return None,
         0 => "it keeps its data".to_owned(),
@@ -114,7 +130,8 @@ fn describe_events(hosts: &[RestoreHost]) -> Option<String> {
     Some(format!("{} is not restored: {fate}", events::NAME))
 }
 
-/// One host: its settings, or those that it had; what runs and lies there.
+/// Reads the etcd settings, binaries and data of one host. If the host has no settings, they are
+/// taken from its archive in the set.
 async fn read_host(
     site: &ClusterSite,
     set: Option<&BackupSet>,
@@ -128,6 +145,7 @@ async fn read_host(
     if let Some(archived) = &archived {
         service = EtcdService::read(archived).await?;
     }
+
     let service = service.ok_or_else(|| {
         let set = set.map_or("a backup of the surviving member", |set| set.manifest.set.as_str());
         StepFailure::new(format!(
@@ -139,6 +157,7 @@ async fn read_host(
     member_host::read_member_host(remote, service, archived.is_some()).await
 }
 
+/// Opens the archive of an etcd member's node. Returns `None` if the set has no such archive.
 pub(super) fn open_node_archive(
     site: &ClusterSite,
     set: &BackupSet,
@@ -150,27 +169,30 @@ pub(super) fn open_node_archive(
     Ok(Some(ArchivedHost::open(set, node, &site.backup_keys)?))
 }
 
-/// Programs for hosts that lack them: from the directory that was named, from a host that has them, from PATH.
+/// Finds etcd binaries for the hosts that lack them. Uses the directory of `--programs` if it is
+/// given, and otherwise the run's cache, another host, or PATH.
 async fn collect_binaries(
     options: &RestoreEtcdOptions,
     run: &RecordedRun,
-    of: Option<ReleaseVersion>,
+    data_version: Option<ReleaseVersion>,
     hosts: &mut [RestoreHost],
 ) -> Result<(), StepFailure> {
-    let fits = |version: ReleaseVersion| of.is_none_or(|of| version.can_start_from(of));
+    let fits =
+        |version: ReleaseVersion| data_version.is_none_or(|data| version.can_start_from(data));
     let some_fit = hosts.iter().any(|host| host.version.is_some_and(fits));
     let lacks = |host: &RestoreHost| match host.machine.version {
         None => true,
-        // What lies beside a pod was left by an earlier try.
+        // Binaries on the host of a static pod are only leftovers of an earlier attempt.
         Some(_) if host.service.pod => options.programs.is_some(),
-        // The operator names the release of a set from before an upgrade.
+        // The set is from before an upgrade, and the operator supplies the matching release.
         Some(own) if options.programs.is_some() && !fits(own) => true,
-        // An upgrade was half-way, and the data are of a member that had it.
-        Some(own) => some_fit && of.is_some_and(|of| own.minor < of.minor),
+        // An upgrade was half done, and the data comes from a member that was already upgraded.
+        Some(own) => some_fit && data_version.is_some_and(|data| own.minor < data.minor),
     };
     if !hosts.iter().any(lacks) {
         return Ok(());
     }
+
     let mut found = None;
     let named = options.programs.iter();
     let dirs: Vec<&PathBuf> = match &options.programs {
@@ -179,9 +201,12 @@ async fn collect_binaries(
             let dir = copy_binary::binary_cache_dir(run);
             std::fs::create_dir_all(&dir)
                 .map_err(|e| StepFailure::new(format!("{}: {e}", dir.display())))?;
-            // What a step before this one has brought.
+            // An earlier step of this run may already have fetched the binaries.
             found = EtcdPrograms::from_cache(&dir).filter(|brought| fits(brought.programs.version));
-            for release in of.map(ReleaseVersion::fitting_releases).unwrap_or_default() {
+            for release in data_version
+                .map(ReleaseVersion::fitting_releases)
+                .unwrap_or_default()
+            {
                 for host in hosts.iter() {
                     let takers = hosts.iter().filter(|taker| lacks(taker));
                     let checks = takers.map(|taker| {
@@ -199,35 +224,39 @@ async fn collect_binaries(
         if found.is_none() {
             found = EtcdPrograms::from_directory(dir)
                 .await
-                .filter(|there| fits(there.programs.version));
+                .filter(|candidate| fits(candidate.programs.version));
         }
     }
+
     let Some(programs) = found else {
-        // The gates say which host lacks them.
+        // The checks of the plan report which host lacks the binaries.
         return Ok(());
     };
     for host in hosts.iter_mut().filter(|host| lacks(host)) {
-        host.take(&programs, of);
+        host.take(&programs, data_version);
     }
     Ok(())
 }
 
 impl RestoreHost {
-    /// A program and one that restores come from this machine. A pod has etcd itself.
+    /// Plans to upload the restore tool from the controller, and etcd too unless the host's own
+    /// version fits. A container needs no etcd binary, because its image has one.
     fn take(
         &mut self,
         EtcdPrograms { programs, bumps }: &EtcdPrograms,
-        of: Option<ReleaseVersion>,
+        data_version: Option<ReleaseVersion>,
     ) {
         let name = programs.restorer.file_name().unwrap_or_default();
         self.restorer = format!("{}/{}", self.beside, name.to_string_lossy());
         self.bring = vec![(programs.restorer.clone(), self.restorer.clone())];
+
         let keeps_own = self.service.image().is_some()
             || self.version.is_some_and(|own| {
-                own.can_start_from(programs.version) && of.is_none_or(|of| own.can_start_from(of))
+                own.can_start_from(programs.version)
+                    && data_version.is_none_or(|data| own.can_start_from(data))
             });
         if !keeps_own {
-            // Without it, no later drill can run on this host.
+            // Upload etcdctl too: without it, no later restore drill can run on this host.
             let client = programs.etcd.with_file_name("etcdctl");
             if client != programs.restorer && client.is_file() {
                 self.bring
@@ -236,10 +265,11 @@ impl RestoreHost {
             self.bring
                 .push((programs.etcd.clone(), self.program.clone()));
         }
-        self.machine.version = self
-            .version
-            .filter(|_| keeps_own)
-            .or(Some(programs.version));
+
+        self.machine.version = match self.version {
+            Some(own) if keeps_own => Some(own),
+            _ => Some(programs.version),
+        };
         self.machine.bumps = *bumps;
     }
 }

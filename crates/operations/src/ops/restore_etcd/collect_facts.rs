@@ -1,4 +1,5 @@
-//! Facts, read now from the set, the hosts and whoever still answers. Nothing is changed here.
+//! Collects the facts for a restore from the backup set, the hosts, and the members that still
+//! answer. This module changes nothing.
 
 use super::choose_hosts::{ChosenHosts, choose_hosts, open_node_archive};
 use super::facts::{RestoreFacts, RestoreIntent};
@@ -17,18 +18,18 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_settings as settings_of;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What the steps work with.
+/// The backup set, hosts and facts that the steps of a restore work with.
 pub(super) struct RestoreAccess {
     pub(super) set: BackupSet,
-    /// The plain snapshot, compared with the manifest.
+    /// The decrypted snapshot, verified against the manifest.
     pub(super) snapshot: PlainFile,
-    /// Hosts on which members are to live.
+    /// The hosts that get a restored member.
     pub(super) hosts: Vec<RestoreHost>,
     pub(super) facts: RestoreFacts,
     pub(super) known: Option<KnownCluster>,
-    /// Hosts of the group that join afterwards.
+    /// The empty hosts of the etcd group, which join after the restore.
     pub(super) empty: Vec<String>,
-    /// For the plan.
+    /// Notes to show in the plan.
     pub(super) notes: Vec<String>,
 }
 
@@ -42,80 +43,62 @@ pub(super) async fn gather(
             .hint("find a backup set that has etcd keys: kopsrun backup list")
     })?;
     let snapshot = open_snapshot(&cx.site, &set).await?;
+
     let (remotes, closed) = etcd::connect_hosts(&cx.site, groups::list_group(&cx.site)?).await;
-    let closed = Vec::from_iter(closed.into_iter().map(|(host, why)| (host, why.message)));
+    let closed: Vec<_> = closed
+        .into_iter()
+        .map(|(host, why)| (host, why.message))
+        .collect();
     let set_version = ReleaseVersion::parse(&snapshot_manifest.etcd_version);
     let ChosenHosts {
         hosts,
         empty,
         mut notes,
-    } = choose_hosts(cx, options, (Some(&set), set_version), &remotes).await?;
+    } = choose_hosts(cx, options, Some(&set), set_version, &remotes).await?;
     let MemberCensus {
         quorum, mut alive, ..
     } = majority(&cx.site, &remotes).await?;
+
     let disks = cluster_identity::on_disks(&remotes).await;
     let known = cluster_identity::last_seen(&cx.site, &disks)?;
     let earlier = find_earlier_intent(cx)?;
-    // A try that has moved the old data aside has left nothing to compare with, and had compared them.
+    // An attempt that moved the old data aside had already compared it with the set, and left
+    // nothing to compare now.
     let was_compared = earlier.as_ref().is_some_and(|begun| {
         let own = [String::new(), format!("{:x}", begun.cluster_id())];
         begun.set == set.manifest.set
             && disks.iter().all(|disk| own.contains(&disk.etcd_cluster_id))
     });
-    let foreign = foreign(&set, known.as_ref(), disks).filter(|_| !was_compared);
+    let foreign = if was_compared {
+        None
+    } else {
+        foreign(&set, known.as_ref(), disks)
+    };
+
     let peers = peers(&cx.site, &set, &hosts, &closed).await;
-    let shut = closed.iter().map(|(host, _)| host).chain(&empty);
-    let shut: Vec<String> = shut.flat_map(|host| addresses(&cx.site, host)).collect();
+    let left_out = closed.iter().map(|(host, _)| host).chain(&empty);
+    let left_out: Vec<String> = left_out
+        .flat_map(|host| addresses(&cx.site, host))
+        .collect();
+    let has_host = |url: &String| peers.contains(url) || is_at(url, &left_out);
     let strangers = snapshot_manifest
         .members
         .iter()
-        .filter(|m| {
-            !m.peer_urls
-                .iter()
-                .any(|url| peers.contains(url) || is_at(url, &shut))
-        })
-        .map(|m| m.name.clone())
+        .filter(|member| !member.peer_urls.iter().any(has_host))
+        .map(|member| member.name.clone())
         .collect();
-    let made = earlier.as_ref().map(RestoreIntent::cluster_id);
-    for host in hosts.iter().filter(|_| quorum.is_none()) {
-        let answers = alive
-            .iter()
-            .any(|(member, ..)| *member == host.place().member);
-        let is_old = match host.data {
-            Some(DataDirState::Of(identity)) => Some(identity.cluster) != made,
-            data => data == Some(DataDirState::Unreadable),
-        };
-        if answers || !is_old {
-            continue;
-        }
-        let name = &host.remote.name;
-        match stored_data::database(&cx.site, host)
-            .await
-            .map_err(|why| why.message)
-            .flatten()
-        {
-            Ok(stored) => alive.push((format!("the disk of {name}"), stored.revision, 0)),
-            Err(why) => notes.push(format!(
-                "the data on {name} can't be read, and may be newer than the backup: {why}"
-            )),
-        }
+
+    let restored_id = earlier.as_ref().map(RestoreIntent::cluster_id);
+    if quorum.is_none() {
+        add_disk_revisions(&cx.site, &hosts, restored_id, &mut alive, &mut notes).await;
     }
 
-    notes.push(format!(
-        "the backup set is {} minutes old",
-        jiff::Timestamp::now()
-            .duration_since(set.manifest.taken)
-            .as_mins()
+    notes.extend(describe_age(
+        &set,
+        snapshot_manifest.summary.revision,
+        &alive,
     ));
-    if alive
-        .iter()
-        .any(|(_, revision, _)| *revision > snapshot_manifest.summary.revision)
-    {
-        notes.push(
-            "a member has newer data than the backup; to keep that data: kopsrun recover"
-                .to_owned(),
-        );
-    }
+
     let (seen_revision, seen_where) = last_seen(&snapshot_manifest, known.as_ref(), &alive);
     let indices = alive.iter().map(|(_, _, index)| *index);
     let raft_index = indices
@@ -123,9 +106,10 @@ pub(super) async fn gather(
         .chain([snapshot_manifest.raft_index])
         .max()
         .unwrap_or_default();
+
     let seen = known.as_ref();
     let facts = RestoreFacts {
-        served: made.is_some_and(|id| seen.is_some_and(|seen| seen.had_cluster_id(id))),
+        served: restored_id.is_some_and(|id| seen.is_some_and(|seen| seen.had_cluster_id(id))),
         earlier,
         set: set.manifest.set.clone(),
         set_version,
@@ -155,6 +139,41 @@ pub(super) async fn gather(
     })
 }
 
+/// Adds to `alive` the revision on the disk of each member that does not answer, or a note if the
+/// disk cannot be read. Skips data of the cluster `restored_id`, which an earlier attempt restored.
+async fn add_disk_revisions(
+    site: &ClusterSite,
+    hosts: &[RestoreHost],
+    restored_id: Option<u64>,
+    alive: &mut Vec<LiveMember>,
+    notes: &mut Vec<String>,
+) {
+    for host in hosts {
+        let answers = alive
+            .iter()
+            .any(|(member, ..)| *member == host.place().member);
+        let is_old = match host.data {
+            Some(DataDirState::Of(identity)) => Some(identity.cluster) != restored_id,
+            data => data == Some(DataDirState::Unreadable),
+        };
+        if answers || !is_old {
+            continue;
+        }
+
+        let name = &host.remote.name;
+        match stored_data::database(site, host)
+            .await
+            .map_err(|why| why.message)
+            .flatten()
+        {
+            Ok(stored) => alive.push((format!("the disk of {name}"), stored.revision, 0)),
+            Err(why) => notes.push(format!(
+                "the data on {name} can't be read, and may be newer than the backup: {why}"
+            )),
+        }
+    }
+}
+
 fn find(site: &ClusterSite, name: &str) -> Result<BackupSet, StepFailure> {
     let SetListing { sets, damaged } = kopsrun_backup::list(&site.backups)?;
     if let Some((_, error)) = damaged.into_iter().find(|(set, _)| set == name) {
@@ -170,42 +189,45 @@ fn find(site: &ClusterSite, name: &str) -> Result<BackupSet, StepFailure> {
     })
 }
 
-/// The plain snapshot of a set of which every file was compared with the manifest.
+/// Verifies every file of the set against its manifest, and returns the decrypted snapshot.
 async fn open_snapshot(site: &ClusterSite, set: &BackupSet) -> Result<PlainFile, StepFailure> {
-    let (of, keys) = (set.clone(), site.backup_keys.clone());
-    let restore = move || {
-        let verdict = snapshot::verify(&of, &keys);
+    let set = set.clone();
+    let keys = site.backup_keys.clone();
+    let verify_and_open = move || {
+        let verdict = snapshot::verify(&set, &keys);
         if !verdict.wrong.is_empty() {
             return Err(StepFailure::new(format!(
                 "{} can't be restored: {}",
-                of.manifest.set,
+                set.manifest.set,
                 verdict.wrong.join("; ")
             )));
         }
-        let snapshot_manifest = of.manifest.snapshot.as_ref();
+        let snapshot_manifest = set.manifest.snapshot.as_ref();
         let snapshot_manifest = snapshot_manifest
             .ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
-        Ok(snapshot::open(&of, snapshot_manifest, &keys)?)
+        Ok(snapshot::open(&set, snapshot_manifest, &keys)?)
     };
-    tokio::task::spawn_blocking(restore)
+    tokio::task::spawn_blocking(verify_and_open)
         .await
         .map_err(|error| StepFailure::new(error.to_string()))?
 }
 
-/// Why the set isn't known to be of this cluster.
+/// Returns why the set is not known to belong to this cluster, or `None` if it does belong to it.
 fn foreign(
     set: &BackupSet,
     known: Option<&KnownCluster>,
     disks: Vec<ClusterFingerprint>,
 ) -> Option<String> {
-    // One disk from another cluster doesn't speak for the others.
+    // One matching disk is enough below, so all disks must belong to the same cluster.
     if disks
         .iter()
-        .any(|one| disks.iter().any(|other| one.has_other_ca(other)))
+        .any(|disk| disks.iter().any(|other| disk.has_other_ca(other)))
     {
         return Some("the hosts have different CAs".to_owned());
     }
-    // Somebody else may have restored it since it was seen from here: then only the disks know its id.
+
+    // The cluster may have been restored from another controller since this one saw it. Then only
+    // the disks have its current ID.
     let disks = disks.into_iter().map(|fingerprint| KnownCluster {
         fingerprint,
         ..KnownCluster::default()
@@ -219,7 +241,7 @@ fn foreign(
     ))
 }
 
-/// Peer URLs of all hosts of the group, of those that can't be reached as the set has them.
+/// Returns the peer URLs of `hosts`, and those of the unreachable hosts as the set records them.
 async fn peers(
     site: &ClusterSite,
     set: &BackupSet,
@@ -240,20 +262,40 @@ async fn peers(
     urls
 }
 
-/// Addresses and names by which the inventory knows a host.
+/// Returns the addresses and names of a host in the inventory.
 pub(crate) fn addresses(site: &ClusterSite, host: &str) -> Vec<String> {
     let addresses = site.addresses(host);
     let all = addresses.by_kind_for_etcd().into_iter().flatten();
     all.map(str::to_owned).collect()
 }
 
-/// The URL is at one of these addresses.
+/// Returns true if the host part of `url` is one of `addresses`.
 pub(crate) fn is_at(url: &str, addresses: &[String]) -> bool {
     let host = settings_of::host_of(url);
     addresses.iter().any(|address| address == host)
 }
 
-/// The highest revision that anybody knows of, and who.
+/// Returns notes on how old the set is, and on members whose data is newer than `set_revision`.
+fn describe_age(set: &BackupSet, set_revision: i64, alive: &[LiveMember]) -> Vec<String> {
+    let mut notes = vec![format!(
+        "the backup set is {} minutes old",
+        jiff::Timestamp::now()
+            .duration_since(set.manifest.taken)
+            .as_mins()
+    )];
+    if alive
+        .iter()
+        .any(|(_, revision, _)| *revision > set_revision)
+    {
+        notes.push(
+            "a member has newer data than the backup; to keep that data: kopsrun recover"
+                .to_owned(),
+        );
+    }
+    notes
+}
+
+/// Returns the highest known revision, and a text that says where it was seen.
 fn last_seen(
     snapshot_manifest: &kopsrun_backup::manifest::SnapshotManifest,
     known: Option<&KnownCluster>,
@@ -274,7 +316,7 @@ fn last_seen(
     all.pop_last().unwrap_or_default()
 }
 
-/// What the newest restore that came to no end had decided.
+/// Returns the decisions of the newest unfinished restore, or `None` if there is no such restore.
 pub(crate) fn find_earlier_intent(cx: &RunContext) -> Result<Option<RestoreIntent>, StepFailure> {
     let found = cx.find_intent(&[COMMAND], INTENT, |_| true)?;
     Ok(found.map(|(_, intent)| intent))

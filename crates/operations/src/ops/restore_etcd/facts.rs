@@ -1,4 +1,4 @@
-//! What is known before anything is decided, and what is decided once and for all tries of one restore.
+//! The facts that a restore is planned from, and the decisions that all its attempts share.
 
 use crate::facts::etcd::detect_quorum::AnsweringMajority;
 use crate::facts::etcd::inspect_machine::DataDirState;
@@ -7,16 +7,17 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::ids;
 use serde::{Deserialize, Serialize};
 
-/// Written down before the first change; a later try of the same restore goes on with it.
+/// The decisions of a restore. They are recorded before the first change, and a later attempt of
+/// the same restore continues with them.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreIntent {
     pub set: String,
-    /// Makes the new cluster another one than the old, for its members too.
+    /// The initial cluster token. It gives the new cluster and its members new IDs.
     pub token: String,
     pub members: Vec<FutureMember>,
-    /// By how much etcd's tool raises the revision; none: it can't.
+    /// The amount by which etcd's restore tool raises the revision, or `None` if it cannot.
     pub bump: Option<u64>,
-    /// The revision that the new cluster has to have reached before it is used.
+    /// The revision that the new cluster must reach before it is used.
     pub revision: i64,
 }
 
@@ -30,13 +31,14 @@ impl RestoreIntent {
         ids::cluster_id(&members)
     }
 
-    /// The data are those of this member of the new cluster.
+    /// Returns true if `data` belongs to the member `place` of the new cluster.
     pub fn is_restored_member(&self, place: &FutureMember, data: DataDirState) -> bool {
         matches!(data, DataDirState::Of(identity)
             if identity.member == self.member_id(place) && identity.cluster == self.cluster_id())
     }
 
-    /// Where the data go that were there. All tries of a restore share it, so each of them can put them back.
+    /// Returns the name of the directory to which the old data is moved. All attempts of a restore
+    /// use the same name, so each of them can move the data back.
     pub fn old_data_name(&self) -> String {
         format!(
             "member.before-{}",
@@ -44,7 +46,7 @@ impl RestoreIntent {
         )
     }
 
-    /// `name=url` of all members, as etcd wants it.
+    /// Returns the value of etcd's `--initial-cluster`: `name=url` for all members.
     pub fn initial_cluster(&self) -> String {
         let pairs = self.members.iter().flat_map(|m| {
             m.peer_urls
@@ -55,47 +57,47 @@ impl RestoreIntent {
     }
 }
 
-/// Everything that decides.
+/// All facts that the plan of a restore depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreFacts {
     pub set: String,
     pub set_version: Option<ReleaseVersion>,
     pub set_revision: i64,
     pub set_keys: u64,
-    /// etcd's id of the cluster that was backed up.
+    /// The etcd cluster ID of the cluster that was backed up.
     pub set_cluster: Option<u64>,
-    /// Size of the unpacked snapshot.
+    /// The size of the unpacked snapshot, in bytes.
     pub set_size: u64,
-    /// A drill has proven the set.
+    /// True if the set has passed a restore drill.
     pub verified: bool,
-    /// Why the set isn't known to be of this cluster.
+    /// The reason why the set is not known to belong to this cluster, or `None` if it does belong.
     pub foreign: Option<String>,
     pub quorum: Option<AnsweringMajority>,
     pub machines: Vec<RestoreMachine>,
-    /// Hosts of the group that can't be reached, and why.
+    /// The unreachable hosts of the etcd group, each with the reason.
     pub closed: Vec<(String, String)>,
-    /// Members of the set that are on no host of the inventory.
+    /// The members in the set that are on no host of the etcd group.
     pub strangers: Vec<String>,
-    /// The highest revision that anybody knows of, and where from.
+    /// The highest known revision. `seen_where` says where it was seen.
     pub seen_revision: i64,
     pub seen_where: String,
     pub raft_index: u64,
-    /// The time, in seconds since 1970.
+    /// The current Unix time, in seconds.
     pub clock: i64,
-    /// What an earlier try of the same restore had decided.
+    /// The decisions of an earlier, unfinished restore.
     pub earlier: Option<RestoreIntent>,
-    /// The cluster that it made was seen at work: others have written to it.
+    /// True if the cluster of the earlier restore was seen serving, so clients have written to it.
     pub served: bool,
 }
 
-/// What the person said.
+/// The operator's flags that override safety checks of a restore.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreOverrides {
-    /// Hosts and members that are off for certain.
+    /// The hosts and members that are confirmed to be powered off.
     pub fenced: Vec<String>,
     pub unverified: bool,
     pub other_cluster: bool,
-    /// Also a cluster that has its quorum is set back.
+    /// Restore although the cluster has quorum.
     #[serde(default)]
     pub rollback: bool,
 }

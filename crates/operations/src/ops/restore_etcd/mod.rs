@@ -1,7 +1,8 @@
-//! Restore etcd from a backup set, when its quorum is lost.
+//! Restores etcd from a backup set when its quorum is lost.
 //!
-//! Every member gets the same snapshot as a new cluster with new ids; what its data must be is known before (the ids follow
-//! from addresses and a token), so each step finds out by itself how far it came, whoever ran it. Old data are moved aside.
+//! Every member gets the same snapshot, as part of a new cluster with new IDs. The IDs follow from
+//! the addresses and a token, so they are known in advance. Each step can therefore detect its own
+//! progress, whichever run made it. The old data is moved aside.
 
 mod choose_hosts;
 pub(crate) mod collect_facts;
@@ -33,34 +34,34 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The verb, as runs record it.
+/// The name of this command in run records.
 pub const COMMAND: &str = "restore etcd";
-/// The file of a run that says what it set out to do.
+/// The file in the run record that holds the decisions of the restore.
 pub(crate) const INTENT: &str = "intent.json";
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `restore etcd`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestoreEtcdOptions {
-    /// Name of the set.
+    /// The name of the backup set.
     pub set: String,
     #[serde(rename = "wishes")]
     pub overrides: RestoreOverrides,
-    /// Directory of the controller with etcd and etcdutl or etcdctl, for machines that lack them.
+    /// A directory on the controller with etcd and etcdutl or etcdctl, for machines that lack them.
     pub programs: Option<PathBuf>,
-    /// Where etcd for the last drill is looked for beside that.
+    /// Further directories in which to search for etcd, also for the final restore drill.
     pub path: Vec<PathBuf>,
 }
 
 pub(crate) struct RestoreFindings {
     context: Arc<restore_context::RestoreContext>,
     notes: Vec<String>,
-    /// Hosts that get no member.
+    /// The empty hosts, which get no member in this restore.
     empty_hosts: Vec<String>,
     taint_step: Option<crate::engine::SharedStep>,
 }
 
-/// Without a quorum there is no lock in the cluster: the one on the controller has to do.
+/// Without quorum the cluster lock is unavailable, so only the lock on the controller is held.
 impl Operation for RestoreEtcdOptions {
     type Facts = RestoreFindings;
 
@@ -77,38 +78,40 @@ impl Operation for RestoreEtcdOptions {
             &self.overrides,
             &format!("kopsrun-{}", cx.run.id()),
         )?;
-        // To go on is to do what was agreed to then, and nothing else.
+
+        // A resumed run must do exactly what was confirmed when it began.
         if let Some(begun) = read_intent::<facts::RestoreIntent>(&cx.site, cx.run.id(), INTENT)?
             && begun.set == plan.intent.set
             && begun != plan.intent
         {
             return Err(StepFailure::new(format!(
-            "this run can't be resumed: etcd has had a quorum since, or the hosts have changed. Restoring {} \
-             needs a new run",
-            begun.set
-        ))
-        .hint("look for a newer backup (`kopsrun backup list`) or for a member's surviving data: kopsrun recover --plan")
-        .hint(format!(
-            "otherwise, see what a new restore would lose: kopsrun restore etcd {} --plan",
-            begun.set
-        ))
-        .into());
+                "this run can't be resumed: etcd has had a quorum since, or the hosts have changed. Restoring {} \
+                 needs a new run",
+                begun.set
+            ))
+            .hint("look for a newer backup (`kopsrun backup list`) or for a member's surviving data: kopsrun recover --plan")
+            .hint(format!(
+                "otherwise, see what a new restore would lose: kopsrun restore etcd {} --plan",
+                begun.set
+            ))
+            .into());
         }
+
         let mut taint_step = None;
         if observed.facts.quorum.is_some() && !plan.running {
             taint_step = Box::pin(steps::fenced_nodes::plan_step(cx)).await;
-            // The lock would go with the data, so it only shows that no other run is at work.
+            // The restore would erase the cluster lock, so it is taken only to check that no other
+            // run is active.
             crate::steps::lock_cluster(cx).await?;
             cx.unlock_cluster().await;
         }
+
         let (control_plane_hosts, unreached) = connect_planes(&cx.site).await?;
         let remotes = member_host::all_remotes(&observed.hosts, &control_plane_hosts);
-        let (keys, key_notes) = steps::keys::find_additions(
-            &cx.site,
-            (&observed.set, observed.snapshot.path()),
-            remotes,
-        )
-        .await;
+        let (keys, key_notes) =
+            steps::keys::find_additions(&cx.site, &observed.set, observed.snapshot.path(), remotes)
+                .await;
+
         let restore = Arc::new(restore_context::RestoreContext {
             keys,
             cx: cx.clone(),
@@ -158,10 +161,10 @@ impl Operation for RestoreEtcdOptions {
             format!("{host} is not an etcd member yet; add it: kopsrun replace-node {host}")
         });
         let done = OperationReport::done(facts.context.verified.get().cloned().unwrap_or_default())
-.hints(joins)
-.hints(self.overrides.fenced.iter().map(|host| crate::steps::remove::advise_wiping(host)))
-.hint("restart everything that caches cluster state, such as operators and GitOps controllers")
-.hint("when the cluster is healthy, delete the old data: kopsrun restore commit");
+            .hints(joins)
+            .hints(self.overrides.fenced.iter().map(|host| crate::steps::remove::advise_wiping(host)))
+            .hint("restart everything that caches cluster state, such as operators and GitOps controllers")
+            .hint("when the cluster is healthy, delete the old data: kopsrun restore commit");
         let undone = if facts.context.running {
             "the restored data stays in place"
         } else {
@@ -171,7 +174,8 @@ impl Operation for RestoreEtcdOptions {
     }
 }
 
-/// The control-plane nodes without a member that can be reached, and a warning for each of the others.
+/// Connects to the control-plane nodes that have no etcd member. Returns the reachable ones, and a
+/// warning for each of the others.
 async fn connect_planes(site: &ClusterSite) -> Result<(Vec<RemoteHost>, Vec<String>), StepFailure> {
     let (control_plane_hosts, unreached) = separate_planes::connect(site).await;
     try_join_all(control_plane_hosts.iter().map(control_plane::check_stop)).await?;
@@ -181,16 +185,19 @@ async fn connect_planes(site: &ClusterSite) -> Result<(Vec<RemoteHost>, Vec<Stri
     Ok((control_plane_hosts, warnings.collect()))
 }
 
-/// What a restore of data of this version and size would refuse or warn of, before there is a set of them.
+/// Checks a restore of data with this etcd version and size, before a backup set of it exists.
+/// Returns the notes that the restore would show, or its refusal.
 pub(crate) async fn preview_restore(
     cx: &RunContext,
     options: &RestoreEtcdOptions,
-    (version, size): (Option<ReleaseVersion>, u64),
+    version: Option<ReleaseVersion>,
+    size: u64,
 ) -> Result<Vec<String>, StepFailure> {
     let remotes = status::remotes(&cx.site).await;
-    let chosen = choose_hosts::choose_hosts(cx, options, (None, version), &remotes).await?;
-    let machines = Vec::from_iter(chosen.hosts.into_iter().map(|host| host.machine));
+    let chosen = choose_hosts::choose_hosts(cx, options, None, version, &remotes).await?;
+    let machines: Vec<_> = chosen.hosts.into_iter().map(|host| host.machine).collect();
     plan::machines(&machines, version, size)?;
+
     let mut notes = vec![format!(
         "the control plane and all kubelets are restarted, and the new etcd cluster will have {}",
         count_of(machines.len(), "member")
@@ -204,30 +211,31 @@ pub(crate) async fn preview_restore(
     Ok(notes)
 }
 
-/// Old data on one host.
+/// A directory of old etcd data that a restore moved aside on one host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OldData {
     pub host: String,
     pub path: String,
-    /// Bytes on the disk.
+    /// The size on disk, in bytes.
     pub size: u64,
 }
 
-/// Old data that restores have left on the hosts of the group. Refused while any host can't be looked at, or the cluster
-/// isn't well: then they may still be needed.
+/// Lists the old data that restores have left on the hosts of the etcd group. Refuses while a host
+/// cannot be checked or a member is unhealthy, because the data may then still be needed.
 pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, StepFailure> {
     let (etcd, closed) = status::open(site).await?;
     if let Some((host, why)) = closed.first() {
         return Err(StepFailure::new(format!("{host} can't be checked: {why}")));
     }
     let view = etcd.cluster_view().await?;
-    if let Some(unwell) = view.members.iter().find(|seen| !seen.healthy()) {
+    if let Some(unhealthy) = view.members.iter().find(|seen| !seen.healthy()) {
         return Err(StepFailure::new(format!(
             "{} is not healthy, so the old data is kept: it may still be needed",
-            unwell.member.label()
+            unhealthy.member.label()
         ))
         .hint("check the members: kopsrun etcd status"));
     }
+
     let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
     let found = join_all(group.iter().map(|name| async move {
         let remote = site.host(name).await?;
@@ -244,7 +252,7 @@ pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, StepFailu
     Ok(all.into_iter().flatten().collect())
 }
 
-/// Remove old data: from here on there is no way back to them.
+/// Deletes old data. This cannot be undone.
 pub async fn commit(
     site: &ClusterSite,
     asides: &[OldData],
@@ -267,11 +275,13 @@ mod tests {
 
     fn draw_restore(is_running: bool) -> String {
         let cluster = TestCluster::new();
-        let (site, dir) = (&cluster.cx.site, cluster.cx.run.dir());
+        let site = &cluster.cx.site;
+        let dir = cluster.cx.run.dir();
         let options = RestoreEtcdOptions {
             set: "cluster-1".to_owned(),
             ..RestoreEtcdOptions::default()
         };
+
         let manifest = serde_json::json!({
             "version": 1, "set": options.set, "taken": jiff::Timestamp::UNIX_EPOCH, "paths": [], "nodes": [],
         });
@@ -280,10 +290,11 @@ mod tests {
             manifest: serde_json::from_value(manifest).expect("a manifest"),
             directory: site.backups.clone(),
         };
+
         let context = restore_context::RestoreContext {
             is_rollback: false,
             cx: cluster.cx.clone(),
-            // Any file will do: a plan doesn't read it.
+            // Any file will do, because planning does not read the snapshot.
             snapshot: set.open("meta.json", &site.backup_keys).expect("a file"),
             set,
             hosts: Vec::new(),
@@ -307,6 +318,7 @@ mod tests {
             },
             verified: std::sync::OnceLock::new(),
         };
+
         let facts = RestoreFindings {
             taint_step: None,
             context: Arc::new(context),

@@ -1,4 +1,4 @@
-//! Whether a restore is the right thing, and what it will do. Pure.
+//! Decides from the facts if a restore is appropriate, and what it will do. Performs no I/O.
 
 use super::facts::{RestoreFacts, RestoreIntent, RestoreOverrides};
 use crate::engine::StepFailure;
@@ -10,32 +10,35 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::machine::layout::{MANIFESTS, MANIFESTS_ASIDE};
 
-/// How far etcd's tool raises the revision: further than any cluster can have gone since it was seen. Raft's index says nothing of
-/// that, because it begins anew with each restore. <https://etcd.io/docs/v3.5/op-guide/recovery/#restoring-with-revision-bump>
+/// The minimum by which etcd's restore tool raises the revision: more than any cluster can have
+/// advanced since it was last seen. The raft index is no guide, because each restore resets it.
+/// <https://etcd.io/docs/v3.5/op-guide/recovery/#restoring-with-revision-bump>
 const BEYOND: i64 = 1_000_000_000;
-/// And at least so far for each second of the clock, which is more than etcd writes. So the next restore goes further in any case, also of
-/// the same set, and by somebody who knows nothing of this one.
+/// The minimum revision per second of Unix time, which is more than etcd can write. A later restore
+/// thus always gets a higher revision, even from the same set and without knowledge of this one.
 const A_SECOND: i64 = 1_000;
-/// How far the revision is raised by writing, where etcd's tool can't: beyond what was seen, by at least this…
+/// The minimum margin above the last seen revision, if the revision must be raised by dummy writes
+/// because the restore tool cannot raise it.
 const MARGIN: i64 = 1_000;
-/// …and at most this, because each costs a write.
+/// The maximum of that margin. It is limited because each revision costs one write.
 const MOST: i64 = 200_000;
 
-/// More writes than that take longer than anybody waits.
+/// The maximum number of dummy writes. More would take too long.
 const WRITES: i64 = 5_000_000;
 
-/// What will be done, and what a person has to know first.
+/// The decisions of a restore, and the notes that the operator must read first.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestorePlan {
     pub intent: RestoreIntent,
     pub notes: Vec<String>,
-    /// The new cluster serves already: an earlier try came so far.
+    /// True if an earlier attempt got so far that the new cluster is already serving.
     pub running: bool,
-    /// Hosts that have lost the member since that was restored there, or got another one.
+    /// The hosts that have lost their restored member since, or now have another one.
     pub left: Vec<String>,
 }
 
-/// Judge. `token` is for a restore that nobody has begun yet.
+/// Checks the facts and plans the restore. `token` is the cluster token to use, unless an earlier
+/// attempt is continued.
 pub fn plan(
     facts: &RestoreFacts,
     overrides: &RestoreOverrides,
@@ -52,12 +55,15 @@ pub fn plan(
     if let Some(intent) = ours.filter(serves) {
         return Ok(resume_plan(facts, intent));
     }
+
     gates(facts, overrides)?;
-    // What is left of a cluster that was at work isn't mixed with the backup: it gets ids of its own again.
-    let intent = match ours.filter(|_| !facts.served && facts.quorum.is_none()) {
-        Some(intent) => intent.clone(),
-        None => decide(facts, token),
+    // Once the restored cluster has served, its remains must not be mixed with members restored
+    // from the backup again, so the next cluster gets new IDs.
+    let intent = match ours {
+        Some(intent) if !facts.served && facts.quorum.is_none() => intent.clone(),
+        _ => decide(facts, token),
     };
+
     if intent.bump.is_none() && intent.revision - facts.set_revision > WRITES {
         return Err(StepFailure::new(format!(
             "the revision can't be raised above its last value {}: the etcd tools on the hosts are older than 3.5.13",
@@ -65,6 +71,7 @@ pub fn plan(
         ))
         .hint("give a directory on the controller with a newer etcd and etcdutl: --programs DIR"));
     }
+
     Ok(RestorePlan {
         notes: notes(facts, &intent, overrides),
         intent,
@@ -73,14 +80,19 @@ pub fn plan(
     })
 }
 
-/// The new cluster serves, so what lies on the hosts may have been written since: nothing is stopped or moved any more.
+/// Plans the rest of a restore whose new cluster is already serving. The data on the hosts may have
+/// new writes, so nothing is stopped or moved any more.
 fn resume_plan(facts: &RestoreFacts, intent: &RestoreIntent) -> RestorePlan {
-    let is_there = |machine: &RestoreMachine| {
+    let has_restored_member = |machine: &RestoreMachine| {
         let data = machine.data;
         data.is_some_and(|data| intent.is_restored_member(&machine.place, data))
     };
-    let gone = facts.machines.iter().filter(|machine| !is_there(machine));
+    let gone = facts
+        .machines
+        .iter()
+        .filter(|machine| !has_restored_member(machine));
     let left: Vec<String> = gone.map(|machine| machine.place.host.clone()).collect();
+
     let mut notes = vec![format!(
         "the restored cluster (id {:x}) is already running, so its data is not touched again",
         intent.cluster_id()
@@ -98,7 +110,7 @@ fn resume_plan(facts: &RestoreFacts, intent: &RestoreIntent) -> RestorePlan {
     }
 }
 
-/// The earlier try was for this set and these members.
+/// Returns true if the earlier attempt was for the same set and the same members.
 fn same_intent(intent: &RestoreIntent, facts: &RestoreFacts) -> bool {
     intent.set == facts.set
         && intent
@@ -107,7 +119,7 @@ fn same_intent(intent: &RestoreIntent, facts: &RestoreFacts) -> bool {
             .eq(facts.machines.iter().map(|m| &m.place))
 }
 
-/// How an etcd makes room that isn't worth keeping.
+/// The hint on how to stop a running etcd whose data is not worth keeping.
 const STOP: &str = concat!(
     "stop it (systemctl stop etcd; static pod: move ",
     MANIFESTS,
@@ -116,14 +128,19 @@ const STOP: &str = concat!(
     "/), then run this command again. Its data will be moved aside"
 );
 
+/// Runs all safety checks of a restore. A running etcd with quorum is refused, except in a
+/// rollback.
 fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
-    if let Some(now) = facts.quorum.as_ref().filter(|_| !overrides.rollback) {
-        // Before anybody stops a healthy etcd for a restore that can't work.
+    if !overrides.rollback
+        && let Some(now) = &facts.quorum
+    {
+        // Check versions first, so that nobody stops a healthy etcd for a restore that can't work.
         if now.unwell.is_empty() {
             for machine in &facts.machines {
                 check_version(machine, facts.set_version)?;
             }
         }
+
         let failure = StepFailure::new(format!(
             "etcd has quorum: {} of {} voters are healthy. A restore would lose everything written since the backup",
             now.healthy, now.voters
@@ -136,7 +153,8 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
             .hint("a member that lost its disk may have started a new cluster; check: kopsrun etcd status")
             .hint(STOP));
         }
-        // A revision never falls while the data stay.
+
+        // The revision only falls if etcd has lost its data.
         if let Some((revision, keys)) = now.has
             && revision < facts.set_revision
             && facts.foreign.is_none()
@@ -148,6 +166,7 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
                 "if it lost its disk and started empty: {STOP}"
             )));
         }
+
         return Err(match now.unwell.as_slice() {
             [] => failure
                 .hint(format!("to get deleted objects back and keep all else: kopsrun restore objects {} TYPE/NAME", facts.set))
@@ -160,6 +179,7 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
             }),
         });
     }
+
     check_cluster_identity(facts, overrides)?;
     who_may_run(facts, overrides)?;
     machines(&facts.machines, facts.set_version, facts.set_size)
@@ -169,13 +189,16 @@ fn check_cluster_identity(
     facts: &RestoreFacts,
     overrides: &RestoreOverrides,
 ) -> Result<(), StepFailure> {
-    if let Some(why) = facts.foreign.as_ref().filter(|_| !overrides.other_cluster) {
+    if !overrides.other_cluster
+        && let Some(why) = &facts.foreign
+    {
         return Err(
             StepFailure::new(format!("{} is from another cluster: {why}", facts.set)).hint(
                 "to restore it anyway (existing certificates are not replaced): --other-cluster",
             ),
         );
     }
+
     if !facts.verified && !overrides.unverified {
         return Err(StepFailure::new(format!(
             "{} is not verified: etcd may fail to start from it",
@@ -190,7 +213,8 @@ fn check_cluster_identity(
     Ok(())
 }
 
-/// Nobody may run who still believes in the old cluster.
+/// Refuses if a member of the old cluster may still run where the restore cannot stop it, or if no
+/// host is left.
 fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
     let closed = facts
         .closed
@@ -205,6 +229,7 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
             "bring it back, or power it off and confirm that: --fenced {host}"
         )));
     }
+
     let stranger = facts
         .strangers
         .iter()
@@ -217,6 +242,7 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
             "add its host to the group 'etcd', or confirm that it is powered off: --fenced {member}"
         )));
     }
+
     if facts.machines.is_empty() {
         Err(StepFailure::new("no host is left to restore on"))
     } else {
@@ -224,7 +250,7 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
     }
 }
 
-/// Whether data of this version and size can be restored on them.
+/// Checks that `size` bytes of data from the etcd version `of` can be restored on these machines.
 pub(super) fn machines(
     machines: &[RestoreMachine],
     of: Option<ReleaseVersion>,
@@ -242,7 +268,8 @@ pub(super) fn machines(
             .hint("give a directory on the controller with these binaries: --programs DIR"));
         }
         check_version(machine, of)?;
-        // The snapshot and the database that is made of it.
+
+        // Space is needed for both the snapshot and the database that is made from it.
         let needed = size * 2 + (64 << 20);
         if machine.free.is_some_and(|free| free < needed) {
             return Err(StepFailure::new(format!(
@@ -272,23 +299,26 @@ fn check_version(machine: &RestoreMachine, of: Option<ReleaseVersion>) -> Result
     .hint("or choose a newer backup set: kopsrun backup list"))
 }
 
+/// Makes the decisions of a new restore: its members, and how far the revision is raised.
 fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
-    let all = facts
+    let can_bump = facts
         .machines
         .iter()
         .all(|machine: &RestoreMachine| machine.bumps);
-    let (bump, revision) = if all {
+    let (bump, revision) = if can_bump {
         let seen = facts.seen_revision.max(facts.set_revision);
         let revision = raised_revision(seen, facts.clock);
         let bump = revision.saturating_sub(facts.set_revision);
         (Some(bump.unsigned_abs()), revision)
     } else {
-        // Every write takes an entry of raft's log, so since the last restore the revision grew by no more than the log.
+        // Every write adds an entry to the raft log, so since the last restore the revision has
+        // grown by no more than the raft index.
         let index = i64::try_from(facts.raft_index).unwrap_or(i64::MAX / 4);
         let fifth = index.saturating_mul(6) / 5 + 1;
         let margin = (fifth - facts.seen_revision).clamp(MARGIN, MOST);
         (None, facts.seen_revision.max(facts.set_revision) + margin)
     };
+
     RestoreIntent {
         set: facts.set.clone(),
         token: token.to_owned(),
@@ -298,9 +328,10 @@ fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
     }
 }
 
-/// Beyond any revision that a client may have seen. `clock` is in seconds since 1970.
+/// Returns a revision above any that a client may have seen. `clock` is the Unix time in seconds.
 pub(crate) fn raised_revision(seen: i64, clock: i64) -> i64 {
-    (seen.saturating_add(BEYOND)).max(clock.saturating_mul(A_SECOND))
+    seen.saturating_add(BEYOND)
+        .max(clock.saturating_mul(A_SECOND))
 }
 
 fn notes(
@@ -325,6 +356,7 @@ fn notes(
     if facts.quorum.is_some() {
         notes.push("ROLLBACK of a working cluster: its API is down meanwhile, newer pods end, and the data in volumes is not set back".to_owned());
     }
+
     notes.push(match intent.bump {
         Some(bump) => format!("the revision is raised by {bump} and marked as compacted, so that watchers resync"),
         None => format!(
@@ -333,6 +365,7 @@ fn notes(
             intent.revision
         ),
     });
+
     let members = intent.members.len();
     notes.push(format!(
         "the new cluster will have {}, a quorum of {} and the id {:x}",
@@ -344,7 +377,7 @@ fn notes(
     notes
 }
 
-/// What is true of so many members, whatever data they get.
+/// Returns the notes that do not depend on the restored data, for a cluster of this many members.
 pub(super) fn describe_members(members: usize, overrides: &RestoreOverrides) -> Vec<String> {
     let mut notes = Vec::new();
     if members.is_multiple_of(2) {

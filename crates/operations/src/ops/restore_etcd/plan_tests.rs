@@ -19,7 +19,7 @@ fn machine(host: &str) -> RestoreMachine {
     }
 }
 
-/// A majority of this cluster answers, at revision 500.
+/// Returns a quorum of this cluster that answers, with 50 keys at revision 500.
 fn serves(cluster_id: u64, healthy: usize, voters: usize) -> Option<AnsweringMajority> {
     Some(AnsweringMajority {
         cluster_id,
@@ -30,6 +30,7 @@ fn serves(cluster_id: u64, healthy: usize, voters: usize) -> Option<AnsweringMaj
     })
 }
 
+/// Returns the facts of a cluster of three members that has lost its quorum and all its data.
 fn lost() -> RestoreFacts {
     RestoreFacts {
         set: "cluster-1".to_owned(),
@@ -53,6 +54,7 @@ fn lost() -> RestoreFacts {
     }
 }
 
+/// Asserts that the plan is refused, and that the message or the hints contain all `words`.
 fn refused(facts: &RestoreFacts, overrides: &RestoreOverrides, words: &[&str]) {
     let why = plan(facts, overrides, "t").expect_err("refused");
     let text = format!("{} {}", why.message, why.hints.join(" "));
@@ -77,7 +79,8 @@ fn a_lost_cluster_is_restored_beyond_what_it_may_have_reached() {
     );
 }
 
-/// Neither the set nor this controller know how far the cluster went after the restore before.
+/// Neither the backup set nor the controller knows which revision the cluster reached after the
+/// previous restore.
 #[test]
 fn the_same_set_is_restored_further_each_time() {
     let at = |clock| {
@@ -86,7 +89,8 @@ fn the_same_set_is_restored_further_each_time() {
             .expect("a plan")
             .intent
     };
-    let (first, second) = (at(1_766_000_000), at(1_766_000_060));
+    let first = at(1_766_000_000);
+    let second = at(1_766_000_060);
     assert!(second.revision >= first.revision + 60_000);
     assert_eq!(second.bump, u64::try_from(second.revision - 100).ok());
 }
@@ -121,32 +125,36 @@ fn with_a_quorum_nothing_is_restored() {
         &all,
         &["has quorum: 2 of 3", "etcd3", "kopsrun replace-node"],
     );
-    // kubeadm's first member, empty, begins a cluster of its own.
+
+    // The first member of kubeadm starts a new cluster if its data directory is empty.
     facts.quorum = serves(8, 1, 1);
     refused(
         &facts,
         &all,
         &["is not the cluster that was backed up", "stop it"],
     );
-    // Unless it is the one that an earlier try has started.
+
+    // The quorum is accepted if an earlier attempt of this restore has started that cluster.
     let begun = decide(&facts, "before");
     facts.quorum = serves(begun.cluster_id(), 3, 3);
     facts.earlier = Some(begun.clone());
     let going_on = plan(&facts, &RestoreOverrides::default(), "t").expect("a plan");
     assert!(going_on.running);
     assert_eq!(going_on.intent, begun);
-    // For other members it would be another cluster.
+
+    // With a different list of members, the running cluster is not the one of this restore.
     facts.machines.pop();
     refused(&facts, &all, &["has quorum"]);
 }
 
-/// With the same address and the same settings it has the same ids as before.
+/// An empty member with the same address and the same settings gets the same IDs as before.
 #[test]
 fn single_member_that_came_back_empty_is_not_taken_for_healthy() {
     let mut facts = lost();
     facts.machines.truncate(1);
     facts.quorum = serves(7, 1, 1);
     refused(&facts, &RestoreOverrides::default(), &["--rollback"]);
+
     if let Some(quorum) = &mut facts.quorum {
         quorum.has = Some((5, 3));
     }
@@ -160,12 +168,14 @@ fn single_member_that_came_back_empty_is_not_taken_for_healthy() {
             "systemctl stop etcd",
         ],
     );
-    // A healthy cluster isn't stopped for another one's backup.
+
+    // The error does not advise stopping a healthy cluster if the backup is of another cluster.
     facts.foreign = Some("its CA".to_owned());
     refused(&facts, &RestoreOverrides::default(), &["--rollback"]);
 }
 
-/// Somebody goes on with a restore that was killed after the start, when the cluster has been at work for weeks.
+/// A restore was killed after it had started etcd. It is resumed when the cluster has been serving
+/// for weeks.
 #[test]
 fn a_restored_cluster_that_serves_is_left_alone() {
     let mut facts = lost();
@@ -179,9 +189,11 @@ fn a_restored_cluster_that_serves_is_left_alone() {
     facts.earlier = Some(begun.clone());
     facts.served = true;
     facts.quorum = serves(begun.cluster_id(), 2, 3);
+
     let whole = plan(&facts, &RestoreOverrides::default(), "t").expect("a plan");
     assert!(whole.running && whole.left.is_empty(), "{whole:?}");
-    // One has lost its disk, one was replaced.
+
+    // One host has lost its disk, and the member of another host was replaced.
     facts.machines[1].data = Some(DataDirState::None);
     facts.machines[2].data = Some(DataDirState::Of(WalIdentity {
         member: 1,
@@ -191,10 +203,11 @@ fn a_restored_cluster_that_serves_is_left_alone() {
     assert!(some.running);
     assert_eq!(some.left, ["b", "c"]);
     assert!(some.notes.iter().any(|n| n.contains("replace-node b")));
-    // When it loses its quorum in its turn, nothing of it gets into another restore.
+
+    // If the restored cluster loses its quorum too, the next restore reuses nothing of it.
     facts.quorum = None;
-    let anew = plan(&facts, &RestoreOverrides::default(), "t").expect("a plan");
-    assert_eq!((anew.intent.token.as_str(), anew.running), ("t", false));
+    let again = plan(&facts, &RestoreOverrides::default(), "t").expect("a plan");
+    assert_eq!((again.intent.token.as_str(), again.running), ("t", false));
 }
 
 #[test]
@@ -231,11 +244,13 @@ fn what_would_do_harm_is_refused() {
         change(&mut facts);
         facts
     };
+
     refused(
         &with(|f| f.foreign = Some("its CA".to_owned())),
         &overrides,
         &["another cluster: its CA", "--other-cluster"],
     );
+
     let unreachable = with(|f| {
         f.machines.pop();
         f.closed.push(("c".to_owned(), "no route".to_owned()));
@@ -256,6 +271,7 @@ fn what_would_do_harm_is_refused() {
     let two = plan(&unreachable, &fenced, "t").expect("a plan");
     assert_eq!(two.intent.members.len(), 2);
     assert!(two.notes.iter().any(|n| n.contains("c is left out")));
+
     refused(
         &with(|f| f.strangers.push("etcd9".to_owned())),
         &overrides,
@@ -288,8 +304,8 @@ fn what_would_do_harm_is_refused() {
     );
 }
 
-/// RKE clears the nodes first, and calls a snapshot sound that is equal on all hosts; KubeKey removes the data whatever the
-/// snapshot is.
+/// RKE cleans the nodes first, and accepts any snapshot that is equal on all hosts. KubeKey removes
+/// the data without checking the snapshot.
 #[test]
 fn rke_and_kubekey_remove_data_before_they_look_at_the_snapshot() {
     let mut facts = lost();

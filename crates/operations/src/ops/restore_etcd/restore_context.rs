@@ -1,4 +1,4 @@
-//! What all steps share.
+//! The state and the helpers that all steps of an etcd restore share.
 
 use super::facts::RestoreIntent;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
@@ -22,24 +22,25 @@ use std::time::Duration;
 const STEP_FILE: &str = "restore-etcd.yml";
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
 
-/// What all steps share.
+/// The state that all steps of an etcd restore share.
 pub(super) struct RestoreContext {
     pub(super) cx: RunContext,
     pub(super) set: BackupSet,
     pub(super) snapshot: PlainFile,
     pub(super) hosts: Vec<RestoreHost>,
-    /// Control-plane nodes without a member.
+    /// The control-plane nodes that run no etcd member.
     pub(super) control_plane_hosts: Vec<RemoteHost>,
     pub(super) keys: Vec<super::steps::keys::KeyAddition>,
     pub(super) intent: RestoreIntent,
-    /// The new cluster served already when this run began.
+    /// True if the restored cluster was already serving when this run began.
     pub(super) running: bool,
     pub(super) is_rollback: bool,
-    /// Hosts whose members then weren't those that were restored.
+    /// The hosts that no longer had their restored member when this run began.
     pub(super) left: Vec<String>,
     pub(super) known: Option<KnownCluster>,
-    /// Where etcd for the last drill is looked for.
+    /// The places to search for the etcd binaries of the final restore drill.
     pub(super) programs: drill::DrillPrograms,
+    /// The result text of the `verify` step, set once that step has succeeded.
     pub(super) verified: OnceLock<String>,
 }
 
@@ -51,6 +52,7 @@ impl RestoreContext {
         for host in &self.hosts {
             self.vars(host)?;
         }
+
         for part in [
             "stop",
             "prepare",
@@ -79,7 +81,7 @@ impl RestoreContext {
             .await
     }
 
-    /// One part on these hosts at once.
+    /// Runs one part of the step file on these hosts in parallel.
     pub(super) async fn parts_on(
         &self,
         hosts: Vec<&RestoreHost>,
@@ -94,7 +96,7 @@ impl RestoreContext {
         all.into_iter().collect()
     }
 
-    /// One part on all hosts, also on those of the control plane alone.
+    /// Runs one part of the step file on all etcd hosts and all other control-plane nodes.
     pub(super) async fn run_part_everywhere(&self, part: &str) -> Result<(), StepFailure> {
         let (members, control_plane_hosts) = tokio::join!(
             self.parts_on(self.hosts.iter().collect(), part),
@@ -107,7 +109,8 @@ impl RestoreContext {
         member_host::all_remotes(&self.hosts, &self.control_plane_hosts)
     }
 
-    /// The variables of the step file. Text from hosts: data, never templated.
+    /// Returns the variables of the step file. Text that comes from hosts is passed as data and is
+    /// never templated.
     pub(super) fn vars(&self, host: &RestoreHost) -> Result<IndexMap<String, Value>, StepFailure> {
         let place = host.place();
         let restoring = format!("{}/restoring-{}", host.data_dir, self.intent.token);
@@ -129,26 +132,30 @@ impl RestoreContext {
             command.push(format!("--bump-revision={bump}"));
             command.push("--mark-compacted".to_owned());
         }
+
         let programs: Vec<Json> = host
             .bring
             .iter()
             .map(|(src, dest)| json!({ "src": src, "dest": dest }))
             .collect();
-        let (environment, before) = (self.environment(), host.service.files());
+
+        let environment = self.environment();
+        let before = host.service.files();
         let pairs = environment.iter().filter_map(|line| line.split_once('='));
         let files = host
             .service
             .edit_files(&host.remote.name, before.clone(), pairs)?;
-        let manifest = files
-            .first()
-            .filter(|_| host.service.pod)
-            .map_or("", |(_, text)| text);
+        let manifest = match files.first() {
+            Some((_, text)) if host.service.pod => text.as_str(),
+            _ => "",
+        };
         let changed = files
             .iter()
             .filter(|file| !host.service.pod && !before.contains(file));
         let changed: Vec<Json> = changed
             .map(|(path, text)| json!({ "dest": path, "content": text }))
             .collect();
+
         let known = [
             ("etcd_programs", json!(programs)),
             (
@@ -166,7 +173,8 @@ impl RestoreContext {
         Ok(all)
     }
 
-    /// Settings that name the new cluster. etcd reads them only with an empty directory; people read them always.
+    /// Returns the settings that identify the restored cluster. etcd reads them only if its data
+    /// directory is empty, but people read them at any time.
     fn environment(&self) -> [String; 3] {
         [
             format!("ETCD_INITIAL_CLUSTER={}", self.intent.initial_cluster()),
@@ -183,7 +191,7 @@ impl RestoreContext {
         });
     }
 
-    /// Hosts whose members are to serve.
+    /// Returns the hosts whose members are expected to serve.
     pub(super) fn members(&self) -> Vec<&RestoreHost> {
         let hosts = self.hosts.iter();
         hosts
@@ -191,7 +199,8 @@ impl RestoreContext {
             .collect()
     }
 
-    /// Hosts whose data aren't those of the new cluster yet, and what lies there.
+    /// Returns the hosts that don't have the restored data yet, each with the state of its data
+    /// directory.
     pub(super) async fn unrestored_hosts(
         &self,
     ) -> Result<Vec<(&RestoreHost, DataDirState)>, StepFailure> {
@@ -202,7 +211,8 @@ impl RestoreContext {
             .collect())
     }
 
-    /// Somebody who runs, in words.
+    /// Describes an etcd or control-plane component that still runs, or an etcd port that is still
+    /// open. Returns `None` if everything has stopped.
     pub(super) async fn still_running(&self) -> Result<Option<String>, StepFailure> {
         let remotes = self.all_remotes();
         let found = try_join_all(remotes.iter().map(|remote| read_instances(remote))).await?;
@@ -212,6 +222,7 @@ impl RestoreContext {
                 return Ok(Some(format!("{what} on {}", remote.name)));
             }
         }
+
         let ports = join_all(self.hosts.iter().map(RestoreHost::open_ports)).await;
         Ok(ports
             .into_iter()
@@ -220,7 +231,7 @@ impl RestoreContext {
             .map(|url| format!("a process is listening at {url}")))
     }
 
-    /// Where a person looks when etcd doesn't start or end.
+    /// Returns a hint on where to look if etcd doesn't start or stop.
     pub(super) fn advice(&self) -> String {
         let host = self.hosts.first();
         host.map(|host| host.service.advice()).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! The way into the restored cluster, and whether it has formed.
+//! Connects to the restored cluster, and checks whether it has formed.
 
 use super::restore_context::RestoreContext;
 use crate::engine::StepFailure;
@@ -11,14 +11,15 @@ impl RestoreContext {
         Ok(status::open_through(&member_host::all_remotes(&self.hosts, &[])).await?)
     }
 
-    /// The cluster when it has formed; else why it hasn't.
+    /// Returns a client and a view of the cluster, or the reason why it has not formed yet.
     pub(super) async fn view_if_formed(&self) -> Result<(EtcdCluster, ClusterView), String> {
         let etcd = self.etcd().await.map_err(|why| why.message)?;
         let view = etcd.cluster_view().await.map_err(|why| why.to_string())?;
         self.why_not_formed(&view).map_or(Ok((etcd, view)), Err)
     }
 
-    /// Why the cluster isn't formed yet; none: all members serve, under the ids that they should have.
+    /// Returns the reason why the cluster has not formed yet. Returns `None` if all members are
+    /// healthy, have the expected IDs and agree on a leader.
     fn why_not_formed(&self, view: &ClusterView) -> Option<String> {
         let wanted = self.intent.cluster_id();
         if view.cluster_id != wanted {

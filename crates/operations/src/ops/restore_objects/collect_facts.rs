@@ -1,4 +1,5 @@
-//! The objects of the set, and what the live cluster has under their names. Changes nothing.
+//! Reads the selected objects of the backup set, and the live objects with the same names. Changes
+//! nothing.
 
 use super::decide::{ObjectAction, ObjectDecisions, PlannedObject, matches_pattern};
 use super::owners::OwnerResolver;
@@ -19,7 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(super) const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
-/// The API paths and resources by which somebody gets at a namespace's Secrets. Owners come before what they own.
+/// The API paths and resources that can give access to the Secrets of a namespace. Owners come
+/// before the resources that they own.
 const WAYS_IN: [(&str, &str); 9] = [
     (RBAC, "rolebindings"),
     ("/apis/batch/v1", "cronjobs"),
@@ -49,6 +51,7 @@ pub(super) async fn observe(
             )
         })?;
     }
+
     let programs = DrillPrograms {
         configured: options.programs.clone(),
         path: options.path.clone(),
@@ -61,32 +64,44 @@ pub(super) async fn observe(
         sink: cx,
         stop: &cx.stop,
     };
-    let mut found = Box::pin(source.read_objects(&options.selection)).await?;
-    check_readable(&found, &options.skip)?;
-    let stored = std::mem::take(&mut found.objects);
+    let mut selected = Box::pin(source.read_objects(&options.selection)).await?;
+    check_readable(&selected, &options.skip)?;
+    let stored = std::mem::take(&mut selected.objects);
+
     let live = wait_for_deletions(cx, &kube, &stored, &options.skip).await?;
     let served = list_resources(&kube).await?;
-    let own = BTreeMap::from_iter(stored.iter().map(|one| (&one.key.resource, &one.resource)));
-    let owners = OwnerResolver(own.into_values().chain(&served).cloned().collect());
+    let stored_resources: BTreeMap<_, _> = stored
+        .iter()
+        .map(|object| (&object.key.resource, &object.resource))
+        .collect();
+    let owners = OwnerResolver(
+        stored_resources
+            .into_values()
+            .chain(&served)
+            .cloned()
+            .collect(),
+    );
     let mut decisions = ObjectDecisions::new(stored.into_iter().zip(live).collect(), options);
     if !options.trusts_namespace {
         check_namespaces(&kube, &decisions).await?;
     }
+
     let uids = owners.read_uids(&kube, &decisions.objects).await?;
     owners.decide_children(&mut decisions, &uids);
     decisions.decide_volumes(options.empty_volumes);
     if decisions
         .list_changes()
-        .any(|one| one.stored.key.resource == "services")
+        .any(|object| object.stored.key.resource == "services")
     {
         decisions.decide_addresses(read_allocations(&kube).await?);
     }
+
     let more = [
         try_changes(&kube, &decisions, &served).await?,
         find_stale_tokens(&kube, &decisions).await?,
     ];
     decisions.warnings.extend(more.concat());
-    let notes = notes::list_notes(&set, &decisions, &found);
+    let notes = notes::list_notes(&set, &decisions, &selected);
     Ok(ObjectRestore {
         cx: cx.clone(),
         kube,
@@ -96,7 +111,9 @@ pub(super) async fn observe(
     })
 }
 
-/// Whoever may create namespaces can take the name of a deleted one, and wait for its Secrets.
+/// Refuses a namespace that was created again and contains objects that could read the restored
+/// Secrets. Anyone who may create namespaces could take the name of a deleted one and wait for its
+/// Secrets to be restored.
 async fn check_namespaces(
     kube: &KubeClient,
     decisions: &ObjectDecisions,
@@ -109,7 +126,7 @@ async fn check_namespaces(
         let live = WAYS_IN
             .iter()
             .zip(&lists)
-            .flat_map(|((_, resource), objects)| objects.iter().map(|one| (*resource, one)));
+            .flat_map(|((_, resource), objects)| objects.iter().map(|object| (*resource, object)));
         let foreign = decisions.list_foreign_objects(live);
         if !foreign.is_empty() {
             return Err(StepFailure::new(format!(
@@ -139,14 +156,20 @@ pub(super) async fn list_in_namespace(
         .unwrap_or_default())
 }
 
-fn check_readable(found: &SelectedObjects, skip: &[String]) -> Result<(), StepFailure> {
-    let unread = found
+/// Refuses a `--skip` pattern that matches nothing, and an unreadable object that is not skipped.
+fn check_readable(selected: &SelectedObjects, skip: &[String]) -> Result<(), StepFailure> {
+    let unread = selected
         .unreadable
         .iter()
         .map(|(key, _)| key)
-        .chain(&found.recreated)
+        .chain(&selected.recreated)
         .map(|key| (key, None));
-    let all = unread.chain(found.objects.iter().map(|one| (&one.key, Some(one))));
+    let all = unread.chain(
+        selected
+            .objects
+            .iter()
+            .map(|object| (&object.key, Some(object))),
+    );
     if let Some(pattern) = skip.iter().find(|pattern| {
         !all.clone()
             .any(|(key, stored)| matches_pattern(pattern, key, stored))
@@ -156,7 +179,8 @@ fn check_readable(found: &SelectedObjects, skip: &[String]) -> Result<(), StepFa
         ))
         .hint("write it as TYPE/NAME or TYPE, as the plan shows it"));
     }
-    match found.unreadable.iter().find(|(key, _)| {
+
+    match selected.unreadable.iter().find(|(key, _)| {
         !skip
             .iter()
             .any(|pattern| matches_pattern(pattern, key, None))
@@ -169,25 +193,27 @@ fn check_readable(found: &SelectedObjects, skip: &[String]) -> Result<(), StepFa
     }
 }
 
-/// Returns the live objects. A deletion can't be cancelled (<https://github.com/kubernetes/kubernetes/issues/69980>), and nothing can
-/// be created in a namespace until it is gone.
+/// Waits until none of the objects is being deleted, then returns the live object for each one. A
+/// deletion can't be cancelled (<https://github.com/kubernetes/kubernetes/issues/69980>), and
+/// nothing can be created in a namespace until it is gone.
 async fn wait_for_deletions(
     cx: &RunContext,
     kube: &KubeClient,
     stored: &[SnapshotObject],
     skip: &[String],
 ) -> Result<Vec<Option<Json>>, StepFailure> {
-    let read = async |one: &SnapshotObject| {
-        if one.find_skip_reason().is_some()
+    let read = async |object: &SnapshotObject| {
+        if object.find_skip_reason().is_some()
             || skip
                 .iter()
-                .any(|pattern| matches_pattern(pattern, &one.key, Some(one)))
+                .any(|pattern| matches_pattern(pattern, &object.key, Some(object)))
         {
             return Ok(None);
         }
-        let path = one
+
+        let path = object
             .resource
-            .object_path(one.key.namespace.as_deref(), &one.key.name);
+            .object_path(object.key.namespace.as_deref(), &object.key.name);
         let look = async || {
             let live = kube.object(&path).await?;
             Ok(live
@@ -196,42 +222,43 @@ async fn wait_for_deletions(
                 .map_or(Ok(live), Err))
         };
         let late = |why| {
-            StepFailure::new(format!("{} is still being deleted: {why}", one.key))
+            StepFailure::new(format!("{} is still being deleted: {why}", object.key))
                 .hint("kopsrun removes no finalizer: make its controller finish, or remove it yourself if that controller is gone")
-                .hint(format!("to restore the rest without it, add: --skip {}/{}", one.key.resource, one.key.name))
+                .hint(format!("to restore the rest without it, add: --skip {}/{}", object.key.resource, object.key.name))
                 .hint(format!("the backup set keeps the objects; when the deletion has ended: kopsrun resume {}", cx.run.id()))
         };
         cx.wait()
             .until(
-                &format!("the deletion of {} to end", one.key),
+                &format!("the deletion of {} to end", object.key),
                 (Duration::from_millis(500), DELETION_LIMIT),
                 look,
                 late,
             )
             .await
     };
-    // Until these are gone, their contents may look alive.
-    let (containers, contents) = stored.split_at(
-        stored
-            .partition_point(|one| [DEFINITIONS, NAMESPACES].contains(&one.key.resource.as_str())),
-    );
+
+    // Wait for CRDs and namespaces first: until they are gone, their contents may show no deletion.
+    let (containers, contents) = stored.split_at(stored.partition_point(|object| {
+        [DEFINITIONS, NAMESPACES].contains(&object.key.resource.as_str())
+    }));
     let mut all = try_join_hosts(containers.iter().map(&read).collect()).await?;
     all.extend(try_join_hosts(contents.iter().map(&read).collect()).await?);
     Ok(all)
 }
 
-/// What its deletion waits for. None: it isn't being deleted.
+/// Describes what the deletion of an object waits for. Returns `None` if it is not being deleted.
 fn describe_deletion(live: &Json) -> Option<String> {
     live["metadata"].get("deletionTimestamp")?;
     let finalizers =
-        items(&live["metadata"]["finalizers"]).map(|one| format!("finalizer {}", to_text(one)));
+        items(&live["metadata"]["finalizers"]).map(|name| format!("finalizer {}", to_text(name)));
     let conditions = items(&live["status"]["conditions"])
-        .filter(|one| live["kind"] == "Namespace" && one["status"] == "True");
-    Some(list_some(
-        finalizers.chain(conditions.map(|one| to_text(&one["message"]))),
-    ))
+        .filter(|condition| live["kind"] == "Namespace" && condition["status"] == "True");
+    Some(list_some(finalizers.chain(
+        conditions.map(|condition| to_text(&condition["message"])),
+    )))
 }
 
+/// Returns the addresses and node ports in use, each with its Service as `NAMESPACE/NAME`.
 async fn read_allocations(kube: &KubeClient) -> Result<BTreeMap<String, String>, StepFailure> {
     let mut taken = BTreeMap::new();
     let mut note = |service: Json| {
@@ -244,28 +271,31 @@ async fn read_allocations(kube: &KubeClient) -> Result<BTreeMap<String, String>,
                 .map(|(allocation, ..)| (allocation, name.clone())),
         );
     };
-    kube.for_each_object("/api/v1/services", |one| note(one.take_to_hold_up()))
+    kube.for_each_object("/api/v1/services", |item| note(item.take_to_hold_up()))
         .await?;
     Ok(taken)
 }
 
-/// A server-side dry run of each object whose namespace and definition exist. Returns warnings.
+/// Sends each object whose namespace and CRD already exist as a server-side dry run. Returns
+/// warnings.
 async fn try_changes(
     kube: &KubeClient,
     decisions: &ObjectDecisions,
     served: &[ServedResource],
 ) -> Result<Vec<String>, StepFailure> {
     let list_names = |resource| {
-        BTreeSet::from_iter(
-            decisions
-                .list_changes()
-                .filter(|one| one.stored.key.resource == resource)
-                .map(|one| &one.stored.key.name),
-        )
+        decisions
+            .list_changes()
+            .filter(|object| object.stored.key.resource == resource)
+            .map(|object| &object.stored.key.name)
+            .collect::<BTreeSet<_>>()
     };
-    let (definitions, namespaces) = (list_names(DEFINITIONS), list_names(NAMESPACES));
-    let try_one = async |one: &PlannedObject| {
-        let (key, resource) = (&one.stored.key, &one.stored.resource);
+    let definitions = list_names(DEFINITIONS);
+    let namespaces = list_names(NAMESPACES);
+
+    let try_one = async |object: &PlannedObject| {
+        let key = &object.stored.key;
+        let resource = &object.stored.resource;
         if !served
             .iter()
             .any(|live| live.api_version == resource.api_version && live.plural == resource.plural)
@@ -284,17 +314,21 @@ async fn try_changes(
         {
             return Ok(None);
         }
-        match steps::send_manifest(kube, one, one.live.as_ref(), "&dryRun=All").await {
+
+        match steps::send_manifest(kube, object, object.live.as_ref(), "&dryRun=All").await {
             Err(why) if why.code() == 422 || why.to_string().contains("strict decoding") => {
-                Err(steps::describe_rejection(one, &why))
+                Err(steps::describe_rejection(object, &why))
             }
-            // It may only lack another object of this restore, such as its account or the pods of its webhook.
+            // Only a warning: the object may just lack another object of this restore, such as its
+            // service account or the pods of its webhook.
             Err(why) if why.code() != 409 => Ok(Some(format!("a dry run {why}"))),
             _ => Ok(None),
         }
     };
-    let sent = decisions.objects.iter().filter(|one| {
-        one.action <= ObjectAction::Overwrite && !definitions.contains(&one.stored.key.resource)
+
+    let sent = decisions.objects.iter().filter(|object| {
+        object.action <= ObjectAction::Overwrite
+            && !definitions.contains(&object.stored.key.resource)
     });
     Ok(try_join_hosts(sent.map(&try_one).collect())
         .await?
@@ -303,18 +337,19 @@ async fn try_changes(
         .collect())
 }
 
-/// A token names the UID of its account.
+/// Returns warnings about service account tokens that the restore doesn't make valid again. A token
+/// contains the UID of its account, and a restored account gets a new UID.
 async fn find_stale_tokens(
     kube: &KubeClient,
     decisions: &ObjectDecisions,
 ) -> Result<Vec<String>, StepFailure> {
     let mut warnings = Vec::new();
-    for one in decisions
+    for object in decisions
         .objects
         .iter()
-        .filter(|one| one.action == ObjectAction::Create)
+        .filter(|object| object.action == ObjectAction::Create)
     {
-        let key = &one.stored.key;
+        let key = &object.stored.key;
         if key.resource == "serviceaccounts" {
             let [namespace, name] =
                 [key.namespace.as_deref().unwrap_or_default(), &key.name].map(encode_segment);
@@ -324,12 +359,12 @@ async fn find_stale_tokens(
                     .flatten()
                     .map(|pod| to_text(&pod["metadata"]["name"])),
             );
-            warnings.extend((!pods.is_empty()).then(|| {
-                format!(
+            if !pods.is_empty() {
+                warnings.push(format!(
                     "the old tokens of {key} stay invalid; restart these pods afterwards: {pods}"
-                )
-            }));
-        } else if one.manifest["type"] == "kubernetes.io/service-account-token" {
+                ));
+            }
+        } else if object.manifest["type"] == "kubernetes.io/service-account-token" {
             warnings.push(format!(
                 "{key} gets a new token: give it to whoever used the old one"
             ));

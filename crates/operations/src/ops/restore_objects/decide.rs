@@ -1,4 +1,5 @@
-//! What becomes of each object, from the set's version and the live one. Pure.
+//! Decides what to do with each object, by comparing its version in the backup set with the live
+//! one. Does no I/O.
 
 use super::{RestoreObjectsOptions, UNFINISHED};
 use crate::facts::settings::{items, to_text};
@@ -11,17 +12,19 @@ use kopsrun_backup::snapshot::history::ObjectKey;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 
+/// The action for one object. The order of the variants matters: `Create` to `Rebind` write to the
+/// cluster, and the others don't.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ObjectAction {
     Create,
     Overwrite,
-    /// An interrupted run has created it.
+    /// Completes an object that an interrupted run has created.
     Finish,
-    /// It has outlived its owner, who comes back.
+    /// Links an object that still exists to its owner, which is being restored.
     Relink,
-    /// A retained volume forgets the UID of its deleted claim.
+    /// Removes the UID of the deleted claim from a retained volume, so that it can be bound again.
     Rebind,
-    /// It exists with other content, and stays for this reason.
+    /// The live object has other content, and is kept for this reason.
     Differs(&'static str),
     Exists,
     Skip(&'static str),
@@ -30,14 +33,14 @@ pub(super) enum ObjectAction {
 pub(super) struct PlannedObject {
     pub(super) stored: SnapshotObject,
     pub(super) live: Option<Json>,
-    /// What is sent.
+    /// The manifest that is sent to the API server.
     pub(super) manifest: Json,
     pub(super) action: ObjectAction,
 }
 
 #[derive(Default)]
 pub(super) struct ObjectDecisions {
-    /// In the order of creation.
+    /// The objects in the order in which they are created.
     pub(super) objects: Vec<PlannedObject>,
     /// A sentence for each claim that doesn't get its data back.
     pub(super) losses: Vec<String>,
@@ -46,11 +49,12 @@ pub(super) struct ObjectDecisions {
     pub(super) bound_claims: BTreeSet<ObjectKey>,
 }
 
+/// Returns true if a restore has written this object, but has not applied its last patch yet.
 pub(super) fn is_unfinished(live: &Json) -> bool {
-    items(&live["metadata"]["managedFields"]).any(|one| one["manager"] == UNFINISHED)
+    items(&live["metadata"]["managedFields"]).any(|entry| entry["manager"] == UNFINISHED)
 }
 
-/// Whether `TYPE/NAME` or `TYPE` means this object.
+/// Returns true if the pattern, `TYPE/NAME` or `TYPE`, matches this object.
 pub(super) fn matches_pattern(
     pattern: &str,
     key: &ObjectKey,
@@ -58,13 +62,15 @@ pub(super) fn matches_pattern(
 ) -> bool {
     let (kind, name) = pattern.split_once('/').unwrap_or((pattern, &key.name));
     name == key.name
-        && (kind == key.resource || stored.is_some_and(|one| one.resource.is_called(kind)))
+        && (kind == key.resource || stored.is_some_and(|object| object.resource.is_called(kind)))
 }
 
 impl PlannedObject {
     fn new(stored: SnapshotObject, live: Option<Json>, options: &RestoreObjectsOptions) -> Self {
         let mut manifest = stored.to_manifest();
-        if let Some(live) = live.as_ref().filter(|_| stored.key.resource == "services") {
+        if stored.key.resource == "services"
+            && let Some(live) = &live
+        {
             super::services::keep_addresses(&mut manifest, live);
         }
         let mut planned = Self {
@@ -86,12 +92,14 @@ impl PlannedObject {
         {
             return ObjectAction::Skip("of --skip");
         }
+
         let can_overwrite = stored.role != ObjectRole::Required
             && ![CLAIMS, VOLUMES, "pods", "jobs"].contains(&stored.key.resource.as_str());
         match (stored.find_skip_reason(), &self.live) {
             (Some(why), _) => ObjectAction::Skip(why),
             (_, None) => ObjectAction::Create,
-            // Admission may have changed it, so other content alone doesn't make it somebody else's.
+            // Admission may have changed the object, so other content alone doesn't mean that
+            // somebody else created it.
             (_, Some(live))
                 if is_unfinished(live)
                     && !(options.overwrite && can_overwrite && !self.has_same_content(live)) =>
@@ -110,7 +118,7 @@ impl PlannedObject {
     }
 
     pub(super) fn has_same_content(&self, live: &Json) -> bool {
-        let [wanted, found] = [&self.manifest, live].map(|object| {
+        let [wanted, actual] = [&self.manifest, live].map(|object| {
             let mut content = strip_identity(&self.stored.key.resource, object);
             remove_fields(&mut content, "/metadata", &["finalizers"]);
             if content["metadata"]["annotations"] == json!({}) {
@@ -118,15 +126,16 @@ impl PlannedObject {
             }
             content
         });
-        wanted == found
+        wanted == actual
     }
 
-    /// Kubernetes makes an empty one in each new namespace, before we can.
+    /// Returns true for the `default` service account. Kubernetes creates an empty one in each new
+    /// namespace, before the restore can.
     pub(super) fn is_default_account(&self) -> bool {
         self.stored.key.resource == "serviceaccounts" && self.stored.key.name == "default"
     }
 
-    /// This run or an interrupted one creates it.
+    /// Returns true if this run creates the object, or an interrupted run has created it.
     pub(super) fn is_new(&self) -> bool {
         matches!(self.action, ObjectAction::Create | ObjectAction::Finish)
     }
@@ -139,35 +148,38 @@ impl PlannedObject {
 }
 
 impl ObjectDecisions {
-    /// `all`: each object of the set, with the live one of its name.
+    /// Chooses an action for each pair in `all`: an object of the backup set, and the live object
+    /// with the same name.
     pub(super) fn new(
         all: Vec<(SnapshotObject, Option<Json>)>,
         options: &RestoreObjectsOptions,
     ) -> Self {
-        let mut objects = Vec::from_iter(
-            all.into_iter()
-                .map(|(stored, live)| PlannedObject::new(stored, live, options)),
-        );
-        let namespaces = objects
+        let mut objects: Vec<_> = all
+            .into_iter()
+            .map(|(stored, live)| PlannedObject::new(stored, live, options))
+            .collect();
+
+        let namespaces: BTreeSet<_> = objects
             .iter()
-            .filter(|one| one.is_new() && one.stored.key.resource == NAMESPACES);
-        let namespaces =
-            BTreeSet::from_iter(namespaces.map(|one| Some(one.stored.key.name.clone())));
-        for one in objects.iter_mut().filter(|one| {
-            one.is_default_account() && matches!(one.action, ObjectAction::Differs(_))
+            .filter(|object| object.is_new() && object.stored.key.resource == NAMESPACES)
+            .map(|object| Some(object.stored.key.name.clone()))
+            .collect();
+        for object in objects.iter_mut().filter(|object| {
+            object.is_default_account() && matches!(object.action, ObjectAction::Differs(_))
         }) {
-            if namespaces.contains(&one.stored.key.namespace) {
-                one.action = ObjectAction::Overwrite;
+            if namespaces.contains(&object.stored.key.namespace) {
+                object.action = ObjectAction::Overwrite;
             }
         }
-        let changed = objects.iter().filter(|one| {
-            one.action == ObjectAction::Finish
-                && one
+
+        let changed = objects.iter().filter(|object| {
+            object.action == ObjectAction::Finish
+                && object
                     .live
                     .as_ref()
-                    .is_some_and(|live| !one.has_same_content(live))
+                    .is_some_and(|live| !object.has_same_content(live))
         });
-        let warnings = changed.map(|one| format!("{} has changed since an interrupted restore created it, and keeps that content", one.stored.key)).collect();
+        let warnings = changed.map(|object| format!("{} has changed since an interrupted restore created it, and keeps that content", object.stored.key)).collect();
         Self {
             objects,
             warnings,
@@ -175,39 +187,46 @@ impl ObjectDecisions {
         }
     }
 
-    /// The namespaces into which objects are written, and that are not those of the backup set any more.
+    /// Returns the namespaces that the restore writes into, and whose live UID differs from the one
+    /// in the backup set.
     pub(super) fn list_replaced_namespaces(&self) -> Vec<&str> {
         let targets: BTreeSet<&str> = self
             .list_changes()
-            .filter_map(|one| one.stored.key.namespace.as_deref())
+            .filter_map(|object| object.stored.key.namespace.as_deref())
             .collect();
-        let replaced = self.objects.iter().filter(|one| {
-            let old_uid = &one.stored.body["metadata"]["uid"];
-            one.stored.key.resource == NAMESPACES
-                && one
+        let replaced = self.objects.iter().filter(|object| {
+            let old_uid = &object.stored.body["metadata"]["uid"];
+            object.stored.key.resource == NAMESPACES
+                && object
                     .live
                     .as_ref()
                     .is_some_and(|live| live["metadata"]["uid"] != *old_uid)
         });
         replaced
-            .map(|one| one.stored.key.name.as_str())
+            .map(|object| object.stored.key.name.as_str())
             .filter(|name| targets.contains(name))
             .collect()
     }
 
-    /// Those `live` objects, as `resource/name`, that are neither as in the backup set nor owned by a workload that is. An owner has to
-    /// come before its children, which are not named.
+    /// Returns, as `resource/name`, the `live` objects that neither match the backup set nor are
+    /// owned by a workload that does. Children of a returned object are left out. In `live`, an
+    /// owner must come before its children.
     pub(super) fn list_foreign_objects<'a>(
         &'a self,
         live: impl Iterator<Item = (&'a str, &'a Json)>,
     ) -> Vec<String> {
         let mut restored = BTreeSet::new();
         let mut owners = BTreeSet::new();
-        for one in &self.objects {
-            if let Some(live) = one.live.as_ref().filter(|live| one.has_same_content(live)) {
+        for planned in &self.objects {
+            if let Some(live) = planned
+                .live
+                .as_ref()
+                .filter(|live| planned.has_same_content(live))
+            {
                 restored.insert(live["metadata"]["uid"].as_str());
-                // Anybody can make an account or a ConfigMap that is as it was.
-                if one.stored.creation_stage() >= CreationStage::Workloads {
+                // Only workloads count as owners: anyone can create a service account or a
+                // ConfigMap that matches the backup set.
+                if planned.stored.creation_stage() >= CreationStage::Workloads {
                     owners.insert(live["metadata"]["uid"].as_str());
                 }
             }
@@ -228,9 +247,10 @@ impl ObjectDecisions {
         foreign
     }
 
+    /// Returns the objects that the restore writes, in the order of creation.
     pub(super) fn list_changes(&self) -> impl Iterator<Item = &PlannedObject> {
         self.objects
             .iter()
-            .filter(|one| one.action <= ObjectAction::Rebind)
+            .filter(|object| object.action <= ObjectAction::Rebind)
     }
 }

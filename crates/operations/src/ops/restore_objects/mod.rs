@@ -1,5 +1,6 @@
-//! `kopsrun restore objects`: objects of a backup set go into the live cluster, through its API. A write into etcd would keep their
-//! UIDs, but bypass admission and the allocation of addresses.
+//! `kopsrun restore objects`: restores objects of a backup set into the live cluster, through its
+//! API. Writing them into etcd would keep their UIDs, but bypass admission and the allocation of
+//! addresses.
 
 mod collect_facts;
 mod decide;
@@ -22,25 +23,26 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The field manager of an object between its creation and its last patch. By it, a later run knows what is half done.
+/// The field manager of an object between its creation and its last patch. A later run recognizes
+/// half-restored objects by this name.
 const UNFINISHED: &str = "kopsrun-restore";
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `restore objects`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreObjectsOptions {
     pub set: String,
     pub selection: ObjectSelection,
-    /// Each is `TYPE/NAME` or `TYPE`, in any namespace.
+    /// The objects to leave out, each as `TYPE/NAME` or `TYPE`. They match in any namespace.
     pub skip: Vec<String>,
     pub overwrite: bool,
-    /// A claim whose volume is lost gets a new one.
+    /// Give a new, empty volume to a claim whose volume is lost.
     pub empty_volumes: bool,
-    /// Write into a namespace that was made again, whoever has access to it now.
+    /// Write into a namespace that was created again, regardless of who has access to it now.
     #[serde(default)]
     pub trusts_namespace: bool,
-    /// Directory of the controller with etcd, etcdutl and kube-apiserver.
+    /// A directory on the controller that contains etcd, etcdutl and kube-apiserver.
     pub programs: Option<PathBuf>,
-    /// Where they are looked for beside that.
+    /// More directories to search for these programs.
     pub path: Vec<PathBuf>,
 }
 
@@ -53,7 +55,8 @@ pub(crate) struct ObjectRestore {
 }
 
 impl RestoreObjectsOptions {
-    /// The command as it was typed may take a new set, in which the last deletion is that of a replacement.
+    /// Returns a hint with the command that repeats this restore from the same backup set. The
+    /// original command may take a new set, in which the last deletion is that of a replacement.
     fn advise_repetition(&self) -> String {
         let selection = &self.selection;
         let flags = [
@@ -63,6 +66,7 @@ impl RestoreObjectsOptions {
             ("--empty-volumes", self.empty_volumes),
             ("--trust-namespace", self.trusts_namespace),
         ];
+
         let mut words = selection.names.clone();
         words.extend(
             flags
@@ -84,7 +88,7 @@ impl Operation for RestoreObjectsOptions {
     type Facts = Arc<ObjectRestore>;
 
     const CHANGES_HOSTS: bool = false;
-    /// The restored workloads are short of pods at first.
+    /// The check is off because the restored workloads lack pods at first.
     const WATCHES_KUBERNETES: bool = false;
 
     fn command(&self) -> &'static str {
@@ -122,7 +126,7 @@ impl Operation for RestoreObjectsOptions {
         let differing = decisions
             .objects
             .iter()
-            .filter(|one| matches!(one.action, ObjectAction::Differs(_)))
+            .filter(|object| matches!(object.action, ObjectAction::Differs(_)))
             .count();
         if differing > 0 {
             message = format!(
@@ -130,6 +134,7 @@ impl Operation for RestoreObjectsOptions {
                 count_of(differing, "object")
             );
         }
+
         let done = if decisions.losses.is_empty() {
             OperationReport::done(message)
         } else {
@@ -142,6 +147,7 @@ impl Operation for RestoreObjectsOptions {
                 hints: shorten_list(decisions.losses.clone()).collect(),
             })
         };
+
         let is_whole = ended.is_done() && decisions.losses.is_empty();
         Ok(ended
             .into_report(

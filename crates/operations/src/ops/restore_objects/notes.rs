@@ -1,4 +1,4 @@
-//! What the plan says. It names objects, and never shows their content.
+//! The notes of the plan. They name objects, but never show their content.
 
 use super::decide::{ObjectAction, ObjectDecisions};
 use crate::facts::settings::items;
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) fn list_notes(
     set: &BackupSet,
     decisions: &ObjectDecisions,
-    found: &SelectedObjects,
+    selected: &SelectedObjects,
 ) -> Vec<String> {
     let age = format_duration(
         jiff::Timestamp::now()
@@ -25,11 +25,11 @@ pub(super) fn list_notes(
         .manifest
         .snapshot
         .as_ref()
-        .map_or(0, |one| one.summary.revision);
+        .map_or(0, |snapshot| snapshot.summary.revision);
     let source = if decisions
         .objects
         .iter()
-        .any(|one| one.stored.revision < end)
+        .any(|object| object.stored.revision < end)
     {
         format!(
             "the backup set is {age} old, and has these objects as they were right before a deletion"
@@ -37,6 +37,7 @@ pub(super) fn list_notes(
     } else {
         format!("the backup set is {age} old: later changes to these objects don't come back")
     };
+
     let losses = decisions
         .losses
         .iter()
@@ -44,51 +45,53 @@ pub(super) fn list_notes(
     let mut notes = [
         losses.collect(),
         vec![source],
-        describe_actions(decisions, found),
+        describe_actions(decisions, selected),
         decisions.warnings.clone(),
     ]
     .concat();
-    for tool in BTreeSet::from_iter(
-        decisions
-            .list_changes()
-            .filter_map(|one| find_gitops_tool(&one.stored.body)),
-    ) {
+
+    let gitops_tools: BTreeSet<_> = decisions
+        .list_changes()
+        .filter_map(|object| find_gitops_tool(&object.stored.body))
+        .collect();
+    for tool in gitops_tools {
         notes.push(format!("{tool} manages some of these objects, and may delete them again: correct the repository, or pause the sync first"));
     }
-    if !found.deleted_twice.is_empty() {
-        notes.push(format!("deleted more than once, so the LAST version comes back (an earlier set may have the first): {}", list_some(found.deleted_twice.iter().map(ToString::to_string))));
+    if !selected.deleted_twice.is_empty() {
+        notes.push(format!("deleted more than once, so the LAST version comes back (an earlier set may have the first): {}", list_some(selected.deleted_twice.iter().map(ToString::to_string))));
     }
-    if !found.other_deletions.is_empty() {
+    if !selected.other_deletions.is_empty() {
         notes.push(format!(
             "this set's history has more deletions (--all selects them too): {}",
-            list_some(found.other_deletions.iter().map(ToString::to_string))
+            list_some(selected.other_deletions.iter().map(ToString::to_string))
         ));
     }
     notes
 }
 
-/// A line for each action and resource.
+/// Returns a line for each combination of action and resource.
 pub(super) fn describe_actions(
     decisions: &ObjectDecisions,
-    found: &SelectedObjects,
+    selected: &SelectedObjects,
 ) -> Vec<String> {
-    let shown = decisions.objects.iter().filter(|one| {
-        one.action != ObjectAction::Exists || one.stored.role != ObjectRole::Required
+    let shown = decisions.objects.iter().filter(|object| {
+        object.action != ObjectAction::Exists || object.stored.role != ObjectRole::Required
     });
     let all = shown
-        .map(|one| (one.action, &one.stored.key))
+        .map(|object| (object.action, &object.stored.key))
         .chain(
-            found
+            selected
                 .recreated
                 .iter()
                 .map(|key| (ObjectAction::Skip(RECREATED), key)),
         )
         .chain(
-            found
+            selected
                 .unreadable
                 .iter()
                 .map(|(key, _)| (ObjectAction::Skip("they can't be read"), key)),
         );
+
     let mut groups = BTreeMap::<_, BTreeMap<&str, Vec<&ObjectKey>>>::new();
     for (action, key) in all {
         groups
@@ -98,6 +101,7 @@ pub(super) fn describe_actions(
             .or_default()
             .push(key);
     }
+
     let mut lines = Vec::new();
     for (action, resources) in groups {
         let (verb, why) = match action {
@@ -132,6 +136,7 @@ pub(super) fn describe_actions(
             }
             ObjectAction::Skip(why) => ("skip", format!(", because {why}")),
         };
+
         let name = |key: &&ObjectKey| {
             key.namespace.as_ref().map_or_else(
                 || key.name.clone(),
@@ -140,7 +145,8 @@ pub(super) fn describe_actions(
         };
         lines.extend(resources.iter().map(|(resource, keys)| {
             let names: Vec<String> = keys.iter().map(name).collect();
-            // A binding that was revoked on purpose must not come back behind "and 3 more".
+            // Name every binding: one that was revoked on purpose must not be restored unnoticed,
+            // hidden in "and 3 more".
             let grants_rights =
                 resource.ends_with("rolebindings") && action <= ObjectAction::Finish;
             let names = if grants_rights {
@@ -162,7 +168,7 @@ fn find_gitops_tool(object: &Json) -> Option<&'static str> {
         .flatten()
         .map(|(key, _)| key.as_str());
     let mut marks =
-        keys.chain(items(&metadata["managedFields"]).filter_map(|one| one["manager"].as_str()));
+        keys.chain(items(&metadata["managedFields"]).filter_map(|entry| entry["manager"].as_str()));
     marks.find_map(|mark| {
         mark.starts_with("argocd")
             .then_some("Argo CD")
@@ -170,13 +176,15 @@ fn find_gitops_tool(object: &Json) -> Option<&'static str> {
     })
 }
 
-/// The run doesn't wait for them.
+/// Returns a hint to check that the restored pods start, because the run doesn't wait for them.
+/// Returns `None` if no workload is restored.
 pub(super) fn advise_pods(decisions: &ObjectDecisions) -> Option<String> {
     let workloads = decisions
         .list_changes()
-        .filter(|one| one.stored.creation_stage() == CreationStage::Workloads);
-    let namespaces =
-        BTreeSet::from_iter(workloads.filter_map(|one| one.stored.key.namespace.as_ref()));
+        .filter(|object| object.stored.creation_stage() == CreationStage::Workloads);
+    let namespaces: BTreeSet<_> = workloads
+        .filter_map(|object| object.stored.key.namespace.as_ref())
+        .collect();
     let place = if namespaces.len() > 1 {
         "-A".to_owned()
     } else {

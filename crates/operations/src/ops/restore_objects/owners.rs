@@ -1,5 +1,6 @@
-//! Every created object gets a new UID, and the garbage collector deletes a child whose owner's UID is unknown. So children are created
-//! without owners, and linked by name at the end.
+//! Restores owner references. Every created object gets a new UID, and the garbage collector
+//! deletes a child whose owner's UID is unknown. So children are created without owners, and are
+//! linked by name at the end.
 
 use super::decide::{ObjectAction, ObjectDecisions, PlannedObject};
 use crate::engine::StepFailure;
@@ -11,10 +12,11 @@ use kopsrun_cluster::kube::KubeClient;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// From the path of an owner to its live UID.
+/// A map from the API path of an owner to its live UID.
 pub(super) type OwnerUids = BTreeMap<String, Json>;
 
-/// The resources of the restored objects, then those of the cluster.
+/// Finds the API paths of owners. It searches the resources of the restored objects first, then
+/// those that the cluster serves.
 pub(super) struct OwnerResolver(pub(super) Vec<ServedResource>);
 
 fn list_references(object: &Json) -> impl Iterator<Item = &Json> {
@@ -22,7 +24,7 @@ fn list_references(object: &Json) -> impl Iterator<Item = &Json> {
 }
 
 impl OwnerResolver {
-    /// None: its kind is unknown.
+    /// Returns the API path of an owner, or `None` if its kind is unknown.
     fn find_path(&self, child: &PlannedObject, owner: &Json) -> Option<String> {
         let group = owner["apiVersion"]
             .as_str()?
@@ -31,7 +33,7 @@ impl OwnerResolver {
         let resource = self
             .0
             .iter()
-            .find(|one| one.group() == group && owner["kind"] == one.kind)?;
+            .find(|resource| resource.group() == group && owner["kind"] == resource.kind)?;
         let namespace = if resource.is_namespaced {
             Some(child.stored.key.namespace.as_deref()?)
         } else {
@@ -44,42 +46,51 @@ impl OwnerResolver {
         list_references(&child.stored.body).filter_map(|owner| self.find_path(child, owner))
     }
 
-    /// Without owners that are being deleted: they would take their children along.
+    /// Reads the live UIDs of the owners of `children`. Owners that are being deleted are left out,
+    /// because their children would be deleted with them.
     pub(super) async fn read_uids(
         &self,
         kube: &KubeClient,
         children: &[PlannedObject],
     ) -> Result<OwnerUids, StepFailure> {
-        let paths = BTreeSet::from_iter(children.iter().flat_map(|child| self.list_paths(child)));
-        let each = paths.into_iter().map(async |path| {
+        let paths: BTreeSet<_> = children
+            .iter()
+            .flat_map(|child| self.list_paths(child))
+            .collect();
+        let reads = paths.into_iter().map(async |path| {
             let owner = kube
                 .object(&path)
                 .await?
                 .filter(|owner| owner["metadata"]["deletionTimestamp"].is_null());
             Ok::<_, StepFailure>(owner.map(|owner| (path, owner["metadata"]["uid"].clone())))
         });
-        Ok(try_join_hosts(each.collect())
+        Ok(try_join_hosts(reads.collect())
             .await?
             .into_iter()
             .flatten()
             .collect())
     }
 
-    /// The references that `live` has to others, and the set's with the UIDs of now.
+    /// Returns the owner references for `child`: those from the backup set with the current UIDs,
+    /// and those that `live` has to other owners.
     pub(super) fn merge_references(
         &self,
         child: &PlannedObject,
         live: &Json,
         uids: &OwnerUids,
     ) -> Vec<Json> {
-        let mut all = Vec::from_iter(list_references(live).cloned());
+        let mut all: Vec<_> = list_references(live).cloned().collect();
         for old in list_references(&child.stored.body) {
             let Some(uid) = self.find_path(child, old).and_then(|path| uids.get(&path)) else {
                 continue;
             };
-            all.retain(|one| (&one["kind"], &one["name"]) != (&old["kind"], &old["name"]));
-            // An object has only one controller, and another one has adopted it.
-            if old["controller"] != true || all.iter().all(|one| one["controller"] != true) {
+            all.retain(|reference| {
+                (&reference["kind"], &reference["name"]) != (&old["kind"], &old["name"])
+            });
+            // An object has at most one controller, and another one may have adopted this object.
+            if old["controller"] != true
+                || all.iter().all(|reference| reference["controller"] != true)
+            {
                 let mut new = old.clone();
                 new["uid"] = uid.clone();
                 all.push(new);
@@ -88,58 +99,62 @@ impl OwnerResolver {
         all
     }
 
+    /// Skips the children whose owners are not restored, and marks existing children for linking to
+    /// their restored owners. Repeats after each skip, because a skipped child may be an owner too.
     pub(super) fn decide_children(&self, decisions: &mut ObjectDecisions, uids: &OwnerUids) {
         loop {
-            let new = BTreeSet::from_iter(
-                decisions
-                    .objects
-                    .iter()
-                    .filter(|one| one.is_new())
-                    .map(PlannedObject::object_path),
-            );
-            let is_orphan = |one: &PlannedObject| {
-                list_references(&one.stored.body).next().is_some()
+            let new: BTreeSet<_> = decisions
+                .objects
+                .iter()
+                .filter(|object| object.is_new())
+                .map(PlannedObject::object_path)
+                .collect();
+            let is_orphan = |object: &PlannedObject| {
+                list_references(&object.stored.body).next().is_some()
                     && !self
-                        .list_paths(one)
+                        .list_paths(object)
                         .any(|path| new.contains(&path) || uids.contains_key(&path))
             };
-            let orphans = decisions.objects.iter_mut().filter(|one| {
-                one.action == ObjectAction::Create
-                    && one.stored.role == ObjectRole::Content
-                    && is_orphan(one)
+
+            let orphans = decisions.objects.iter_mut().filter(|object| {
+                object.action == ObjectAction::Create
+                    && object.stored.role == ObjectRole::Content
+                    && is_orphan(object)
             });
-            let orphans = Vec::from_iter(orphans);
+            let orphans: Vec<_> = orphans.collect();
             if !orphans.is_empty() {
-                for one in orphans {
-                    one.action = ObjectAction::Skip(
+                for object in orphans {
+                    object.action = ObjectAction::Skip(
                         "their owners don't come back (name them to get them without owners)",
                     );
                 }
                 continue;
             }
-            for one in &mut decisions.objects {
-                // An object of the same name that somebody else has made must not go with our owner.
-                let is_survivor = one.live.as_ref().is_some_and(|live| {
-                    live["metadata"]["uid"] == one.stored.body["metadata"]["uid"]
+
+            for object in &mut decisions.objects {
+                // An object of the same name that somebody else has created must not be linked: it
+                // would be deleted together with the restored owner.
+                let is_survivor = object.live.as_ref().is_some_and(|live| {
+                    live["metadata"]["uid"] == object.stored.body["metadata"]["uid"]
                 });
-                let is_child = one.action == ObjectAction::Exists
-                    || matches!(one.action, ObjectAction::Differs(_)) && is_survivor;
+                let is_child = object.action == ObjectAction::Exists
+                    || matches!(object.action, ObjectAction::Differs(_)) && is_survivor;
                 // An object without content has no field manager that would show an interrupted restore.
                 let is_bare = !is_survivor
-                    && one.live.as_ref().is_some_and(|live| {
+                    && object.live.as_ref().is_some_and(|live| {
                         live["metadata"]["managedFields"].is_null()
                             && list_references(live).next().is_none()
                     });
                 if is_child
                     && self
-                        .list_paths(one)
+                        .list_paths(object)
                         .any(|path| new.contains(&path) || is_bare && uids.contains_key(&path))
                 {
-                    one.action = ObjectAction::Relink;
-                } else if one.action == ObjectAction::Create && is_orphan(one) {
+                    object.action = ObjectAction::Relink;
+                } else if object.action == ObjectAction::Create && is_orphan(object) {
                     decisions.warnings.push(format!(
                         "{} comes back without its owner, which is gone",
-                        one.stored.key
+                        object.stored.key
                     ));
                 }
             }

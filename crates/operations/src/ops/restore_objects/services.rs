@@ -1,4 +1,4 @@
-//! A Service gets its addresses and node ports back, if they are free. Pure.
+//! Gives a Service its addresses and node ports back, if they are still free. Does no I/O.
 
 use super::decide::{ObjectAction, ObjectDecisions};
 use crate::facts::settings::{items, to_text};
@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 const ADDRESS_FIELDS: [&str; 2] = ["clusterIP", "clusterIPs"];
 
-/// What the API server has allocated to a Service: in words, with the mapping and the fields that have it.
+/// Returns the addresses and node ports that the API server has allocated to a Service. Each comes
+/// as a description, the JSON pointer of the mapping that holds it, and the names of its fields.
 pub(super) fn list_allocations(service: &Json) -> Vec<(String, String, &'static [&'static str])> {
     let spec = &service["spec"];
     let addresses = items(&spec["clusterIPs"]).filter(|address| *address != "None");
@@ -19,6 +20,7 @@ pub(super) fn list_allocations(service: &Json) -> Vec<(String, String, &'static 
             &ADDRESS_FIELDS[..],
         )
     });
+
     let ports = items(&spec["ports"]).enumerate().map(|(index, port)| {
         (
             &port["nodePort"],
@@ -31,6 +33,7 @@ pub(super) fn list_allocations(service: &Json) -> Vec<(String, String, &'static 
         "/spec".to_owned(),
         &["healthCheckNodePort"],
     )]);
+
     addresses
         .chain(
             ports
@@ -40,37 +43,38 @@ pub(super) fn list_allocations(service: &Json) -> Vec<(String, String, &'static 
         .collect()
 }
 
-/// The address of a Service that exists can't be changed.
+/// Copies the live addresses into the manifest: those of an existing Service can't be changed.
 pub(super) fn keep_addresses(manifest: &mut Json, live: &Json) {
     for field in ADDRESS_FIELDS {
-        if let Some((wanted, found)) = manifest
+        if let Some((wanted, actual)) = manifest
             .pointer_mut(&format!("/spec/{field}"))
             .zip(live["spec"].get(field))
         {
-            wanted.clone_from(found);
+            wanted.clone_from(actual);
         }
     }
 }
 
 impl ObjectDecisions {
-    /// `taken`: from an allocation to the Service that has it, as `NAMESPACE/NAME`.
+    /// Removes from the manifests the addresses and node ports that another Service has now.
+    /// `taken` maps each allocation to the Service that has it, as `NAMESPACE/NAME`.
     pub(super) fn decide_addresses(&mut self, mut taken: BTreeMap<String, String>) {
-        for one in self.objects.iter_mut().filter(|one| {
-            one.stored.key.resource == "services" && one.action <= ObjectAction::Overwrite
+        for service in self.objects.iter_mut().filter(|service| {
+            service.stored.key.resource == "services" && service.action <= ObjectAction::Overwrite
         }) {
-            let key = &one.stored.key;
-            let own = format!(
+            let key = &service.stored.key;
+            let name = format!(
                 "{}/{}",
                 key.namespace.as_deref().unwrap_or_default(),
                 key.name
             );
-            for (allocation, place, fields) in list_allocations(&one.manifest) {
+            for (allocation, place, fields) in list_allocations(&service.manifest) {
                 let holder = taken
                     .entry(allocation.clone())
-                    .or_insert_with(|| own.clone());
-                if *holder != own {
-                    self.warnings.push(format!("the Service {own} does NOT get its {allocation} back: the Service {holder} has it now"));
-                    remove_fields(&mut one.manifest, &place, fields);
+                    .or_insert_with(|| name.clone());
+                if *holder != name {
+                    self.warnings.push(format!("the Service {name} does NOT get its {allocation} back: the Service {holder} has it now"));
+                    remove_fields(&mut service.manifest, &place, fields);
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! The writes: stage after stage, then the owners. A stage that fails holds up the later ones, so no workload starts without its data.
+//! The steps that write the objects, stage by stage, and then link them to their owners. A failed
+//! stage stops the later ones, so no workload starts without its data.
 
 use super::collect_facts::{RBAC, list_in_namespace};
 use super::decide::{ObjectAction, PlannedObject, is_unfinished};
@@ -18,19 +19,28 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// For a definition to be served, for the pods of a webhook to start, and for a claim to be bound.
+/// The pause between attempts, and the time limit, when waiting for a CRD to be served, for the
+/// pods of a webhook to start, or for a claim to be bound.
 const PATIENCE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(120));
 
-type RestoreStage = (Arc<ObjectRestore>, CreationStage);
+/// The context of the step that writes the objects of one stage.
+struct RestoreStage {
+    restore: Arc<ObjectRestore>,
+    stage: CreationStage,
+}
 
 pub(super) fn list_steps(restore: &Arc<ObjectRestore>) -> Vec<SharedStep> {
-    let changes = Vec::from_iter(restore.decisions.list_changes());
+    let changes: Vec<_> = restore.decisions.list_changes().collect();
     let stages =
         changes.chunk_by(|one, next| one.stored.creation_stage() == next.stored.creation_stage());
-    let mut steps = Vec::from_iter(stages.map(|objects| {
+    let stage_steps = stages.map(|objects| {
         let stage = objects[0].stored.creation_stage();
         let (id, what) = name_stage(stage);
-        let resources = BTreeSet::from_iter(objects.iter().map(|one| &one.stored.key.resource));
+        let resources: BTreeSet<_> = objects
+            .iter()
+            .map(|object| &object.stored.key.resource)
+            .collect();
+        let restore = Arc::clone(restore);
         StepDefinition::once(id, write_stage)
             .title(format!("Restore {what}"))
             .sentence(format!(
@@ -38,8 +48,10 @@ pub(super) fn list_steps(restore: &Arc<ObjectRestore>) -> Vec<SharedStep> {
                 count_of(objects.len(), "object"),
                 list_some(resources)
             ))
-            .bind_context(&Arc::new((Arc::clone(restore), stage)))
-    }));
+            .bind_context(&Arc::new(RestoreStage { restore, stage }))
+    });
+    let mut steps: Vec<_> = stage_steps.collect();
+
     if !steps.is_empty() {
         let link = StepDefinition::once("owners", link_owners)
             .title("Link the objects to their owners")
@@ -70,30 +82,33 @@ fn name_stage(stage: CreationStage) -> (&'static str, &'static str) {
     }
 }
 
-/// Creates it, or replaces `live`. `query` begins with `&`.
+/// Creates the object, or replaces `live` if it is given. `query` is empty or begins with `&`.
 pub(super) async fn send_manifest(
     kube: &KubeClient,
-    one: &PlannedObject,
+    object: &PlannedObject,
     live: Option<&Json>,
     query: &str,
 ) -> Result<Json, KubeError> {
-    let (key, mut body) = (&one.stored.key, one.manifest.clone());
-    // A definition without the subresource takes the status with the object.
-    if let Some(status) = live.map_or_else(|| find_status(one), |live| live.get("status").cloned())
+    let key = &object.stored.key;
+    let mut body = object.manifest.clone();
+    // If a CRD has no status subresource, the status is written together with the object.
+    if let Some(status) =
+        live.map_or_else(|| find_status(object), |live| live.get("status").cloned())
     {
         body["status"] = status;
     }
+
     let (verb, method, path) = match live {
         None => (
             "create",
             Method::POST,
-            one.stored.resource.path(key.namespace.as_deref()),
+            object.stored.resource.path(key.namespace.as_deref()),
         ),
         Some(live) => {
             for field in ["resourceVersion", "ownerReferences", "finalizers"] {
                 body["metadata"][field] = live["metadata"][field].clone();
             }
-            ("overwrite", Method::PUT, one.object_path())
+            ("overwrite", Method::PUT, object.object_path())
         }
     };
     kube.send(
@@ -107,9 +122,9 @@ pub(super) async fn send_manifest(
     .await
 }
 
-pub(super) fn describe_rejection(one: &PlannedObject, why: &KubeError) -> StepFailure {
-    let key = &one.stored.key;
-    let other_way = if one.action == ObjectAction::Overwrite {
+pub(super) fn describe_rejection(object: &PlannedObject, why: &KubeError) -> StepFailure {
+    let key = &object.stored.key;
+    let other_way = if object.action == ObjectAction::Overwrite {
         "if a field is immutable, delete the object, and restore it from the same set"
     } else {
         "to edit it and create it by hand, get its YAML with: --print"
@@ -122,43 +137,46 @@ pub(super) fn describe_rejection(one: &PlannedObject, why: &KubeError) -> StepFa
         ))
 }
 
-/// Some operators keep the ID of a real thing only there.
-fn find_status(one: &PlannedObject) -> Option<Json> {
-    let mut status = one
-        .stored
-        .body
-        .get("status")
-        .filter(|_| one.stored.creation_stage() == CreationStage::CustomResources)?
-        .clone();
-    // The new object begins at generation 1, and its operator must not take that for done.
+/// Returns the status to restore for a custom resource, or `None` for any other object. Some
+/// operators keep the ID of an external resource only in the status.
+fn find_status(object: &PlannedObject) -> Option<Json> {
+    let status = object.stored.body.get("status")?;
+    if object.stored.creation_stage() != CreationStage::CustomResources {
+        return None;
+    }
+
+    let mut status = status.clone();
+    // The new object begins at generation 1, which its operator must not treat as reconciled.
     if let Some(generation) = status
         .get_mut("observedGeneration")
-        .filter(|one| one.is_number())
+        .filter(|value| value.is_number())
     {
         *generation = json!(0);
     }
     Some(status)
 }
 
-async fn write_stage((restore, stage): &RestoreStage) -> Result<String, StepFailure> {
+async fn write_stage(
+    RestoreStage { restore, stage }: &RestoreStage,
+) -> Result<String, StepFailure> {
     let objects = restore
         .decisions
         .list_changes()
-        .filter(|one| one.stored.creation_stage() == *stage);
+        .filter(|object| object.stored.creation_stage() == *stage);
     let objects: Vec<&PlannedObject> = objects.collect();
     let written = restore
-        .write_all(objects.clone(), |one| restore.write_object(one))
+        .write_all(objects.clone(), |object| restore.write_object(object))
         .await?;
 
-    for one in objects {
-        if one.stored.key.resource == "resourcequotas" {
-            wait_for_quota(restore, one).await?;
+    for object in objects {
+        if object.stored.key.resource == "resourcequotas" {
+            wait_for_quota(restore, object).await?;
         }
     }
     Ok(written)
 }
 
-/// Until its controller has counted, a new quota limits nothing.
+/// Waits until the controller has counted the usage of a new quota. Before that, it limits nothing.
 async fn wait_for_quota(restore: &ObjectRestore, quota: &PlannedObject) -> Result<(), StepFailure> {
     let key = &quota.stored.key;
     let look = async || {
@@ -182,87 +200,101 @@ async fn link_owners(restore: &ObjectRestore) -> Result<String, StepFailure> {
         .owners
         .read_uids(&restore.kube, &restore.decisions.objects)
         .await?;
-    // A later run finds the surviving children only by an unfinished owner, so they come first.
+
+    // Children come first: a later run finds surviving children only through an owner that is
+    // still unfinished.
     let objects = restore
         .decisions
         .list_changes()
-        .filter(|one| one.action != ObjectAction::Rebind);
-    let (children, others) =
-        objects.partition(|one| one.stored.body["metadata"].get("ownerReferences").is_some());
+        .filter(|object| object.action != ObjectAction::Rebind);
+    let (children, others) = objects.partition(|object| {
+        object.stored.body["metadata"]
+            .get("ownerReferences")
+            .is_some()
+    });
     let linked = restore
-        .write_all(children, |one| restore.finish_object(one, &uids))
+        .write_all(children, |object| restore.finish_object(object, &uids))
         .await?;
     restore
-        .write_all(others, |one| restore.finish_object(one, &uids))
+        .write_all(others, |object| restore.finish_object(object, &uids))
         .await?;
     Ok(linked)
 }
 
 impl ObjectRestore {
-    /// Tries again what may only be too early.
+    /// Writes all objects in parallel, and retries the writes that may only have come too early.
+    /// Returns the number of objects as text.
     async fn write_all<'a, F: Future<Output = Result<(), KubeError>>>(
         &self,
         mut left: Vec<&'a PlannedObject>,
         write: impl Fn(&'a PlannedObject) -> F,
     ) -> Result<String, StepFailure> {
-        let (count, mut wait) = (
-            left.len(),
-            self.cx.wait().begin("the API server to take the objects"),
-        );
+        let count = left.len();
+        let mut wait = self.cx.wait().begin("the API server to take the objects");
         loop {
             let results = join_hosts(left.iter().copied().map(&write).collect()).await;
-            let failed = Vec::from_iter(
-                left.into_iter()
-                    .zip(results)
-                    .filter_map(|(one, result)| Some((one, result.err()?))),
-            );
+            let failed: Vec<_> = left
+                .into_iter()
+                .zip(results)
+                .filter_map(|(object, result)| Some((object, result.err()?)))
+                .collect();
+
             let is_final = |why: &KubeError| {
-                // A quota learns of a restored CRD only after half a minute.
+                // The quota controller notices a restored CRD only after half a minute.
                 let is_uncounted = why.to_string().contains("status unknown for quota");
                 matches!(why, KubeError::Refused(_))
                     || [400, 401, 403, 413, 422].contains(&why.code()) && !is_uncounted
             };
-            let Some((one, why)) = failed.iter().min_by_key(|(_, why)| !is_final(why)) else {
+            let Some((object, why)) = failed.iter().min_by_key(|(_, why)| !is_final(why)) else {
                 return Ok(count_of(count, "object"));
             };
+
             // A webhook may refuse an object until another one of this stage exists.
             if is_final(why) && wait.duration() > PATIENCE.0 * 4 || wait.duration() > PATIENCE.1 {
-                let mut failure = describe_rejection(one, why);
-                failure.hints.extend((failed.len() > 1).then(|| {
-                    format!(
+                let mut failure = describe_rejection(object, why);
+                if failed.len() > 1 {
+                    failure.hints.push(format!(
                         "all that failed: {}",
-                        list_some(failed.iter().map(|(one, _)| one.stored.key.to_string()))
-                    )
-                }));
+                        list_some(
+                            failed
+                                .iter()
+                                .map(|(object, _)| object.stored.key.to_string())
+                        )
+                    ));
+                }
                 return Err(failure);
             }
+
             wait.pause(PATIENCE.0, &format!("{:.200}", why.to_string()))
                 .await?;
-            left = failed.into_iter().map(|(one, _)| one).collect();
+            left = failed.into_iter().map(|(object, _)| object).collect();
         }
     }
 
-    async fn read_live(&self, one: &PlannedObject) -> Result<Json, KubeError> {
+    async fn read_live(&self, object: &PlannedObject) -> Result<Json, KubeError> {
         let live = self
             .kube
-            .object(&one.object_path())
+            .object(&object.object_path())
             .await?
             .filter(|live| live["metadata"]["deletionTimestamp"].is_null());
         live.ok_or_else(|| {
-            KubeError::Refused(format!("{} was deleted during the restore", one.stored.key))
+            KubeError::Refused(format!(
+                "{} was deleted during the restore",
+                object.stored.key
+            ))
         })
     }
 
     async fn patch_object(
         &self,
-        one: &PlannedObject,
+        object: &PlannedObject,
         subresource: &str,
         patch: Json,
     ) -> Result<(), KubeError> {
-        let path = format!("{}{subresource}?fieldManager=kopsrun", one.object_path());
+        let path = format!("{}{subresource}?fieldManager=kopsrun", object.object_path());
         self.kube
             .send(
-                &format!("update {}", one.stored.key),
+                &format!("update {}", object.stored.key),
                 (Method::PATCH, &path),
                 &patch,
             )
@@ -270,41 +302,44 @@ impl ObjectRestore {
             .map(drop)
     }
 
-    async fn write_object(&self, one: &PlannedObject) -> Result<(), KubeError> {
-        let overwrite =
-            async || send_manifest(&self.kube, one, Some(&self.read_live(one).await?), "").await;
-        let live = match one.action {
+    async fn write_object(&self, object: &PlannedObject) -> Result<(), KubeError> {
+        let overwrite = async || {
+            send_manifest(&self.kube, object, Some(&self.read_live(object).await?), "").await
+        };
+        let live = match object.action {
             ObjectAction::Overwrite => return overwrite().await.map(drop),
-            ObjectAction::Rebind => return self.release_volume(one).await,
-            ObjectAction::Finish => self.read_live(one).await?,
-            ObjectAction::Create => match send_manifest(&self.kube, one, None, "").await {
-                Err(why) if why.code() == 409 && one.is_default_account() => overwrite().await?,
-                // It was missing at the time of the plan. One that we have just made has no RoleBinding yet.
-                Err(why) if why.code() == 409 && self.has_role_bindings(one).await? => {
-                    return Err(KubeError::Refused(format!("somebody else has just created {}", one.stored.key)));
+            ObjectAction::Rebind => return self.release_volume(object).await,
+            ObjectAction::Finish => self.read_live(object).await?,
+            ObjectAction::Create => match send_manifest(&self.kube, object, None, "").await {
+                Err(why) if why.code() == 409 && object.is_default_account() => overwrite().await?,
+                // The namespace was missing when the plan was made, and one that this run has just
+                // created has no RoleBinding yet.
+                Err(why) if why.code() == 409 && self.has_role_bindings(object).await? => {
+                    return Err(KubeError::Refused(format!("somebody else has just created {}", object.stored.key)));
                 }
-                // Our answer was lost, or somebody else was quicker.
-                Err(why) if why.code() == 409 => Some(self.read_live(one).await?)
-                    .filter(|live| is_unfinished(live) || one.has_same_content(live))
-                    .ok_or_else(|| KubeError::Refused(format!("somebody else has just created {} with other content; --overwrite replaces it", one.stored.key)))?,
+                // Either the response to an earlier attempt was lost, or somebody else was quicker.
+                Err(why) if why.code() == 409 => Some(self.read_live(object).await?)
+                    .filter(|live| is_unfinished(live) || object.has_same_content(live))
+                    .ok_or_else(|| KubeError::Refused(format!("somebody else has just created {} with other content; --overwrite replaces it", object.stored.key)))?,
                 created => created?,
             },
             _ => return Ok(()),
         };
+
         let has_status =
             items(&live["metadata"]["managedFields"]).any(|entry| entry["subresource"] == "status");
-        match find_status(one).filter(|status| !has_status && live["status"] != *status) {
+        match find_status(object).filter(|status| !has_status && live["status"] != *status) {
             Some(status) => self
-                .patch_object(one, "/status", json!({ "status": status }))
+                .patch_object(object, "/status", json!({ "status": status }))
                 .await
                 .or_else(|why| if why.code() == 404 { Ok(()) } else { Err(why) }),
             None => Ok(()),
         }
     }
 
-    /// False for an object that is no namespace.
-    async fn has_role_bindings(&self, one: &PlannedObject) -> Result<bool, KubeError> {
-        let key = &one.stored.key;
+    /// Returns true if the object is a namespace that contains RoleBindings.
+    async fn has_role_bindings(&self, object: &PlannedObject) -> Result<bool, KubeError> {
+        let key = &object.stored.key;
         Ok(key.resource == NAMESPACES
             && !list_in_namespace(&self.kube, RBAC, "rolebindings", &key.name)
                 .await?
@@ -313,7 +348,8 @@ impl ObjectRestore {
 
     async fn release_volume(&self, volume: &PlannedObject) -> Result<(), KubeError> {
         let live = self.read_live(volume).await?;
-        // Otherwise it is released already, or another claim has taken it since the plan.
+        // If the claim reference has changed since the plan, the volume is already released, or
+        // another claim has taken it.
         if volume
             .live
             .as_ref()
@@ -325,21 +361,27 @@ impl ObjectRestore {
         Ok(())
     }
 
-    /// With our name on its fields, the next server-side apply of Helm or Argo CD would end in a conflict.
-    async fn finish_object(&self, one: &PlannedObject, uids: &OwnerUids) -> Result<(), KubeError> {
-        let old = &one.stored.body["metadata"];
+    /// Writes the owner references, and restores the old field managers. If kopsrun remained the
+    /// manager of the fields, the next server-side apply of Helm or Argo CD would conflict.
+    async fn finish_object(
+        &self,
+        object: &PlannedObject,
+        uids: &OwnerUids,
+    ) -> Result<(), KubeError> {
+        let old = &object.stored.body["metadata"];
         if old.get("ownerReferences").is_some() {
-            let live = self.read_live(one).await?;
-            let references = self.owners.merge_references(one, &live, uids);
-            self.patch_object(one, "", json!({ "metadata": { "resourceVersion": live["metadata"]["resourceVersion"], "ownerReferences": references } })).await?;
+            let live = self.read_live(object).await?;
+            let references = self.owners.merge_references(object, &live, uids);
+            self.patch_object(object, "", json!({ "metadata": { "resourceVersion": live["metadata"]["resourceVersion"], "ownerReferences": references } })).await?;
         }
-        if one.action == ObjectAction::Relink {
+        if object.action == ObjectAction::Relink {
             return Ok(());
         }
-        let managers = Vec::from_iter(
-            items(&old["managedFields"]).filter(|entry| entry["manager"] != UNFINISHED),
-        );
-        // An empty list would change nothing.
+
+        let managers: Vec<_> = items(&old["managedFields"])
+            .filter(|entry| entry["manager"] != UNFINISHED)
+            .collect();
+        // An empty list would change nothing, so a list with one empty entry clears the field.
         let managers = if managers.is_empty() {
             json!([{}])
         } else {
@@ -347,13 +389,13 @@ impl ObjectRestore {
         };
         match self
             .patch_object(
-                one,
+                object,
                 "",
                 json!({ "metadata": { "managedFields": managers } }),
             )
             .await
         {
-            Err(why) if why.code() == 404 => self.read_live(one).await.and(Err(why)),
+            Err(why) if why.code() == 404 => self.read_live(object).await.and(Err(why)),
             result => result,
         }
     }
@@ -364,7 +406,7 @@ async fn verify_objects(restore: &ObjectRestore) -> Result<String, StepFailure> 
     for claim in decisions
         .objects
         .iter()
-        .filter(|one| decisions.bound_claims.contains(&one.stored.key))
+        .filter(|object| decisions.bound_claims.contains(&object.stored.key))
     {
         let key = &claim.stored.key;
         let look = async || {
@@ -381,10 +423,11 @@ async fn verify_objects(restore: &ObjectRestore) -> Result<String, StepFailure> 
             .until(&format!("{key} to be bound"), PATIENCE, look, late)
             .await?;
     }
+
     let all = try_join_hosts(
         decisions
             .list_changes()
-            .map(|one| restore.read_live(one))
+            .map(|object| restore.read_live(object))
             .collect(),
     )
     .await?;

@@ -1,4 +1,4 @@
-//! The decisions, for situations that are made up.
+//! Tests of the decisions, with invented objects.
 
 use super::RestoreObjectsOptions;
 use super::decide::ObjectAction::{self, Create, Differs, Exists, Overwrite, Rebind, Relink, Skip};
@@ -12,12 +12,11 @@ use serde_json::{Value as Json, json};
 
 type StoredAndLive = (SnapshotObject, Option<Json>);
 
-/// `live`: how the live object differs. None: there is none.
+/// Returns a stored object and its live version. `live` holds the fields in which the live object
+/// differs, or is `None` if there is no live object.
 fn make_object(kind: &str, name: &str, mut body: Json, live: Option<Json>) -> StoredAndLive {
-    let (plural, is_namespaced) = (
-        format!("{}s", kind.to_lowercase()),
-        kind != "PersistentVolume",
-    );
+    let plural = format!("{}s", kind.to_lowercase());
+    let is_namespaced = kind != "PersistentVolume";
     merge_over(
         &mut body,
         &json!({ "metadata": { "name": name, "uid": name } }),
@@ -27,6 +26,7 @@ fn make_object(kind: &str, name: &str, mut body: Json, live: Option<Json>) -> St
         merge_over(&mut live, &change);
         live
     });
+
     let key = ObjectKey::new(is_namespaced.then_some("shop"), &plural, name);
     let resource = ServedResource {
         api_version: "v1".to_owned(),
@@ -51,17 +51,27 @@ fn decide_all(
     all: Vec<StoredAndLive>,
     options: &RestoreObjectsOptions,
 ) -> (Vec<ObjectAction>, ObjectDecisions) {
-    let owners = OwnerResolver(all.iter().map(|(one, _)| one.resource.clone()).collect());
+    let owners = OwnerResolver(
+        all.iter()
+            .map(|(object, _)| object.resource.clone())
+            .collect(),
+    );
     let mut decisions = ObjectDecisions::new(all, options);
     owners.decide_children(&mut decisions, &OwnerUids::new());
     decisions.decide_volumes(options.empty_volumes);
     decisions.decide_addresses([("node port 30080".to_owned(), "other/web".to_owned())].into());
     (
-        decisions.objects.iter().map(|one| one.action).collect(),
+        decisions
+            .objects
+            .iter()
+            .map(|object| object.action)
+            .collect(),
         decisions,
     )
 }
 
+/// Decides on a claim and its volume. Returns the action for the volume, the number of losses, and
+/// the `volumeName` in the manifest of the claim.
 fn decide_claim(
     phase: &str,
     policy: &str,
@@ -74,6 +84,7 @@ fn decide_claim(
         make_object("PersistentVolume", "disk", volume, live),
         make_object("PersistentVolumeClaim", "data", claim, None),
     ];
+
     let (actions, decisions) = decide_all(
         all,
         &RestoreObjectsOptions {
@@ -98,10 +109,9 @@ fn limits_are_created_before_workloads() {
 
 #[test]
 fn only_a_retained_volume_of_this_claim_is_bound_again() {
-    let (same, taken) = (
-        || Some(json!({})),
-        json!({ "spec": { "claimRef": { "namespace": "other" } } }),
-    );
+    let same = || Some(json!({}));
+    let taken = json!({ "spec": { "claimRef": { "namespace": "other" } } });
+
     assert!(matches!(
         decide_claim("Bound", "Retain", same(), false),
         (Rebind, 0, _)
@@ -122,6 +132,7 @@ fn only_a_retained_volume_of_this_claim_is_bound_again() {
         decide_claim("Pending", "Retain", same(), false),
         (Rebind, 0, _)
     ));
+
     let of_earlier_tenant = json!({ "spec": { "claimRef": { "uid": "other" } } });
     assert!(matches!(
         decide_claim("Pending", "Retain", Some(of_earlier_tenant), false),

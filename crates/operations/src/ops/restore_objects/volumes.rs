@@ -1,4 +1,4 @@
-//! Whether a claim gets its volume back. Pure.
+//! Decides whether a PersistentVolumeClaim gets its volume back. Does no I/O.
 
 use super::decide::{ObjectAction, ObjectDecisions, PlannedObject};
 use crate::facts::settings::to_text;
@@ -14,8 +14,11 @@ fn is_retained(volume: &Json) -> bool {
     volume["spec"]["persistentVolumeReclaimPolicy"] == "Retain"
 }
 
-/// The action for the volume of this claim, or what has become of it.
-fn judge_volume(claim: &PlannedObject, volume: &PlannedObject) -> Result<ObjectAction, String> {
+/// Returns the action for the volume of this claim, or the reason why the claim can't get it back.
+fn choose_volume_action(
+    claim: &PlannedObject,
+    volume: &PlannedObject,
+) -> Result<ObjectAction, String> {
     let Some(live) = &volume.live else {
         return match volume.action {
             ObjectAction::Skip(DELETED) => Err("was deleted with its data".to_owned()),
@@ -23,7 +26,9 @@ fn judge_volume(claim: &PlannedObject, volume: &PlannedObject) -> Result<ObjectA
             action => Ok(action),
         };
     };
-    let (holder, key) = (&live["spec"]["claimRef"], &claim.stored.key);
+
+    let holder = &live["spec"]["claimRef"];
+    let key = &claim.stored.key;
     if !holder.is_null()
         && (holder["name"] != key.name || holder["namespace"].as_str() != key.namespace.as_deref())
     {
@@ -33,6 +38,7 @@ fn judge_volume(claim: &PlannedObject, volume: &PlannedObject) -> Result<ObjectA
             to_text(&holder["name"])
         ));
     }
+
     if holder["uid"].is_null()
         || claim
             .live
@@ -47,9 +53,11 @@ fn judge_volume(claim: &PlannedObject, volume: &PlannedObject) -> Result<ObjectA
             Ok(volume.action)
         };
     }
+
     match volume.action {
         ObjectAction::Skip(_) => Err("is skipped".to_owned()),
-        // It still has the old claim's UID (<https://github.com/kubernetes/kubernetes/issues/65581>).
+        // The volume still has the UID of the old claim
+        // (<https://github.com/kubernetes/kubernetes/issues/65581>).
         _ if is_retained(live) => Ok(ObjectAction::Rebind),
         _ => Err("is about to be deleted (set its persistentVolumeReclaimPolicy to Retain NOW, then repeat the restore)".to_owned()),
     }
@@ -58,20 +66,21 @@ fn judge_volume(claim: &PlannedObject, volume: &PlannedObject) -> Result<ObjectA
 impl ObjectDecisions {
     pub(super) fn decide_volumes(&mut self, allows_empty: bool) {
         let mut volumes = BTreeMap::new();
-        for (index, one) in self
+        for (index, volume) in self
             .objects
             .iter_mut()
             .enumerate()
-            .filter(|(_, one)| one.stored.key.resource == VOLUMES)
+            .filter(|(_, volume)| volume.stored.key.resource == VOLUMES)
         {
-            if one.action == ObjectAction::Create
-                && !is_retained(&one.stored.body)
-                && !one.stored.body["spec"]["claimRef"]["uid"].is_null()
+            if volume.action == ObjectAction::Create
+                && !is_retained(&volume.stored.body)
+                && !volume.stored.body["spec"]["claimRef"]["uid"].is_null()
             {
-                one.action = ObjectAction::Skip(DELETED);
+                volume.action = ObjectAction::Skip(DELETED);
             }
-            volumes.insert(one.stored.key.clone(), index);
+            volumes.insert(volume.stored.key.clone(), index);
         }
+
         for index in 0..self.objects.len() {
             let claim = &self.objects[index];
 
@@ -79,19 +88,19 @@ impl ObjectDecisions {
             {
                 continue;
             }
-            let (key, name) = (
-                claim.stored.key.clone(),
-                to_text(&claim.stored.body["spec"]["volumeName"]),
-            );
-            let place = volumes
+
+            let key = claim.stored.key.clone();
+            let name = to_text(&claim.stored.body["spec"]["volumeName"]);
+            let volume_index = volumes
                 .get(&ObjectKey::new(None, VOLUMES, &name))
                 .copied()
                 .ok_or_else(|| "is not in the backup set".to_owned());
-            // Anybody may write the name of any volume into a claim. But the two may have been bound after the moment that is restored.
-            let live = place
+            // Anyone may write the name of any volume into a claim, so an unbound claim is ignored.
+            // The exception is a claim that was bound to the volume after the restored moment.
+            let live = volume_index
                 .as_ref()
                 .ok()
-                .and_then(|place| self.objects[*place].live.as_ref());
+                .and_then(|volume_index| self.objects[*volume_index].live.as_ref());
             if claim.stored.body["status"]["phase"] != "Bound"
                 && live.is_none_or(|live| {
                     live["spec"]["claimRef"]["uid"] != claim.stored.body["metadata"]["uid"]
@@ -99,23 +108,29 @@ impl ObjectDecisions {
             {
                 continue;
             }
-            let verdict =
-                place.and_then(|place| Ok((place, judge_volume(claim, &self.objects[place])?)));
+
+            let verdict = volume_index.and_then(|volume_index| {
+                Ok((
+                    volume_index,
+                    choose_volume_action(claim, &self.objects[volume_index])?,
+                ))
+            });
             let has_other = claim
                 .live
                 .as_ref()
                 .is_some_and(|live| live["spec"]["volumeName"] != name);
             match verdict {
                 Ok(_) if has_other => self.losses.push(format!("{key} was created again, and doesn't use its old volume {name}; stop its pods and delete it, then repeat the restore")),
-                Ok((place, action)) => {
-                    self.objects[place].action = action;
+                Ok((volume_index, action)) => {
+                    self.objects[volume_index].action = action;
                     self.bound_claims.insert(key);
                 }
                 Err(why) if has_other || allows_empty && claim.live.is_none() => {
                     self.warnings.push(format!("DATA LOST: the volume {name} {why}, so {key} starts with an empty one"));
                     remove_fields(&mut self.objects[index].manifest, "/spec", &["volumeName"]);
                 }
-                // The claim is created all the same: a StatefulSet or an operator would make an empty one in its place.
+                // The claim is still created: otherwise a StatefulSet or an operator would create
+                // an empty one in its place.
                 Err(why) => self.losses.push(format!("the volume {name} {why}, so {key} stays Pending; for an empty volume, delete the claim if it exists, and add: --empty-volumes")),
             }
         }

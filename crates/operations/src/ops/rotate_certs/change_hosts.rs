@@ -1,4 +1,4 @@
-//! One phase on one control-plane or etcd host, or on all workers.
+//! The steps that apply one phase of a rotation to a control-plane or etcd host, or to all workers.
 
 use super::context::{RotateContext, RotationState};
 use super::leaves::PENDING_KEYS;
@@ -19,7 +19,12 @@ use kopsrun_cluster::machine::ComponentKind;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-type PhaseOnHosts = (Arc<RotateContext>, TrustPhase, Vec<String>);
+/// The context of one step: a phase, and the hosts to which the step applies it.
+struct PhaseOnHosts {
+    rotation: Arc<RotateContext>,
+    phase: TrustPhase,
+    hosts: Vec<String>,
+}
 
 pub(super) fn plan_phase(rotation: &Arc<RotateContext>, phase: TrustPhase) -> PlanPart {
     let (stays, leaves) = rotation.options.goal.name_keys();
@@ -41,12 +46,14 @@ pub(super) fn plan_phase(rotation: &Arc<RotateContext>, phase: TrustPhase) -> Pl
             "replace each copy of the CAs and each expired certificate".to_owned(),
         ),
     };
+
     let servers = rotation
         .servers
         .iter()
         .map(|host| (host.as_str(), host.as_str(), vec![host.clone()]));
     let workers = (!rotation.workers.is_empty())
         .then(|| ("workers", "the workers", rotation.workers.clone()));
+
     let is_final = phase == TrustPhase::Drop && rotation.options.goal == RotationGoal::Commit;
     PlanPart::from_steps(
         servers
@@ -61,24 +68,38 @@ pub(super) fn plan_phase(rotation: &Arc<RotateContext>, phase: TrustPhase) -> Pl
                 .title(format!("{title} on {name}"))
                 .sentence(format!("{what}, and restart the components that read them"));
                 step.planned.point_of_no_return = is_final && index == 0;
-                step.bind_context(&Arc::new((Arc::clone(rotation), phase, hosts)))
+                step.bind_context(&Arc::new(PhaseOnHosts {
+                    rotation: Arc::clone(rotation),
+                    phase,
+                    hosts,
+                }))
             }),
     )
 }
 
-async fn check((rotation, phase, hosts): &PhaseOnHosts) -> Result<StepCheck, StepFailure> {
-    let each = hosts.iter().map(async |host| {
+async fn check(context: &PhaseOnHosts) -> Result<StepCheck, StepFailure> {
+    let PhaseOnHosts {
+        rotation,
+        phase,
+        hosts,
+    } = context;
+    let checks = hosts.iter().map(async |host| {
         rotation
             .is_pending(&rotation.read_host(host).await?, *phase)
             .await
     });
     Ok(StepCheck::done_if(
-        !try_join_hosts(each.collect()).await?.contains(&true),
+        !try_join_hosts(checks.collect()).await?.contains(&true),
         "",
     ))
 }
 
-async fn run((rotation, phase, hosts): &PhaseOnHosts) -> Result<(), StepFailure> {
+async fn run(context: &PhaseOnHosts) -> Result<(), StepFailure> {
+    let PhaseOnHosts {
+        rotation,
+        phase,
+        hosts,
+    } = context;
     let before_wave = async || {
         rotation.cx.check_cancelled()?;
         rotation.renew_lock().await
@@ -132,22 +153,26 @@ impl RotateContext {
             })
     }
 
-    /// The host's files after the phase, but for its leaves, and who reads those that differ.
+    /// Returns the host's files as they are after the phase, apart from new leaf certificates, and
+    /// the components that read the changed files.
     fn edit_files(
         &self,
         host: &HostCredentials,
         phase: TrustPhase,
         state: &RotationState,
     ) -> (CredentialFiles, BTreeSet<ComponentKind>) {
-        let (mut files, mut readers) = (host.files.clone(), BTreeSet::new());
+        let mut files = host.files.clone();
+        let mut readers = BTreeSet::new();
         files.retain(|path, _| !path.ends_with(SIGNER_SUFFIX));
         let roles = self.identify_host(&host.remote.name).roles;
+
         for change in self.list_changes(state) {
             let before = files.clone();
-            let key = state
-                .store
-                .find_key(change.successor())
-                .filter(|_| change.may_hold_key(roles));
+            let key = if change.may_hold_key(roles) {
+                state.store.find_key(change.successor())
+            } else {
+                None
+            };
             change.edit_files(phase, &mut files, key.map(|key| key.private));
             if files
                 .iter()
@@ -159,6 +184,7 @@ impl RotateContext {
         (files, readers)
     }
 
+    /// Returns true if the phase still has to change a file or restart a component on this host.
     pub(super) async fn is_pending(
         &self,
         host: &HostCredentials,
@@ -178,10 +204,12 @@ impl RotateContext {
     }
 
     async fn change_host(&self, name: &str, phase: TrustPhase) -> Result<(), StepFailure> {
-        let (host, state) = (self.read_host(name).await?, self.state());
+        let host = self.read_host(name).await?;
+        let state = self.state();
         if !self.is_pending(&host, phase).await? {
             return Ok(());
         }
+
         let (mut files, mut readers) = self.edit_files(&host, phase, &state);
         let pending = self.list_pending(&host, phase, &self.list_changes(&state));
         for (leaf, new) in pending
@@ -195,25 +223,27 @@ impl RotateContext {
             );
             readers.extend(leaf.change.list_readers(phase));
         }
-        let mut changed = Vec::from_iter(
-            files
-                .iter()
-                .filter(|(path, file)| file.sections != host.files[*path].sections),
-        );
-        // Keys first: after a power loss, an old certificate shows that work is left.
+
+        let mut changed: Vec<_> = files
+            .iter()
+            .filter(|(path, file)| file.sections != host.files[*path].sections)
+            .collect();
+        // Write private keys first: after a power loss, an old certificate shows that work is left.
         changed.sort_by_key(|(_, file)| !file.blocks().any(PemBlock::is_private));
-        let mut updates = Vec::from_iter(changed.into_iter().map(|(path, file)| {
+        let updates = changed.into_iter().map(|(path, file)| {
             let content = format_sections(file.found.bytes.expose(), &file.sections);
             FileUpdate::new(
                 path,
                 Some(&file.found),
                 Some(content.expose().as_slice()).filter(|bytes| !bytes.is_empty()),
             )
-        }));
+        });
+        let mut updates: Vec<_> = updates.collect();
         for update in signer::list_updates(&host, &files).await? {
             updates.push(update);
             readers.insert(ComponentKind::ControllerManager);
         }
+
         self.prepare_replacement(&host.remote, phase)
             .run(&updates, readers)
             .await?;
@@ -224,6 +254,7 @@ impl RotateContext {
             ))
             .hint(format!("find out what else writes {paths}")));
         }
+
         if matches!(phase, TrustPhase::Sign | TrustPhase::Extend) {
             let has_record =
                 phase == TrustPhase::Sign && self.servers.iter().any(|server| server == name);

@@ -1,4 +1,4 @@
-//! Reads the keys and how far their rotation has come. Nothing is changed here.
+//! Reads the keys and the progress of their rotation. Changes nothing.
 
 use super::context::{RotateContext, RotationState};
 use super::key_store::KeyStore;
@@ -24,24 +24,28 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-/// How long the only API server or etcd member may take to be back from the restart of an interrupted run.
+/// The time limit for the only API server or etcd member to come back from a restart that an
+/// interrupted run began.
 const RESTART: Duration = Duration::from_secs(120);
 
-/// Returns those with an unfinished restart.
+/// Connects to all hosts, and returns those with an unfinished restart. Fails if any can't be read.
 async fn connect_hosts(cx: &RunContext, hosts: &[String]) -> Result<Vec<String>, StepFailure> {
-    let each = hosts
+    let reads = hosts
         .iter()
         .map(async |host| read_due_restarts(&cx.site.host(host).await?).await);
-    let (mut begun, mut unread) = (Vec::new(), Vec::new());
-    for (host, result) in hosts.iter().cloned().zip(join_hosts(each.collect()).await) {
+    let mut begun = Vec::new();
+    let mut unread = Vec::new();
+    for (host, result) in hosts.iter().cloned().zip(join_hosts(reads.collect()).await) {
         match result {
-            Ok(due) => begun.extend((!due.is_empty()).then_some(host)),
+            Ok(due) if due.is_empty() => {}
+            Ok(_) => begun.push(host),
             Err(why) => unread.push((host, why)),
         }
     }
     if unread.is_empty() {
         return Ok(begun);
     }
+
     let names = list_some(unread.iter().map(|(host, _)| host));
     Err(StepFailure::new(format!(
         "{names} can't be read, and would be locked out of the cluster"
@@ -50,15 +54,15 @@ async fn connect_hosts(cx: &RunContext, hosts: &[String]) -> Result<Vec<String>,
     .hint("repair those hosts, or remove them from the cluster and the inventory"))
 }
 
+/// Returns the state of the rotation that is under way, or of a new one for the selected keys.
+/// Stops the operation if the options don't fit that state.
 async fn choose_keys(
     options: &RotateCertsOptions,
     cx: &RunContext,
     servers: &[HostCredentials],
 ) -> Result<RotationState, OperationStop> {
-    let (store, is_renewal) = (
-        KeyStore::read(servers).await?,
-        options.goal == RotationGoal::Extend,
-    );
+    let store = KeyStore::read(servers).await?;
+    let is_renewal = options.goal == RotationGoal::Extend;
     let is_wanted = |purpose| {
         (options.only.is_empty() || options.only.contains(&purpose))
             && !(is_renewal && purpose == KeyPurpose::ServiceAccount)
@@ -69,6 +73,7 @@ async fn choose_keys(
             .iter()
             .find(|purpose| record.find_key(**purpose).is_none())
     };
+
     match (store.parse_record()?, options.goal) {
         (Some(_), RotationGoal::Extend) => {
             return Err(StepFailure::new(UNDER_WAY).hint(FINISH_HINT).into());
@@ -80,7 +85,8 @@ async fn choose_keys(
                     .iter()
                     .any(|key| !key.purposes.iter().copied().any(is_wanted)) =>
         {
-            let keys = Vec::from_iter(record.keys.iter().map(RotatedKey::describe)).join(", ");
+            let keys: Vec<_> = record.keys.iter().map(RotatedKey::describe).collect();
+            let keys = keys.join(", ");
             return Err(
                 StepFailure::new(format!("a rotation of other keys is under way: {keys}"))
                     .hint(FINISH_HINT)
@@ -101,19 +107,23 @@ async fn choose_keys(
         }
         (None, _) => {}
     }
+
     let mut record = RotationRecord {
         began: Timestamp::now(),
         keys: find_keys::find_keys(servers, cx.site.roles(), is_wanted)?,
     };
-    let missing = find_missing(&record)
-        .filter(|_| !is_renewal)
-        .map(|purpose| purpose.describe());
+    let missing = if is_renewal {
+        None
+    } else {
+        find_missing(&record).map(|purpose| purpose.describe())
+    };
     if let Some(key) = missing.or(record.keys.is_empty().then_some("a CA")) {
         return Err(StepFailure::new(format!(
             "no API server or etcd member of the inventory has TLS settings with {key}"
         ))
         .into());
     }
+
     if !is_renewal {
         return Ok(RotationState { record, store });
     }
@@ -136,7 +146,8 @@ fn list_api_names(servers: &[HostCredentials]) -> Vec<String> {
         .collect()
 }
 
-/// `nodes`: from hosts to the names of their nodes.
+/// Returns a map from each name and address of a node, in lower case, to its host. `nodes` maps
+/// hosts to the names of their nodes.
 fn map_hosts_by_name(
     site: &ClusterSite,
     nodes: &BTreeMap<String, String>,
@@ -150,7 +161,7 @@ fn map_hosts_by_name(
     hosts
 }
 
-/// Some copy of a CA has expired.
+/// Returns true if any copy of a CA that these hosts use has expired.
 fn has_expired_copy(state: &RotationState, servers: &[HostCredentials]) -> bool {
     let blocks = servers
         .iter()
@@ -167,11 +178,11 @@ fn has_expired_copy(state: &RotationState, servers: &[HostCredentials]) -> bool 
         block
             .certificate
             .as_ref()
-            .is_some_and(|one| one.not_after <= Timestamp::now())
+            .is_some_and(|certificate| certificate.not_after <= Timestamp::now())
     })
 }
 
-/// Returns the context, and the files of the control-plane and etcd hosts.
+/// Returns the context of the rotation, and the credentials of the control-plane and etcd hosts.
 pub(super) async fn read_context(
     options: &RotateCertsOptions,
     cx: &RunContext,
@@ -189,13 +200,16 @@ pub(super) async fn read_context(
         .as_deref()
         .map(|path| SuppliedAuthority::read(path, options.ca_key.as_deref()))
         .transpose()?;
-    let (mut servers, mut workers) = (groups::servers(site), groups::plain_workers(site));
+
+    let mut servers = groups::servers(site);
+    let mut workers = groups::plain_workers(site);
     workers.retain(|host| !servers.contains(host));
     let begun = connect_hosts(cx, &[&servers[..], &workers].concat()).await?;
-    // No other host may restart while one is down.
+    // Hosts with an unfinished restart come first: no other host may restart while one is down.
     for hosts in [&mut servers, &mut workers] {
         hosts.sort_by_key(|host| !begun.contains(host));
     }
+
     let files = try_join_hosts(
         servers
             .iter()
@@ -210,6 +224,7 @@ pub(super) async fn read_context(
             .hint("renew it first: kopsrun certs renew --ca")
             .into());
     }
+
     let has_kubernetes = files
         .iter()
         .any(|host| host.machine.component(ComponentKind::ApiServer).is_some());
@@ -221,7 +236,8 @@ pub(super) async fn read_context(
             Vec::new()
         })
     };
-    // It may be only that of the front proxy, or only on the last host.
+    // The cluster may still be up: perhaps only the front proxy CA has expired, or only the copy on
+    // the last host.
     let is_cluster_down = has_expired && read().await.is_err();
     let mut nodes = BTreeMap::new();
     if !is_cluster_down {
@@ -242,10 +258,10 @@ pub(super) async fn read_context(
         nodes = node::map_all_hosts(site, &all)?;
         cx.lock_etcd(&Arc::new(status::open(site).await?.0)).await?;
     }
-    let (cx, options, state) = (cx.clone(), options.clone(), Mutex::new(Arc::new(state)));
+
     let context = RotateContext {
-        cx,
-        options,
+        cx: cx.clone(),
+        options: options.clone(),
         supplied,
         servers,
         workers,
@@ -254,7 +270,7 @@ pub(super) async fn read_context(
         has_kubernetes,
         is_cluster_down,
         api_names: list_api_names(&files),
-        state,
+        state: Mutex::new(Arc::new(state)),
         proof: OnceLock::new(),
     };
     Ok((context, files))

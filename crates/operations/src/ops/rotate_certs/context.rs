@@ -1,4 +1,4 @@
-//! What the steps of a rotation share.
+//! The state that all steps of a rotation share.
 
 use super::key_store::KeyStore;
 use super::new_keys::SuppliedAuthority;
@@ -16,25 +16,26 @@ pub(super) struct RotationState {
     pub(super) store: KeyStore,
 }
 
-/// It keeps no client of etcd or Kubernetes: their certificates change on the way.
+/// The context of a rotation. It keeps no etcd or Kubernetes client, because their certificates
+/// change during the run.
 pub(super) struct RotateContext {
     pub(super) cx: RunContext,
     pub(super) options: RotateCertsOptions,
     pub(super) supplied: Option<SuppliedAuthority>,
-    /// The control-plane and etcd hosts, in their order.
+    /// The control-plane and etcd hosts, in the order in which they are changed.
     pub(super) servers: Vec<String>,
     pub(super) workers: Vec<String>,
-    /// From hosts to their names in Kubernetes.
+    /// A map from each host to the name of its node.
     pub(super) nodes: BTreeMap<String, String>,
     pub(super) has_kubernetes: bool,
     /// See [`FileOwner::api_names`].
     pub(super) api_names: Vec<String>,
     /// See [`FileOwner::hosts_by_name`].
     pub(super) hosts_by_name: BTreeMap<String, String>,
-    /// A CA has expired.
+    /// True if a CA has expired, and etcd or the Kubernetes API can't be used.
     pub(super) is_cluster_down: bool,
     pub(super) state: Mutex<Arc<RotationState>>,
-    /// What the last step has proven.
+    /// The result text of the check that the ports reject the dropped keys.
     pub(super) proof: OnceLock<String>,
 }
 

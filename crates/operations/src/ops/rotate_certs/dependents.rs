@@ -1,4 +1,4 @@
-//! What still depends on the keys that leave, and is not kopsrun's to change.
+//! Finds files and objects that still depend on the retiring keys, and that kopsrun doesn't change.
 
 use super::RotationGoal;
 use super::context::RotateContext;
@@ -19,6 +19,7 @@ use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_safe_types::secret::Secret;
 use serde_json::Value as Json;
 
+/// The kinds of objects that may contain certificates, keys or tokens, each with its API path.
 const WITH_CREDENTIALS: [(&str, &str); 6] = [
     (
         "Secret",
@@ -44,34 +45,41 @@ const WITH_CREDENTIALS: [(&str, &str); 6] = [
 ];
 const SIGNING_REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 
-/// Whether a file or a value has credentials that will be rejected, and a description.
+/// Describes how a file or a value depends on a retiring key, or returns `None` if it doesn't. The
+/// flag is true if it contains a certificate or token that will be rejected.
 fn find_dependency(content: &[u8], changes: &[KeySuccession<'_>]) -> Option<(bool, String)> {
-    let (mut sections, text) = (parse_sections(content), String::from_utf8_lossy(content));
-    // `-----BEGIN` in base64, as in Argo CD's JSON.
+    let mut sections = parse_sections(content);
+    let text = String::from_utf8_lossy(content);
+
+    // Also search PEM text that is nested in base64, as in Argo CD's JSON. The prefix below is
+    // `-----BEGIN` in base64.
     let words =
         text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"+/=".contains(letter));
     let nested = words
         .filter(|word| word.starts_with("LS0tLS1CRUdJT"))
         .filter_map(|word| STANDARD.decode(word).ok());
     sections.extend(nested.flat_map(|pem| parse_sections(Secret::new(pem).expose())));
-    let each = changes.iter().filter_map(|change| {
-        let (retiring, key) = (change.retiring(), change.key.purposes.first()?.describe());
-        let (is_credential, what) = if sections
-            .iter()
-            .any(|one| one.leaf().is_some_and(|leaf| leaf.is_signed_by(retiring)))
-        {
+
+    let dependencies = changes.iter().filter_map(|change| {
+        let retiring = change.retiring();
+        let key = change.key.purposes.first()?.describe();
+        let (is_credential, what) = if sections.iter().any(|section| {
+            section
+                .leaf()
+                .is_some_and(|leaf| leaf.is_signed_by(retiring))
+        }) {
             (true, "has a certificate from")
         } else if retiring.certificate.is_none() && has_token_of(&text, retiring) {
             (true, "has a token from")
         } else if sections
             .iter()
-            .any(|one| one.trusts(retiring) && !one.trusts(change.successor()))
+            .any(|section| section.trusts(retiring) && !section.trusts(change.successor()))
         {
             (false, "trusts only")
         } else if sections
             .iter()
-            .flat_map(|one| &one.blocks)
-            .any(|one| one.is_private_key_of(retiring))
+            .flat_map(|section| &section.blocks)
+            .any(|block| block.is_private_key_of(retiring))
         {
             (false, "has the private key of")
         } else {
@@ -85,21 +93,22 @@ fn find_dependency(content: &[u8], changes: &[KeySuccession<'_>]) -> Option<(boo
             ),
         ))
     });
-    each.max()
+    dependencies.max()
 }
 
+/// Returns the values of an object that may contain credentials: its `caBundle` fields and `data`.
 fn list_values(object: &Json) -> impl Iterator<Item = &str> {
     let spec = &object["spec"];
     let clients = items(&object["webhooks"])
         .chain([&spec["conversion"]["webhook"]])
-        .map(|one| &one["clientConfig"]);
+        .map(|webhook| &webhook["clientConfig"]);
     let data = object["data"]
         .as_object()
         .into_iter()
         .flat_map(|data| data.values());
     clients
         .chain([spec])
-        .map(|one| &one["caBundle"])
+        .map(|config| &config["caBundle"])
         .chain(data)
         .filter_map(Json::as_str)
 }
@@ -108,21 +117,24 @@ fn name_object(object: &Json) -> String {
     let parts = ["namespace", "name"]
         .into_iter()
         .filter_map(|key| object["metadata"][key].as_str());
-    Vec::from_iter(parts).join("/")
+    parts.collect::<Vec<_>>().join("/")
 }
 
 impl RotateContext {
-    /// A sentence for each file, and whether the host's pod network depends on it.
+    /// Returns a sentence for each file of the host that depends on a retiring key or stays valid.
+    /// The flag is true if the host's pod network depends on that file.
     pub(super) fn list_host_dependents(&self, host: &HostCredentials) -> Vec<(bool, String)> {
-        let (state, mut found) = (self.state(), Vec::new());
+        let state = self.state();
         let changes = self.list_changes(&state);
+        let mut dependents = Vec::new();
+
         for change in &changes {
             for leaf in change.list_outdated(
                 TrustPhase::Sign,
                 &host.files,
                 self.identify_host(&host.remote.name),
             ) {
-                found.extend(
+                dependents.extend(
                     leaf.key
                         .err()
                         .map(|why| (false, format!("{} keeps its certificate, {why}", leaf.path))),
@@ -132,15 +144,17 @@ impl RotateContext {
                 .find_by_flag(ComponentKind::ApiServer, "oidc-ca-file")
                 .filter(|(_, file)| file.trusts(change.retiring()))
             {
-                found.push((false, format!("--oidc-ca-file is {path}, so the identity provider needs a certificate from the CA that stays")));
+                dependents.push((false, format!("--oidc-ca-file is {path}, so the identity provider needs a certificate from the CA that stays")));
             }
         }
+
         if let Some((path, _)) = host.find_by_flag(ComponentKind::ApiServer, "token-auth-file") {
-            found.push((false, format!("STAYS VALID: every token in {path}")));
+            dependents.push((false, format!("STAYS VALID: every token in {path}")));
         }
+
         for (path, file) in &host.foreign {
             let dependency = find_dependency(file.found.bytes.expose(), &changes);
-            found.extend(dependency.map(|(is_credential, text)| {
+            dependents.extend(dependency.map(|(is_credential, text)| {
                 (
                     is_credential
                         && NETWORK_DIRECTORIES
@@ -150,16 +164,17 @@ impl RotateContext {
                 )
             }));
         }
-        found
+        dependents
     }
 
-    /// Only names leave this function.
+    /// Returns a note for each object that depends on a retiring key or may stay valid. The notes
+    /// contain only names, never the content of an object.
     pub(super) async fn list_cluster_dependents(
         &self,
         kube: &KubeClient,
     ) -> Result<Vec<String>, StepFailure> {
         let state = self.state();
-        let (changes, mut notes, mut recent) = (self.list_changes(&state), Vec::new(), Vec::new());
+        let changes = self.list_changes(&state);
         let is_commit = self.options.goal == RotationGoal::Commit;
         let is_recent = |object: &Json| {
             is_commit
@@ -167,16 +182,20 @@ impl RotateContext {
                     .parse()
                     .is_ok_and(|made: Timestamp| made >= state.record.began)
         };
+
+        let mut notes = Vec::new();
+        let mut recent = Vec::new();
         for (kind, path) in WITH_CREDENTIALS {
             let mut visit = |object: Json| {
                 let decode = |value: &str| {
                     Secret::new(STANDARD.decode(value).unwrap_or_else(|_| value.into()))
                 };
-                let found = list_values(&object)
+                let dependency = list_values(&object)
                     .filter_map(|value| find_dependency(decode(value).expose(), &changes))
                     .max();
                 notes.extend(
-                    found.map(|(_, text)| format!("the {kind} {} {text}", name_object(&object))),
+                    dependency
+                        .map(|(_, text)| format!("the {kind} {} {text}", name_object(&object))),
                 );
                 if is_commit && object["type"] == "bootstrap.kubernetes.io/token" {
                     notes.push(format!("STAYS VALID, and can get a certificate for any node: the Secret {}; delete it if it may have leaked", name_object(&object)));
@@ -185,9 +204,10 @@ impl RotateContext {
                     recent.push(format!("the token Secret {}", name_object(&object)));
                 }
             };
-            kube.for_each_object(path, |one| visit(one.take_to_show()))
+            kube.for_each_object(path, |object| visit(object.take_to_show()))
                 .await?;
         }
+
         let mut visit = |request: Json| {
             if is_recent(&request) && !request["status"]["certificate"].is_null() {
                 recent.push(format!(
@@ -197,19 +217,21 @@ impl RotateContext {
                 ));
             }
         };
-        kube.for_each_object(SIGNING_REQUESTS, |one| visit(one.take_to_show()))
+        kube.for_each_object(SIGNING_REQUESTS, |request| visit(request.take_to_show()))
             .await?;
         notes.extend(
             recent
                 .iter()
                 .map(|what| format!("issued during the rotation, so it may stay valid: {what}")),
         );
+
         if state.record.find_key(KeyPurpose::ServiceAccount).is_some() {
             notes.extend(self.find_stale_token_use().await);
         }
         Ok(notes)
     }
 
+    /// Returns a note if the metrics of an API server show that pods use stale tokens.
     async fn find_stale_token_use(&self) -> Option<String> {
         let mut hosts = Vec::new();
         for host in groups::control_plane_hosts(&self.cx.site) {
@@ -226,8 +248,11 @@ impl RotateContext {
             let count = metrics
                 .lines()
                 .find_map(|line| line.strip_prefix("serviceaccount_stale_tokens_total "));
-            hosts.extend(count.filter(|count| *count != "0").map(|_| host));
+            if count.is_some_and(|count| count != "0") {
+                hosts.push(host);
+            }
         }
+
         (!hosts.is_empty()).then(|| {
             format!(
                 "some pods never read their token again, and need a restart: an audit log on {} names them under authentication.k8s.io/stale-token",

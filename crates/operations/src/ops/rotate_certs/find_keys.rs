@@ -1,4 +1,5 @@
-//! Which keys a cluster has: those that signed what its API servers and etcd members present, whatever their files are called.
+//! Finds the keys of a cluster: those that signed the certificates that its API servers and etcd
+//! members present, regardless of file names.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -11,8 +12,6 @@ use jiff::Timestamp;
 use kopsrun_backup::HostRoles;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
 use kopsrun_cluster::machine::ComponentKind::ApiServer;
-
-type NamedFile<'a> = (&'a String, &'a CredentialFile);
 
 pub(super) const SIGNING_KEY_FLAG: &str = "service-account-signing-key-file";
 
@@ -32,26 +31,34 @@ fn describe_key(purpose: KeyPurpose, old: &PemBlock, trust_path: &str) -> Rotate
     }
 }
 
+/// Finds the CA that signed the leaf certificate in `presented`. Returns `None` if `bundle`, the
+/// file at `path`, doesn't trust that CA.
 fn find_authority(
     purpose: KeyPurpose,
-    (path, bundle): NamedFile<'_>,
-    (_, presented): NamedFile<'_>,
+    path: &str,
+    bundle: &CredentialFile,
+    presented: &CredentialFile,
 ) -> Option<RotatedKey> {
     let leaf = presented.sections.first()?.leaf()?;
     let find_issuer = |below: &&PemBlock| {
-        let is_issuer = |one: &&PemBlock| !one.has_same_key(below) && below.is_signed_by(one);
+        let is_issuer = |block: &&PemBlock| !block.has_same_key(below) && below.is_signed_by(block);
         // A bundle may have an expired certificate of a CA beside its new one.
         let trusted = bundle
             .blocks()
             .filter(is_issuer)
-            .max_by_key(|one| Some(one.certificate.as_ref()?.not_after));
+            .max_by_key(|block| Some(block.certificate.as_ref()?.not_after));
         trusted.or_else(|| presented.blocks().find(is_issuer))
     };
     let old = find_issuer(&leaf)?;
-    // Hosts may have CAs that sign each other in a circle.
+
+    // The chain is limited, because hosts may have CAs that sign each other in a cycle.
     let above = std::iter::successors(find_issuer(&old), find_issuer).take(10);
-    let ancestors = Vec::from_iter(above.filter(|one| bundle.trusts(one)).cloned());
-    // Kubeconfigs that have only a company's root can't be told from those of other clusters.
+    let ancestors: Vec<_> = above
+        .filter(|block| bundle.trusts(block))
+        .cloned()
+        .collect();
+    // Only the etcd CA may be trusted through a CA above it: kubeconfigs that contain only a
+    // company's root CA can't be distinguished from those of other clusters.
     let is_trusted = bundle.trusts(old) || purpose == KeyPurpose::Etcd && !ancestors.is_empty();
     let client_name = leaf.as_leaf()?.common_name().to_owned();
     is_trusted.then(|| RotatedKey {
@@ -63,7 +70,7 @@ fn find_authority(
 
 fn find_service_account_key(
     host: &HostCredentials,
-    (_, signing): NamedFile<'_>,
+    signing: &CredentialFile,
 ) -> Option<RotatedKey> {
     let config = &host.machine.component(ApiServer)?.config;
     let mut flags = config
@@ -81,14 +88,17 @@ fn find_service_account_key(
     })
 }
 
-/// For each key that the host's components use: the key, or why it can't be told.
+/// Returns each key that the host's components use, or the reason why it can't be identified.
 fn list_host_keys(
     host: &HostCredentials,
     roles: HostRoles,
 ) -> Vec<(KeyPurpose, Result<RotatedKey, String>)> {
     let flag = |name| {
-        host.find_by_flag(ApiServer, name)
-            .filter(|_| roles.control_plane)
+        if roles.control_plane {
+            host.find_by_flag(ApiServer, name)
+        } else {
+            None
+        }
     };
     let mut pairs = vec![
         (
@@ -102,34 +112,28 @@ fn list_host_keys(
             flag("proxy-client-cert-file"),
         ),
     ];
-    if let Some(member) = list_etcd_instances(host).member.filter(|_| roles.etcd) {
+    if roles.etcd
+        && let Some(member) = list_etcd_instances(host).member
+    {
         for prefix in ["PEER_", ""] {
             let file = |name| host.find_named(member.settings.get(&format!("{prefix}{name}"))?);
             pairs.push((KeyPurpose::Etcd, file("TRUSTED_CA_FILE"), file("CERT_FILE")));
         }
     }
+
     let mut keys = Vec::new();
     for (purpose, bundle, presented) in pairs {
-        if let Some((bundle, presented)) = bundle.zip(presented) {
-            let why = || {
-                format!(
-                    "{} doesn't have the CA that signed {}",
-                    bundle.0, presented.0
-                )
-            };
+        if let Some(((bundle_path, bundle), (presented_path, presented))) = bundle.zip(presented) {
+            let why = || format!("{bundle_path} doesn't have the CA that signed {presented_path}");
             keys.push((
                 purpose,
-                find_authority(purpose, bundle, presented).ok_or_else(why),
+                find_authority(purpose, bundle_path, bundle, presented).ok_or_else(why),
             ));
         }
     }
-    if let Some(signing) = flag(SIGNING_KEY_FLAG) {
-        let why = || {
-            format!(
-                "no --service-account-key-file has the PUBLIC KEY of {}",
-                signing.0
-            )
-        };
+
+    if let Some((signing_path, signing)) = flag(SIGNING_KEY_FLAG) {
+        let why = || format!("no --service-account-key-file has the PUBLIC KEY of {signing_path}");
         keys.push((
             KeyPurpose::ServiceAccount,
             find_service_account_key(host, signing).ok_or_else(why),
@@ -138,7 +142,7 @@ fn list_host_keys(
     keys
 }
 
-/// Hosts that can't be read are left out.
+/// Refuses to continue if a CA has expired. Hosts that can't be read are left out.
 ///
 /// # Errors
 /// On one of these hosts, the CA of Kubernetes or etcd that is in use has expired.
@@ -161,7 +165,7 @@ pub(crate) async fn refuse_expired_authority(
                 .old
                 .certificate
                 .as_ref()
-                .filter(|one| one.not_after <= Timestamp::now())
+                .filter(|certificate| certificate.not_after <= Timestamp::now())
             {
                 let why = format!(
                     "{} expired on {}",
@@ -175,10 +179,11 @@ pub(crate) async fn refuse_expired_authority(
     Ok(())
 }
 
-/// The keys with a purpose that `is_wanted`. One that has several purposes is rotated for all of them.
+/// Returns the keys that have a purpose for which `is_wanted` is true. A key with several purposes
+/// is rotated for all of them.
 ///
 /// # Errors
-/// Such a key can't be told on one of these control-plane and etcd hosts.
+/// A wanted key can't be identified on one of these control-plane and etcd hosts.
 pub(super) fn find_keys(
     servers: &[HostCredentials],
     roles: impl Fn(&str) -> HostRoles,
@@ -187,8 +192,8 @@ pub(super) fn find_keys(
     let mut keys: Vec<RotatedKey> = Vec::new();
     for host in servers {
         let name = &host.remote.name;
-        for (purpose, found) in list_host_keys(host, roles(name)) {
-            match found {
+        for (purpose, result) in list_host_keys(host, roles(name)) {
+            match result {
                 Ok(key) => match keys
                     .iter_mut()
                     .find(|known| known.old.has_same_key(&key.old))
@@ -210,6 +215,7 @@ pub(super) fn find_keys(
             }
         }
     }
+
     keys.retain(|key| key.purposes.iter().any(|purpose| is_wanted(*purpose)));
     Ok(keys)
 }

@@ -1,4 +1,5 @@
-//! The record of a rotation and its private keys, on the hosts. A private key lies only where the old one did.
+//! The record of a rotation and its private keys, which are stored on the hosts. A new private key
+//! is stored only on hosts that had the old one.
 
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure, host_files};
@@ -18,7 +19,7 @@ use serde_json::json;
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
 use x509_parser::public_key::PublicKey;
 
-/// The files of each control-plane and etcd host in which private keys are looked for.
+/// For each control-plane and etcd host, the files that are searched for private keys.
 #[derive(Clone, Default)]
 pub(super) struct KeyStore(Vec<(RemoteHost, CredentialFiles)>);
 
@@ -30,7 +31,7 @@ pub(super) struct KeyOnHost<'a> {
 
 impl KeyStore {
     pub(super) async fn read(servers: &[HostCredentials]) -> Result<Self, StepFailure> {
-        let each = servers.iter().map(async |host| {
+        let reads = servers.iter().map(async |host| {
             let files = host_files::files(&host.remote, &[DIRECTORY])
                 .await?
                 .into_iter();
@@ -41,10 +42,10 @@ impl KeyStore {
                     .collect(),
             ))
         });
-        try_join_all(each).await.map(Self)
+        try_join_all(reads).await.map(Self)
     }
 
-    /// The keys that are in use. A rotation replaces those files.
+    /// Returns a store with the files that are in use. A rotation replaces those files.
     pub(super) fn from_live_files(servers: &[HostCredentials]) -> Self {
         Self(
             servers
@@ -54,6 +55,8 @@ impl KeyStore {
         )
     }
 
+    /// Returns the record of the rotation, or `None` if no host has one.
+    ///
     /// # Errors
     /// A record is damaged, or two hosts have different ones.
     pub(super) fn parse_record(&self) -> Result<Option<RotationRecord>, StepFailure> {
@@ -85,9 +88,9 @@ impl KeyStore {
         self.0.iter().all(|(_, files)| files.contains_key(RECORD))
     }
 
-    /// Those with the most keys last.
+    /// Returns the hosts, sorted so that those with the most key files come last.
     pub(super) fn list_hosts(&self) -> Vec<&RemoteHost> {
-        let mut hosts = Vec::from_iter(&self.0);
+        let mut hosts: Vec<_> = self.0.iter().collect();
         hosts.sort_by_key(|(_, files)| files.len());
         hosts.into_iter().map(|(remote, _)| remote).collect()
     }
@@ -103,7 +106,7 @@ impl KeyStore {
         })
     }
 
-    /// A valid client certificate of this CA, and its key.
+    /// Returns a valid client certificate of this CA and its private key, if a host has both.
     pub(super) fn find_client(&self, authority: &PemBlock) -> Option<[&PemBlock; 2]> {
         let blocks = self
             .0
@@ -118,11 +121,12 @@ impl KeyStore {
         leaves.find_map(|leaf| Some([leaf, self.find_key(leaf)?.private]))
     }
 
-    /// A certificate like `template` for `public_key`.
+    /// Issues a certificate like `template` for `public_key`, signed by `authority`, until `end`.
     pub(super) async fn issue_certificate(
         &self,
         authority: &PemBlock,
-        (template, public_key): (&IssuedCertificate, &[u8]),
+        template: &IssuedCertificate,
+        public_key: &[u8],
         end: Timestamp,
     ) -> Result<PemBlock, StepFailure> {
         let (Some(issuer), Some(key)) = (&authority.certificate, self.find_key(authority)) else {
@@ -141,7 +145,7 @@ impl KeyStore {
     }
 }
 
-/// Only root can read it.
+/// Writes a file in [`DIRECTORY`] that only root can read.
 pub(super) async fn write_private(
     remote: &RemoteHost,
     path: &str,
@@ -154,6 +158,7 @@ pub(super) async fn write_private(
     Ok(())
 }
 
+/// Returns the time that is `days` from now, but at least one day and at most 100 years.
 pub(super) fn add_days(days: i64) -> Timestamp {
     Timestamp::now() + SignedDuration::from_hours(24 * days.clamp(1, 36_500))
 }
@@ -174,7 +179,8 @@ impl NewKey {
     }
 }
 
-/// openssl's algorithm and option for a key like this one: a cluster's cipher suites may allow no other.
+/// Returns the openssl algorithm and option for a key of the same type as `like`. The cipher suites
+/// of a cluster may allow no other type.
 fn choose_key_type(like: &PemBlock) -> [&'static str; 2] {
     let info = SubjectPublicKeyInfo::from_der(&like.public_key).ok();
     match info.as_ref().and_then(|(_, info)| info.parsed().ok()) {
@@ -186,7 +192,8 @@ fn choose_key_type(like: &PemBlock) -> [&'static str; 2] {
     }
 }
 
-/// For each path below [`DIRECTORY`], a key of the same type as the other. One that is there stays: a signing request may be out for it.
+/// Generates a key at each path below [`DIRECTORY`], of the same type as the key paired with that
+/// path. An existing key is kept, because a signing request for it may be pending.
 pub(super) async fn generate_keys(
     cx: &RunContext,
     remote: &RemoteHost,
@@ -195,13 +202,16 @@ pub(super) async fn generate_keys(
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
-    let words = wanted
+
+    let words: Vec<_> = wanted
         .iter()
-        .flat_map(|(path, like)| [path.as_str()].into_iter().chain(choose_key_type(like)));
-    let variables = vars([("certificate_new_keys", json!(Vec::from_iter(words)))]);
+        .flat_map(|(path, like)| [path.as_str()].into_iter().chain(choose_key_type(like)))
+        .collect();
+    let variables = vars([("certificate_new_keys", json!(words))]);
     cx.step_file(credentials::STEP_FILE)
         .run(&remote.name, "new-keys", variables)
         .await?;
+
     let files = host_files::files(remote, &[DIRECTORY]).await?;
     let read = |(path, _): &(String, _)| {
         let pair = files

@@ -1,4 +1,5 @@
-//! New certificates for one host. Each gets a new key, made on that host: the old one may be the leaked one.
+//! Issues new leaf certificates for one host. Each gets a new key that is generated on that host,
+//! because the old key may have leaked.
 
 use super::context::RotateContext;
 use super::key_store::{NewKey, generate_keys};
@@ -16,9 +17,10 @@ use jiff::Timestamp;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::foreign::JoinName;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// Has a host's new keys until they are in their places.
+/// The directory that holds the new keys of a host until they are installed.
 pub(super) const PENDING_KEYS: &str = concat!(DIRECTORY, "/pending");
 
 pub(super) struct PendingLeaf<'a> {
@@ -28,28 +30,29 @@ pub(super) struct PendingLeaf<'a> {
 }
 
 impl PendingLeaf<'_> {
-    /// Certificates that have one key keep having one.
+    /// Returns the path of the new key. Certificates that shared a key also share the new one.
     fn key_path(&self) -> String {
         format!("{PENDING_KEYS}/{:.16}", self.old.block.key_hash())
     }
 
-    /// Why a certificate that has come back can't take this one's place.
+    /// Returns why a certificate from the external CA can't replace this one, or `None` if it can.
     fn find_fault(&self, new: &PemBlock, key: &NewKey) -> Option<&'static str> {
         let (old, Some(issued)) = (&self.template, new.as_leaf()) else {
             return Some("it is no leaf certificate");
         };
-        let names = |one: &IssuedCertificate| {
-            CertificateInfo::der(&one.der)
+        let names = |certificate: &IssuedCertificate| {
+            CertificateInfo::der(&certificate.der)
                 .map(|info| info.sans)
                 .unwrap_or_default()
         };
-        let subject = |one: &IssuedCertificate| {
-            std::collections::BTreeSet::from_iter(
-                one.subject
-                    .split([',', '+'])
-                    .map(|part| part.trim().to_owned()),
-            )
+        let subject = |certificate: &IssuedCertificate| {
+            certificate
+                .subject
+                .split([',', '+'])
+                .map(|part| part.trim().to_owned())
+                .collect::<BTreeSet<_>>()
         };
+
         let faults = [
             (
                 !new.is_signed_by(self.change.successor()),
@@ -86,7 +89,7 @@ impl PendingLeaf<'_> {
 }
 
 impl RotateContext {
-    /// Each once, however many files have it.
+    /// Returns the leaf certificates that the phase replaces, each once even if it has copies.
     pub(super) fn list_pending<'a>(
         &self,
         host: &HostCredentials,
@@ -113,23 +116,23 @@ impl RotateContext {
         pending
     }
 
-    /// For each of `pending`, its successor and the key. None: its signing request was written, and has no answer yet.
+    /// Returns the new certificate and its key for each of `pending`. An entry is `None` if its
+    /// signing request was written and has no answer yet.
     pub(super) async fn issue_leaves(
         &self,
         host: &HostCredentials,
         pending: &[PendingLeaf<'_>],
     ) -> Result<Vec<Option<[PemBlock; 2]>>, StepFailure> {
-        let wanted = Vec::from_iter(
-            pending
-                .iter()
-                .map(|leaf| (leaf.key_path(), &leaf.old.block)),
-        );
-        let (keys, state) = (
-            generate_keys(&self.cx, &host.remote, &wanted).await?,
-            self.state(),
-        );
-        let each = pending.iter().zip(&keys).map(async |(leaf, key)| {
-            let (authority, old) = (leaf.change.successor(), &leaf.template);
+        let wanted: Vec<_> = pending
+            .iter()
+            .map(|leaf| (leaf.key_path(), &leaf.old.block))
+            .collect();
+        let keys = generate_keys(&self.cx, &host.remote, &wanted).await?;
+        let state = self.state();
+
+        let tasks = pending.iter().zip(&keys).map(async |(leaf, key)| {
+            let authority = leaf.change.successor();
+            let old = &leaf.template;
             let certificate = match self.locate_request(&host.remote.name, leaf, key) {
                 Some(request) if state.store.find_key(authority).is_none() => {
                     exchange_request(host, leaf, key, request).await?
@@ -138,23 +141,24 @@ impl RotateContext {
                     let last = authority
                         .certificate
                         .as_ref()
-                        .map_or(Timestamp::MAX, |one| one.not_after);
+                        .map_or(Timestamp::MAX, |issuer| issuer.not_after);
                     let end =
                         Timestamp::now().checked_add(old.not_after.duration_since(old.not_before));
                     let end = end.map_or(last, |end| end.min(last));
                     Some(
                         state
                             .store
-                            .issue_certificate(authority, (old, &key.public.public_key), end)
+                            .issue_certificate(authority, old, &key.public.public_key, end)
                             .await?,
                     )
                 }
             };
             Ok(certificate.map(|certificate| [certificate, key.private.clone()]))
         });
-        try_join_hosts(each.collect()).await
+        try_join_hosts(tasks.collect()).await
     }
 
+    /// Returns the path of the signing request on the controller, or `None` without `--requests`.
     fn locate_request(&self, host: &str, leaf: &PendingLeaf<'_>, key: &NewKey) -> Option<PathBuf> {
         let file = leaf.old.path.rsplit('/').next().unwrap_or_default();
         let name = format!(
@@ -166,17 +170,18 @@ impl RotateContext {
         Some(self.options.requests.as_ref()?.entry(format!("{name}.csr")))
     }
 
-    /// Before anything that runs is changed, all certificates must be back.
+    /// Writes the signing requests of all hosts, and fails until all are answered. Nothing that
+    /// runs may be changed before all certificates have come back.
     pub(super) async fn collect_certificates(&self) -> Result<String, StepFailure> {
         let state = self.state();
         let changes = self.list_changes(&state);
-        let each = self.list_hosts().map(async |name| {
+        let tasks = self.list_hosts().map(async |name| {
             let host = self.read_host(name).await?;
             self.issue_leaves(&host, &self.list_pending(&host, TrustPhase::Sign, &changes))
                 .await
         });
-        let all = try_join_hosts(each.collect()).await?.concat();
-        match all.iter().filter(|one| one.is_none()).count() {
+        let all = try_join_hosts(tasks.collect()).await?.concat();
+        match all.iter().filter(|issued| issued.is_none()).count() {
             0 => Ok(format!("{} checked", count_of(all.len(), "certificate"))),
             missing => Err(self.ask_for_certificates(missing)),
         }
@@ -189,6 +194,8 @@ impl RotateContext {
     }
 }
 
+/// Returns the certificate that answers `request`. If there is none yet, writes the request and
+/// returns `None`.
 async fn exchange_request(
     host: &HostCredentials,
     leaf: &PendingLeaf<'_>,
@@ -209,6 +216,7 @@ async fn exchange_request(
             None => Ok(certificate),
         };
     }
+
     let unsigned = leaf
         .template
         .signing_request(&key.public.public_key)

@@ -1,5 +1,6 @@
-//! `certs rotate` replaces the CAs and the service account key: trust both, sign with the new, drop the old. `certs renew --ca` takes
-//! the same way once, with the same keys.
+//! `certs rotate` replaces the CAs and the service account key in three phases: trust both keys,
+//! sign with the new one, drop the old one. `certs renew --ca` uses the same steps for a single
+//! phase, and keeps the keys.
 //!
 //! The order is that of <https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/>.
 
@@ -31,11 +32,12 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The verb, as runs record it.
+/// The name of the command in run records.
 pub const COMMAND: &str = "certs rotate";
-/// How long a CA lasts, as with kubeadm.
+/// The default validity of a CA in days, the same as in kubeadm.
 pub const USUAL_DAYS: i64 = 3650;
 
+/// The state that a run should reach.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RotationGoal {
@@ -46,12 +48,12 @@ pub enum RotationGoal {
     Back,
     /// Only the new keys are left.
     Commit,
-    /// The same CAs last longer.
+    /// The CAs keep their keys, and expire later.
     Extend,
 }
 
 impl RotationGoal {
-    /// The adjectives for the keys that stay, and for those that leave.
+    /// Returns the adjectives for the keys that stay and for those that are retired, in that order.
     fn name_keys(self) -> (&'static str, &'static str) {
         if self == Self::Back {
             ("old", "new")
@@ -61,22 +63,23 @@ impl RotationGoal {
     }
 }
 
-/// What the operator asked for. Kept in the run, so that it can be resumed.
+/// Options of `certs rotate` and `certs renew --ca`, stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RotateCertsOptions {
     pub goal: RotationGoal,
-    /// Empty: all keys that the cluster has, or those of the rotation that is under way.
+    /// The keys to rotate. If empty, all keys of the cluster, or those of the rotation that is
+    /// under way.
     pub only: Vec<KeyPurpose>,
-    /// How long new CAs last.
+    /// The validity of new CAs, in days.
     pub days: i64,
-    /// Files on the controller with the new CA.
+    /// A file on the controller with the certificate of the new CA. `ca_key` has its private key.
     pub ca_cert: Option<PathBuf>,
     pub ca_key: Option<PathBuf>,
     /// A directory on the controller for signing requests and their certificates.
     pub requests: Option<PathBuf>,
     pub restart_pods: bool,
-    /// The backup's age, and the drains of `restart_pods`.
+    /// The maximum age of the last backup, and the drain options for `restart_pods`.
     #[serde(flatten)]
     pub rolling: RollingOptions,
 }
@@ -108,16 +111,18 @@ impl Operation for RotateCertsOptions {
         let is_commit_begun = rotation.is_commit_begun(&servers);
         let is_commit_due = self.goal == RotationGoal::Commit && !is_commit_begun;
         let mut dependents = Box::pin(rotation.check_hosts(is_commit_due)).await?;
+
         if rotation.is_first_run() || is_commit_due && !rotation.is_cluster_down {
             Box::pin(rotation.check_health(&servers)).await?;
         }
-        if let Some(limit) = self.rolling.backup_age.filter(|_| rotation.is_first_run()) {
+        if let Some(limit) = self.rolling.backup_age
+            && rotation.is_first_run()
+        {
             recent_backup::require_recent_backup(&cx.site, limit).await?;
         }
-        let (mut restarts, drops_keys) = (
-            PlanPart::default(),
-            matches!(self.goal, RotationGoal::Commit | RotationGoal::Back),
-        );
+
+        let mut restarts = PlanPart::default();
+        let drops_keys = matches!(self.goal, RotationGoal::Commit | RotationGoal::Back);
         if rotation.has_kubernetes && self.goal != RotationGoal::Extend {
             let kube = node::open(&cx.site).await?;
             if drops_keys {
@@ -127,6 +132,7 @@ impl Operation for RotateCertsOptions {
                 restarts = restart_pods::plan_restarts(&rotation, &kube).await?;
             }
         }
+
         if rotation.is_cluster_down {
             notes.push("a CA has expired, so all hosts are changed first, and health is checked at the end".to_owned());
         } else if groups::control_plane_hosts(&cx.site).len() == 1
@@ -139,6 +145,7 @@ impl Operation for RotateCertsOptions {
             let leaves = self.goal.name_keys().1;
             notes.push(format!("every kubeconfig, certificate and token from the {leaves} keys stops working, also outside the cluster"));
         }
+
         Ok(RotateCertsFindings {
             rotation: Arc::new(rotation),
             notes,
@@ -175,6 +182,7 @@ impl Operation for RotateCertsOptions {
             .is_some();
         let if_kubernetes = |hint: &str| has_kubeconfigs.then(|| hint.to_owned());
         let proof = facts.rotation.proof.get().cloned().unwrap_or_default();
+
         let done = match self.goal {
             RotationGoal::Rotate => OperationReport::done("the cluster uses the new keys; THE OLD ONES STILL WORK")
                 .hint("give new credentials to all people and programs outside the cluster")

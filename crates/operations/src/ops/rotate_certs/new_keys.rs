@@ -1,4 +1,5 @@
-//! The first step: the new keys are made or taken from the operator, and every control-plane and etcd host learns of them.
+//! The first step of a rotation: generates the new keys or takes them from the operator, and
+//! records them on every control-plane and etcd host.
 
 use super::context::{RotateContext, RotationState};
 use super::key_store::{KeyStore, NewKey, add_days, generate_keys, write_private};
@@ -16,7 +17,7 @@ use kopsrun_safe_types::secret::Secret;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyUsagePurpose};
 use std::path::Path;
 
-/// `--ca-cert` and `--ca-key`.
+/// The CA that the operator supplies with `--ca-cert` and `--ca-key`.
 pub(super) struct SuppliedAuthority {
     pub(super) certificate: PemBlock,
     pub(super) key: Option<PemBlock>,
@@ -30,11 +31,13 @@ pub(super) fn read_pem_file(path: &Path) -> Result<Vec<PemBlock>, StepFailure> {
 
 impl SuppliedAuthority {
     pub(super) fn read(certificate: &Path, key: Option<&Path>) -> Result<Self, StepFailure> {
-        let (name, now) = (certificate.display(), Timestamp::now());
+        let name = certificate.display();
+        let now = Timestamp::now();
+
         let first = read_pem_file(certificate)?
             .into_iter()
             .find_map(|block| block.certificate);
-        let issued = first.filter(|one| one.ca);
+        let issued = first.filter(|issued| issued.ca);
         let issued = issued.ok_or_else(|| {
             StepFailure::new(format!(
                 "{name} must begin with the certificate of a CA, in PEM"
@@ -49,6 +52,7 @@ impl SuppliedAuthority {
         issued
             .renewal(&issued, now, now)
             .map_err(StepFailure::new)?;
+
         let certificate = PemBlock::from(issued);
         let read_key = |path: &Path| {
             let key = read_pem_file(path)?
@@ -68,7 +72,8 @@ impl SuppliedAuthority {
     }
 }
 
-/// It has another name than the old one, because CAs of old installers have no key identifier by which OpenSSL could tell the two apart.
+/// Drafts the certificate of a new CA. It gets another name than the old CA, because CAs of old
+/// installers have no key identifier by which OpenSSL could distinguish the two.
 fn draft_authority(old: &IssuedCertificate, key: &NewKey) -> Option<IssuedCertificate> {
     let stem = old.common_name().split('@').next().unwrap_or_default();
     let mut params = CertificateParams::default();
@@ -90,7 +95,8 @@ fn stored_path(public: &PemBlock) -> String {
 }
 
 impl RotateContext {
-    /// Gives `key` its successor, and returns the private key of that.
+    /// Sets the successor of `key`, and cross-signs it if possible. Returns the private key of the
+    /// successor, or `None` if that stays outside the cluster.
     async fn make_successor(
         &self,
         key: &mut RotatedKey,
@@ -102,7 +108,8 @@ impl RotateContext {
                 supplied.key.clone()
             }
             (None, Some(old)) => {
-                // A key that lay there before may have leaked with the old one.
+                // A random path, so that no existing key is reused: it may have leaked together
+                // with the old one.
                 let path = format!("{DIRECTORY}/new-{:016x}", rand::random::<u64>());
                 let new = generate_keys(&self.cx, old.remote, &[(path.clone(), &key.old)])
                     .await?
@@ -128,14 +135,12 @@ impl RotateContext {
                 )));
             }
         };
-        if let Some(new) = key
-            .new
-            .certificate
-            .as_ref()
-            .filter(|_| can_cross_sign(key, live))
+
+        if let Some(new) = &key.new.certificate
+            && can_cross_sign(key, live)
         {
             key.cross = Some(
-                live.issue_certificate(&key.old, (new, &key.new.public_key), new.not_after)
+                live.issue_certificate(&key.old, new, &key.new.public_key, new.not_after)
                     .await?,
             );
         }
@@ -149,14 +154,15 @@ impl RotateContext {
         ))
     }
 
-    /// Also for a host that has joined since the rotation began.
+    /// Generates the keys that are missing, and stores the keys and the record on the control-plane
+    /// and etcd hosts. This includes hosts that have joined since the rotation began.
     pub(super) async fn store_keys(&self) -> Result<(), StepFailure> {
-        let (servers, state, roles) = (
-            self.read_servers().await?,
-            self.state(),
-            self.cx.site.roles(),
-        );
-        let (live, mut record) = (KeyStore::from_live_files(&servers), state.record.clone());
+        let servers = self.read_servers().await?;
+        let state = self.state();
+        let roles = self.cx.site.roles();
+        let live = KeyStore::from_live_files(&servers);
+        let mut record = state.record.clone();
+
         for key in &mut record.keys {
             let known = |public| {
                 Some(
@@ -168,17 +174,20 @@ impl RotateContext {
                         .clone(),
                 )
             };
-            let (old, new) = (key.old.clone(), key.new.clone());
+            let old = key.old.clone();
+            let new = key.new.clone();
             let new = if new == old {
                 self.make_successor(key, &live).await?
             } else {
                 known(&new)
             };
+
             let change = KeySuccession {
                 key,
                 is_back: false,
             };
-            // Without the old private key, only a certificate that is kept can show later that the CA is dead.
+            // Without the old private key, keep a client certificate: only that can show later
+            // that the old CA is rejected.
             let sample = || Some(PemBlock::format_all(live.find_client(&old)?));
             let old = known(&old).map(|private| PemBlock::format_all([&private]));
             let is_external = old.is_none();
@@ -189,6 +198,7 @@ impl RotateContext {
                     new.map(|private| PemBlock::format_all([&private])),
                 ),
             ];
+
             for host in servers
                 .iter()
                 .filter(|host| change.may_hold_key(roles(&host.remote.name)))
@@ -196,14 +206,18 @@ impl RotateContext {
                 let has_key = contents
                     .iter()
                     .any(|(public, _)| find_private_key(&host.files, public).is_some());
-                for (public, content) in contents.iter().filter(|_| has_key || is_external) {
+                if !has_key && !is_external {
+                    continue;
+                }
+                for (public, content) in &contents {
                     if let Some(content) = content {
                         write_private(&host.remote, &stored_path(public), content.expose()).await?;
                     }
                 }
             }
         }
-        // The records come after all keys: from the first one on, no run makes others.
+
+        // Write the records after all keys: once any record exists, no run generates other keys.
         for host in &servers {
             write_history(host, &record).await?;
             write_private(
@@ -221,14 +235,15 @@ impl RotateContext {
     }
 }
 
-/// The old CA has its key on a host, and may have a CA below it.
+/// Returns true if a host has the private key of the old CA, and that CA may sign another CA.
 pub(super) fn can_cross_sign(key: &RotatedKey, live: &KeyStore) -> bool {
     let may_delegate =
         |old: &IssuedCertificate| kopsrun_cluster::pki::chain::may_sign(old, true, 1);
     key.old.certificate.as_ref().is_some_and(may_delegate) && live.find_key(&key.old).is_some()
 }
 
-/// By these files, earlier backup sets and runs still belong to the cluster.
+/// Adds the hashes of the old and new CAs to the host's history files. These files show that
+/// earlier backup sets and runs still belong to the cluster.
 async fn write_history(host: &HostCredentials, record: &RotationRecord) -> Result<(), StepFailure> {
     for key in record
         .keys
@@ -241,8 +256,8 @@ async fn write_history(host: &HostCredentials, record: &RotationRecord) -> Resul
             .filter(|path| host.files.contains_key(*path))
             .map(|path| history_path(path))
         {
-            let found = host_files::files(&host.remote, &[&path]).await?;
-            let mut history = found
+            let files = host_files::files(&host.remote, &[&path]).await?;
+            let mut history = files
                 .get(&path)
                 .map(|file| parse_history(file.bytes.expose()))
                 .unwrap_or_default();
@@ -252,7 +267,7 @@ async fn write_history(host: &HostCredentials, record: &RotationRecord) -> Resul
                     .chain(&key.ancestors)
                     .map(PemBlock::key_hash),
             );
-            let text = Vec::from_iter(history).join("\n") + "\n";
+            let text = history.into_iter().collect::<Vec<_>>().join("\n") + "\n";
             host.remote
                 .write(&path, text.as_bytes(), ["0644", "0", "0"], false)
                 .await?;
@@ -261,8 +276,8 @@ async fn write_history(host: &HostCredentials, record: &RotationRecord) -> Resul
     Ok(())
 }
 
-/// For `certs renew --ca`: the same CA with a later end. Nothing is written. A copy that lasts nearly as long is that of an
-/// earlier run, and is taken.
+/// Sets `key.new` to the same CA with a later expiry date, for `certs renew --ca`. Writes nothing.
+/// An existing copy that expires almost as late comes from an earlier run, and is reused.
 pub(super) async fn extend_authority(
     key: &mut RotatedKey,
     servers: &[HostCredentials],
@@ -277,7 +292,7 @@ pub(super) async fn extend_authority(
         .filter(|block| block.has_same_key(&key.old) && block.is_signed_by(block));
     let latest = copies
         .filter_map(|block| block.certificate.as_ref())
-        .max_by_key(|one| one.not_after);
+        .max_by_key(|certificate| certificate.not_after);
     let live = KeyStore::from_live_files(servers);
     let (Some(latest), Some(signer)) = (latest, live.find_key(&key.old)) else {
         return Err(StepFailure::new(format!(
@@ -286,6 +301,7 @@ pub(super) async fn extend_authority(
         ))
         .hint("to replace it by another CA, see: kopsrun certs rotate --help"));
     };
+
     let nearly = add_days(days) - jiff::SignedDuration::from_hours(days.clamp(1, 36_500));
     key.new = if latest.not_after > nearly {
         latest.clone().into()

@@ -1,4 +1,5 @@
-//! What each phase makes of a host's files. Pure. A phase changes nothing where a later one is done, so every run can begin with the first.
+//! Computes how each phase changes the files of a host. Does no I/O. A phase changes nothing where
+//! a later phase is already done, so every run can begin with the first phase.
 
 use crate::facts::certs::credential_file::{PemBlock, PemSection};
 use crate::facts::certs::host_credentials::{CredentialFiles, find_private_key};
@@ -17,30 +18,32 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) enum TrustPhase {
     /// Both keys are trusted.
     Trust,
-    /// The key that stays signs, and all certificates are its.
+    /// The key that stays is used for signing, and has signed all certificates.
     Sign,
-    /// The other one is gone.
+    /// The retiring key is removed.
     Drop,
-    /// No part of a rotation: the CA has a later expiry date, and its expired certificates are replaced.
+    /// Not part of a rotation: the CA gets a later expiry date, and its expired certificates are
+    /// replaced.
     Extend,
 }
 
-/// A key's change in one direction.
+/// The change from one key to another: from old to new, or the reverse if `is_back` is set.
 #[derive(Clone, Copy)]
 pub(super) struct KeySuccession<'a> {
     pub(super) key: &'a RotatedKey,
     pub(super) is_back: bool,
 }
 
-/// Whose files they are, by the inventory and the cluster.
+/// The host that owns a set of files, as the inventory and the cluster describe it.
 #[derive(Clone, Copy)]
 pub(super) struct FileOwner<'a> {
-    /// As a host and as a node.
+    /// The name of the host, and the name of its node.
     pub(super) names: [&'a str; 2],
     pub(super) roles: HostRoles,
-    /// The alternative names of the API servers' certificates. Loopback counts too: behind a local balancer, that is the API's address.
+    /// The SANs of the API servers' certificates. Loopback addresses are included, because they are
+    /// the address of the API behind a local load balancer.
     pub(super) api_names: &'a [String],
-    /// From each name and address of a node, in lower case, to its host.
+    /// A map from each name and address of a node, in lower case, to its host.
     pub(super) hosts_by_name: &'a BTreeMap<String, String>,
 }
 
@@ -48,7 +51,7 @@ pub(super) struct FileOwner<'a> {
 pub(super) struct OutdatedLeaf {
     pub(super) path: String,
     pub(super) block: PemBlock,
-    /// Its private key, or why it gets no successor.
+    /// The private key of the certificate, or the reason why the certificate is not replaced.
     pub(super) key: Result<PemBlock, String>,
 }
 
@@ -69,17 +72,24 @@ impl<'a> KeySuccession<'a> {
         }
     }
 
+    /// Returns true for the retiring key and, unless going back, for the CAs above it.
     pub(super) fn is_retired(self, block: &PemBlock) -> bool {
-        let mut above = self.key.ancestors.iter().filter(|_| !self.is_back);
-        block.has_same_key(self.retiring()) || above.any(|one| block.has_same_key(one))
+        let is_ancestor = self
+            .key
+            .ancestors
+            .iter()
+            .any(|ancestor| block.has_same_key(ancestor));
+        block.has_same_key(self.retiring()) || !self.is_back && is_ancestor
     }
 
-    /// To hold the old private key gives no right to the new one: it may have leaked.
+    /// Returns true if a host with these roles may get the new private key. Having the old key is
+    /// not enough, because that may have leaked.
     pub(super) fn may_hold_key(self, roles: HostRoles) -> bool {
         roles.control_plane || roles.etcd && self.key.purposes.contains(&KeyPurpose::Etcd)
     }
 
-    /// etcd reads its own certificates for every connection, and its CAs only at its start.
+    /// Returns the components that must restart after the phase. etcd reads its own certificates
+    /// for every connection, but its CAs only when it starts.
     pub(super) fn list_readers(self, phase: TrustPhase) -> BTreeSet<ComponentKind> {
         let readers = self.key.purposes.iter().flat_map(|purpose| match purpose {
             KeyPurpose::Kubernetes => {
@@ -92,17 +102,20 @@ impl<'a> KeySuccession<'a> {
         readers.copied().collect()
     }
 
-    /// The bundle makes the old key's certificates valid. A company's root counts only where a component trusts by it.
+    /// Returns true if the bundle accepts certificates of the old key. A CA above it, such as a
+    /// company's root, counts only in a file by which a component trusts that key.
     pub(super) fn trusts_old(self, path: &str, section: &PemSection) -> bool {
-        let mut above = self
-            .key
-            .ancestors
-            .iter()
-            .filter(|_| self.key.trust_paths.contains(path));
-        section.trusts(&self.key.old) || above.any(|one| section.trusts(one))
+        section.trusts(&self.key.old)
+            || self.key.trust_paths.contains(path)
+                && self
+                    .key
+                    .ancestors
+                    .iter()
+                    .any(|ancestor| section.trusts(ancestor))
     }
 
-    /// All but the leaves and their keys. `private_key` is the successor's, if this host may have it.
+    /// Applies the phase to `files`, except for leaf certificates and their keys. `private_key` is
+    /// that of the successor, if this host may have it.
     pub(super) fn edit_files(
         self,
         phase: TrustPhase,
@@ -114,12 +127,16 @@ impl<'a> KeySuccession<'a> {
                 self.edit_bundle(phase, path, section);
                 match (phase, private_key) {
                     (TrustPhase::Sign, Some(new)) => {
-                        replace_blocks(section, |one| one.is_private_key_of(self.retiring()), new);
+                        replace_blocks(
+                            section,
+                            |block| block.is_private_key_of(self.retiring()),
+                            new,
+                        );
                     }
                     (TrustPhase::Drop, _) => {
                         section
                             .blocks
-                            .retain(|one| !one.is_private_key_of(self.retiring()));
+                            .retain(|block| !block.is_private_key_of(self.retiring()));
                         self.shorten_chain(section);
                     }
                     _ => {}
@@ -138,21 +155,24 @@ impl<'a> KeySuccession<'a> {
         }
         match (phase, trusted) {
             (TrustPhase::Trust, (true, false)) => section.blocks.push(self.successor().clone()),
-            // kubeadm takes the first CA for the one whose key it has.
+            // The CA that stays comes first: kubeadm assumes that its key belongs to the first CA.
             (TrustPhase::Sign, (true, true)) => section
                 .blocks
-                .sort_by_key(|one| one.has_same_key(&self.key.new) == self.is_back),
-            (TrustPhase::Drop, (true, true)) => section.blocks.retain(|one| !self.is_retired(one)),
+                .sort_by_key(|block| block.has_same_key(&self.key.new) == self.is_back),
+            (TrustPhase::Drop, (true, true)) => {
+                section.blocks.retain(|block| !self.is_retired(block));
+            }
             (TrustPhase::Extend, (_, true)) => replace_blocks(
                 section,
-                |one| one.has_same_key(&self.key.new),
+                |block| block.has_same_key(&self.key.new),
                 &self.key.new,
             ),
             _ => {}
         }
     }
 
-    /// Pods read their CA once. So the servers that they talk to keep the cross-certificates, also those of earlier rotations.
+    /// Removes the cross-certificates that follow a new leaf certificate. The servers that pods
+    /// connect to keep them, also those of earlier rotations, because pods read their CA only once.
     fn shorten_chain(self, section: &mut PemSection) {
         let Some(leaf) = section
             .leaf()
@@ -161,14 +181,15 @@ impl<'a> KeySuccession<'a> {
         else {
             return;
         };
-        let is_server = leaf.as_leaf().is_some_and(|one| one.tls_usages()[0]);
+        let is_server = leaf.as_leaf().is_some_and(|issued| issued.tls_usages()[0]);
         if !is_server || !self.key.purposes.contains(&KeyPurpose::Kubernetes) {
             section
                 .blocks
-                .retain(|one| one.certificate.is_none() || *one == leaf);
+                .retain(|block| block.certificate.is_none() || *block == leaf);
         }
     }
 
+    /// Returns the leaf certificates in `files` that the phase has to replace.
     pub(super) fn list_outdated(
         self,
         phase: TrustPhase,
@@ -178,10 +199,11 @@ impl<'a> KeySuccession<'a> {
         let is_due = |leaf: &&PemBlock| {
             let has_expired = leaf
                 .as_leaf()
-                .is_some_and(|one| one.not_after <= Timestamp::now());
+                .is_some_and(|issued| issued.not_after <= Timestamp::now());
             (phase == TrustPhase::Sign || phase == TrustPhase::Extend && has_expired)
                 && leaf.is_signed_by(self.retiring())
         };
+
         let mut outdated = Vec::new();
         for (path, file) in files {
             for block in file
@@ -190,7 +212,8 @@ impl<'a> KeySuccession<'a> {
                 .filter_map(PemSection::leaf)
                 .filter(is_due)
             {
-                // Nothing shows that a worker had such a certificate by right, and one for etcd opens everything.
+                // Nothing shows that a worker had such a certificate legitimately, and one for etcd
+                // gives access to everything.
                 let key = if owner.roles.is_worker()
                     && !self.key.purposes.contains(&KeyPurpose::Kubernetes)
                 {
@@ -208,7 +231,7 @@ impl<'a> KeySuccession<'a> {
         outdated
     }
 
-    /// Every copy of the leaf and of its key on this host.
+    /// Replaces every copy of the leaf certificate and of its private key on this host.
     pub(super) fn replace_leaf(
         self,
         files: &mut CredentialFiles,
@@ -218,16 +241,16 @@ impl<'a> KeySuccession<'a> {
         for section in files.values_mut().flat_map(|file| &mut file.sections) {
             replace_blocks(
                 section,
-                |one| one.is_private_key_of(&old.block) || old.key.as_ref() == Ok(one),
+                |block| block.is_private_key_of(&old.block) || old.key.as_ref() == Ok(block),
                 key,
             );
-            let Some(at) = section.blocks.iter().position(|one| *one == old.block) else {
+            let Some(at) = section.blocks.iter().position(|block| *block == old.block) else {
                 continue;
             };
             section.blocks[at] = leaf.clone();
             match &self.key.cross {
-                Some(cross) if self.is_back => section.blocks.retain(|one| one != cross),
-                Some(cross) if leaf.as_leaf().is_some_and(|one| one.tls_usages()[0]) => {
+                Some(cross) if self.is_back => section.blocks.retain(|block| block != cross),
+                Some(cross) if leaf.as_leaf().is_some_and(|issued| issued.tls_usages()[0]) => {
                     section.blocks.insert(at + 1, cross.clone());
                 }
                 _ => {}
@@ -242,6 +265,7 @@ fn replace_blocks(section: &mut PemSection, is_old: impl Fn(&PemBlock) -> bool, 
     }
 }
 
+/// Returns the private key of a leaf certificate, or the reason why the host gets no new one.
 fn find_leaf_key<'a>(
     path: &str,
     leaf: &PemBlock,
@@ -251,10 +275,11 @@ fn find_leaf_key<'a>(
     let issued = leaf.as_leaf().ok_or("which is a CA")?;
     let [as_host, as_node] = owner
         .names
-        .map(|name| subjects::judge_subject(issued, (name, path), owner.roles, Timestamp::now()));
+        .map(|name| subjects::judge_subject(issued, name, path, owner.roles, Timestamp::now()));
     if let Some(why) = as_host.and(as_node) {
         return Err(why);
     }
+
     let matching = find_private_key(files, leaf).map(|(_, key)| key);
     if owner.roles.is_worker() {
         // With a leaked CA key, a worker can make any certificate with its own name as the subject.
@@ -280,14 +305,17 @@ fn find_leaf_key<'a>(
             );
         }
     }
-    // After a power loss between two renames, the key is new already.
-    let beside = key_names(path)
-        .into_iter()
-        .filter(|_| !owner.roles.is_worker());
-    let mut beside =
-        beside.filter_map(|name| files.get(&name)?.blocks().find(|block| block.is_private()));
+
+    // After a power loss between two renames, the key file beside the certificate is already new.
+    let beside = if owner.roles.is_worker() {
+        None
+    } else {
+        key_names(path)
+            .into_iter()
+            .find_map(|name| files.get(&name)?.blocks().find(|block| block.is_private()))
+    };
     matching
-        .or_else(|| beside.next())
+        .or(beside)
         .ok_or_else(|| "whose private key is not on this host".to_owned())
 }
 

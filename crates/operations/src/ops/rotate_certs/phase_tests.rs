@@ -29,11 +29,10 @@ fn describe_rotation(old: &TestCertificate, new: &TestCertificate) -> RotatedKey
 }
 
 fn list_names(file: &CredentialFile) -> String {
-    Vec::from_iter(
-        file.blocks()
-            .filter_map(|block| Some(block.certificate.as_ref()?.common_name())),
-    )
-    .join(" ")
+    file.blocks()
+        .filter_map(|block| Some(block.certificate.as_ref()?.common_name()))
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 #[test]
@@ -42,6 +41,7 @@ fn earlier_phases_change_nothing_and_the_way_back_restores_the_files() {
     let [old, new, other] =
         ["old", "new", "other"].map(|name| TestCertificate::authority(name, None));
     let key = describe_rotation(&old, &new);
+
     let forward = [
         (Trust, "old other new"),
         (Sign, "new old other"),
@@ -57,6 +57,7 @@ fn earlier_phases_change_nothing_and_the_way_back_restores_the_files() {
         (Sign, "old other new"),
         (Drop, "old other"),
     ];
+
     for (is_back, rest) in [(false, commit), (true, back)] {
         let mut files = parse_files(&[
             ("/ca.crt", &(old.pem.clone() + &other.pem)),
@@ -89,6 +90,7 @@ fn company_root_is_dropped_only_where_a_component_trusts_by_it() {
     );
     key.ancestors.push(parse_block(&root.pem));
     let mut files = parse_files(&[("/ca.crt", &root.pem), ("/oidc.crt", &root.pem)]);
+
     for phase in [TrustPhase::Trust, TrustPhase::Sign, TrustPhase::Drop] {
         KeySuccession {
             key: &key,
@@ -96,8 +98,9 @@ fn company_root_is_dropped_only_where_a_component_trusts_by_it() {
         }
         .edit_files(phase, &mut files, None);
     }
+
     assert_eq!(
-        Vec::from_iter(files.values().map(list_names)),
+        files.values().map(list_names).collect::<Vec<_>>(),
         ["new", "root"]
     );
 }
@@ -113,7 +116,7 @@ fn worker_gets_no_successor_for_stolen_credentials() {
         "system:kube-proxy",
     ]
     .map(|name| TestCertificate::leaf(name, &old));
-    let whole = |one: &TestCertificate| one.pem.clone() + &one.key;
+    let whole = |certificate: &TestCertificate| certificate.pem.clone() + &certificate.key;
     let files = parse_files(&[
         ("/own", &whole(&own)),
         ("/admin", &whole(&admin)),
@@ -121,16 +124,15 @@ fn worker_gets_no_successor_for_stolen_credentials() {
         ("/proxy.crt", &proxy.pem),
         ("/proxy.key", &own.key),
     ]);
-    let (change, roles) = (
-        KeySuccession {
-            key: &key,
-            is_back: false,
-        },
-        HostRoles {
-            control_plane: false,
-            etcd: false,
-        },
-    );
+
+    let change = KeySuccession {
+        key: &key,
+        is_back: false,
+    };
+    let roles = HostRoles {
+        control_plane: false,
+        etcd: false,
+    };
     let list_replaced = |key, api_names, named_host: &str| {
         let hosts_by_name = [("system:node:w1".to_owned(), named_host.to_owned())].into();
         let owner = FileOwner {
@@ -144,18 +146,19 @@ fn worker_gets_no_successor_for_stolen_credentials() {
             is_back: false,
         }
         .list_outdated(TrustPhase::Sign, &files, owner);
-        Vec::from_iter(
-            leaves
-                .into_iter()
-                .filter(|leaf| leaf.key.is_ok())
-                .map(|leaf| leaf.path),
-        )
+        leaves
+            .into_iter()
+            .filter(|leaf| leaf.key.is_ok())
+            .map(|leaf| leaf.path)
+            .collect::<Vec<_>>()
     };
+
     let of_etcd = RotatedKey {
         purposes: [KeyPurpose::Etcd].into(),
         ..key.clone()
     };
     let same_name = ["DNS:system:node:w1".to_owned()];
+
     assert_eq!(list_replaced(&key, &[], "10.0.0.4"), ["/own"]);
     assert!(list_replaced(&of_etcd, &[], "10.0.0.4").is_empty());
     assert!(list_replaced(&key, &same_name, "10.0.0.4").is_empty());

@@ -1,4 +1,4 @@
-//! The steps of each goal, in their order.
+//! Plans the steps of each goal of a rotation, in the order in which they run.
 
 use super::RotationGoal;
 use super::change_hosts::plan_phase;
@@ -23,17 +23,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const ROOT_MAPS: &str = "/api/v1/configmaps?fieldSelector=metadata.name%3Dkube-root-ca.crt";
+/// The pause between attempts, and the time limit of a wait.
 const TIMES: (Duration, Duration) = (Duration::from_secs(1), supervise::START_LIMIT);
 
-type AfterPhase = (Arc<RotateContext>, TrustPhase);
+/// The context of a step that follows a phase.
+struct AfterPhase {
+    rotation: Arc<RotateContext>,
+    phase: TrustPhase,
+}
 
-async fn publish_authorities((rotation, phase): &AfterPhase) -> Result<String, StepFailure> {
+/// Publishes the CAs in the cluster, and waits until `kube-root-ca.crt` is updated in all
+/// namespaces.
+async fn publish_authorities(context: &AfterPhase) -> Result<String, StepFailure> {
+    let AfterPhase { rotation, phase } = context;
     let state = rotation.state();
     let changes = rotation.list_changes(&state);
     let is_retired = |block: &_| {
         *phase == TrustPhase::Drop && changes.iter().any(|change| change.is_retired(block))
     };
     publish_trust::publish_authorities(&rotation.cx, |block| is_retired(block)).await?;
+
     let Some(change) = changes
         .iter()
         .find(|change| change.key.purposes.contains(&KeyPurpose::Kubernetes))
@@ -76,7 +85,8 @@ async fn publish_authorities((rotation, phase): &AfterPhase) -> Result<String, S
         list_some(late.keys())
     );
     let advice = "delete that ConfigMap, and the controller manager writes it again";
-    // A tenant can keep his own copy old for ever. That must not keep leaked keys alive, where his pods work without the new CA.
+    // A tenant can keep its own copy outdated forever. That must not keep leaked keys valid, as
+    // long as the tenant's pods work without the new CA.
     let is_needed = *phase != TrustPhase::Drop && change.key.cross.is_none();
     if is_needed || late.contains_key("kube-system") {
         return Err(StepFailure::new(message)
@@ -87,7 +97,8 @@ async fn publish_authorities((rotation, phase): &AfterPhase) -> Result<String, S
     Ok(String::new())
 }
 
-/// The namespaces whose copy of the CAs is out of date, each with whether the controller manager can still update it.
+/// Returns the namespaces whose copy of the CAs is out of date. The value is true if the controller
+/// manager can still update the copy, that is, if the ConfigMap is not immutable.
 async fn list_late_namespaces(
     kube: &KubeClient,
     change: &KeySuccession<'_>,
@@ -114,7 +125,8 @@ async fn list_late_namespaces(
     Ok(late)
 }
 
-async fn prove_ports((rotation, phase): &AfterPhase) -> Result<String, StepFailure> {
+async fn prove_ports(context: &AfterPhase) -> Result<String, StepFailure> {
+    let AfterPhase { rotation, phase } = context;
     rotation.renew_lock().await?;
     let result = Box::pin(rotation.prove_ports(*phase)).await?;
     if *phase == TrustPhase::Drop {
@@ -143,12 +155,20 @@ impl RotateContext {
                 .hint("the files are in place; see what else is wrong: kopsrun doctor")
         };
         self.cx.wait().until("etcd", TIMES, look, late).await?;
-        let remotes = Vec::from_iter(self.state().store.list_hosts().into_iter().cloned());
+
+        let remotes: Vec<_> = self
+            .state()
+            .store
+            .list_hosts()
+            .into_iter()
+            .cloned()
+            .collect();
         supervise::start_control_planes(&remotes, self.cx.wait()).await?;
         Ok("etcd and the control plane are healthy".to_owned())
     }
 
-    /// Of all hosts: the files of older sets would bring the old keys back to a node.
+    /// Takes a verified backup of all hosts, workers included: the files of older sets would bring
+    /// the old keys back to a node.
     async fn back_up(&self) -> Result<String, StepFailure> {
         self.renew_lock().await?;
         Box::pin(safety_set::take_verified(
@@ -159,10 +179,10 @@ impl RotateContext {
     }
 
     async fn remove_record(&self) -> Result<String, StepFailure> {
-        let each = self.workers.iter().map(async |host| {
+        let removals = self.workers.iter().map(async |host| {
             Ok::<_, StepFailure>(self.cx.site.host(host).await?.remove(DIRECTORY).await?)
         });
-        try_join_hosts(each.collect()).await?;
+        try_join_hosts(removals.collect()).await?;
         for remote in self.state().store.list_hosts() {
             remote.remove(DIRECTORY).await?;
         }
@@ -170,35 +190,50 @@ impl RotateContext {
     }
 }
 
-/// `restarts`: the steps of `--restart-pods`.
+/// Plans the step that publishes the CAs after `phase`. The part is empty unless the Kubernetes CA
+/// or the front proxy CA changes.
+fn plan_publication(rotation: &Arc<RotateContext>, id: &str, phase: TrustPhase) -> PlanPart {
+    let state = rotation.state();
+    let has_maps = [KeyPurpose::Kubernetes, KeyPurpose::FrontProxy]
+        .iter()
+        .any(|purpose| state.record.find_key(*purpose).is_some());
+
+    let step = StepDefinition::once(id, publish_authorities)
+        .title("Publish the CAs in the cluster")
+        .sentence("write cluster-info and extension-apiserver-authentication, and wait for kube-root-ca.crt");
+    let rotation = Arc::clone(rotation);
+    let context = Arc::new(AfterPhase { rotation, phase });
+    PlanPart::from_steps(has_maps.then(|| step.bind_context(&context)))
+}
+
+/// Plans the step that checks which keys the ports accept after `phase`.
+fn plan_port_check(
+    rotation: &Arc<RotateContext>,
+    id: &str,
+    phase: TrustPhase,
+    title: String,
+) -> PlanPart {
+    let step = StepDefinition::once(id, prove_ports)
+        .title(title)
+        .sentence("ask every port of every host with credentials from both keys");
+    let rotation = Arc::clone(rotation);
+    PlanPart::from_steps([step.bind_context(&Arc::new(AfterPhase { rotation, phase }))])
+}
+
+/// Plans all steps for the goal of the run. `restarts` holds the steps of `--restart-pods`.
 pub(super) fn plan_steps(
     rotation: &Arc<RotateContext>,
     restarts: &PlanPart,
     is_commit_begun: bool,
 ) -> PlanPart {
-    let (state, goal) = (rotation.state(), rotation.options.goal);
+    let state = rotation.state();
+    let goal = rotation.options.goal;
     let has_tokens = state.record.find_key(KeyPurpose::ServiceAccount).is_some();
-    let has_maps = [KeyPurpose::Kubernetes, KeyPurpose::FrontProxy]
-        .iter()
-        .any(|purpose| state.record.find_key(*purpose).is_some());
     let (stays, leaves) = goal.name_keys();
     let when = |is_needed: bool, step: StepDefinition<RotateContext>| {
         PlanPart::from_steps(is_needed.then(|| step.bind_context(rotation)))
     };
-    let publish = |id, phase| {
-        let step = StepDefinition::once(id, publish_authorities)
-            .title("Publish the CAs in the cluster")
-            .sentence("write cluster-info and extension-apiserver-authentication, and wait for kube-root-ca.crt");
-        PlanPart::from_steps(
-            has_maps.then(|| step.bind_context(&Arc::new((Arc::clone(rotation), phase)))),
-        )
-    };
-    let prove = |id, phase, title: String| {
-        let step = StepDefinition::once(id, prove_ports)
-            .title(title)
-            .sentence("ask every port of every host with credentials from both keys");
-        PlanPart::from_steps([step.bind_context(&Arc::new((Arc::clone(rotation), phase)))])
-    };
+
     let keys = StepDefinition::new(
         "keys",
         RotateContext::check_record,
@@ -233,18 +268,18 @@ pub(super) fn plan_steps(
     let finish = StepDefinition::once("finish", RotateContext::remove_record)
         .title(format!("Delete the {leaves} private keys"))
         .sentence(format!("remove {DIRECTORY} from all hosts"));
-    let (requests, tokens) = (
-        when(rotation.options.requests.is_some(), requests),
-        when(has_tokens, tokens),
-    );
+
+    let requests = when(rotation.options.requests.is_some(), requests);
+    let tokens = when(has_tokens, tokens);
     let [trust, sign, drop] = [TrustPhase::Trust, TrustPhase::Sign, TrustPhase::Drop]
         .map(|phase| plan_phase(rotation, phase));
     let [health, backup] = [health, backup].map(|step| when(true, step));
     let end = PlanPart::concat([
         &when(has_tokens && !is_commit_begun, readers),
         &drop,
-        &publish("publish-drop", TrustPhase::Drop),
-        &prove(
+        &plan_publication(rotation, "publish-drop", TrustPhase::Drop),
+        &plan_port_check(
+            rotation,
             "prove-drop",
             TrustPhase::Drop,
             format!("Prove that the {leaves} keys are dead"),
@@ -254,13 +289,15 @@ pub(super) fn plan_steps(
         &backup,
         &when(true, finish),
     ]);
+
     match goal {
         RotationGoal::Rotate => PlanPart::concat([
             &when(true, keys),
             &requests,
             &trust,
-            &publish("publish-trust", TrustPhase::Trust),
-            &prove(
+            &plan_publication(rotation, "publish-trust", TrustPhase::Trust),
+            &plan_port_check(
+                rotation,
                 "prove-trust",
                 TrustPhase::Trust,
                 format!("Prove that the {stays} keys are trusted"),
@@ -283,7 +320,7 @@ pub(super) fn plan_steps(
         RotationGoal::Extend => PlanPart::concat([
             &plan_phase(rotation, TrustPhase::Extend),
             &health,
-            &publish("publish", TrustPhase::Extend),
+            &plan_publication(rotation, "publish", TrustPhase::Extend),
         ]),
     }
 }

@@ -1,4 +1,4 @@
-//! What has to hold before the first change, and what the operator has to know.
+//! The checks before the first change of a rotation, and the notes for the operator.
 
 use super::context::RotateContext;
 use super::find_keys::{SIGNING_KEY_FLAG, list_etcd_instances};
@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 const CONTINUE_HINT: &str = "finish it first: kopsrun certs rotate";
 
 impl RotateContext {
-    /// No rotation is under way yet.
+    /// Returns true if this run begins a new rotation.
     pub(super) fn is_first_run(&self) -> bool {
         self.options.goal == RotationGoal::Rotate
             && self
@@ -35,7 +35,7 @@ impl RotateContext {
                 .all(|key| key.old == key.new)
     }
 
-    /// A control-plane or etcd host no longer trusts an old key.
+    /// Returns true if a control-plane or etcd host no longer trusts an old key.
     pub(super) fn is_commit_begun(&self, servers: &[HostCredentials]) -> bool {
         self.list_changes(&self.state()).iter().any(|change| {
             let files = servers
@@ -50,7 +50,7 @@ impl RotateContext {
         })
     }
 
-    /// The hosts can sign with the key that stays.
+    /// Returns true if the hosts can sign with the key that stays.
     fn has_successor_key(&self, change: KeySuccession<'_>) -> bool {
         if self.is_first_run() {
             return self
@@ -61,16 +61,15 @@ impl RotateContext {
         self.state().store.find_key(change.successor()).is_some()
     }
 
-    /// Whether the options fit the keys. Returns notes.
+    /// Refuses options that don't fit the keys. Returns notes for the plan.
     pub(super) fn check_keys(
         &self,
         servers: &[HostCredentials],
     ) -> Result<Vec<String>, StepFailure> {
-        let (state, live, options) = (
-            self.state(),
-            KeyStore::from_live_files(servers),
-            &self.options,
-        );
+        let state = self.state();
+        let live = KeyStore::from_live_files(servers);
+        let options = &self.options;
+
         if options.goal != RotationGoal::Commit && self.is_commit_begun(servers) {
             return Err(
                 StepFailure::new("the commit has begun, so the old keys can't come back")
@@ -102,13 +101,12 @@ impl RotateContext {
                 "--restart-pods is only for a rotation of the Kubernetes CA",
             ));
         }
+
         let mut notes = Vec::new();
         for change in self.list_changes(&state) {
-            let (key, name, can_sign) = (
-                change.key,
-                change.key.describe(),
-                self.has_successor_key(change),
-            );
+            let key = change.key;
+            let name = key.describe();
+            let can_sign = self.has_successor_key(change);
             if self.is_first_run() && can_sign && live.find_key(&key.old).is_none() {
                 return Err(StepFailure::new(format!("no control-plane or etcd host has the private key of {name}"))
                     .hint("if CA keys stay outside the cluster, name this CA with --only, and use --ca-cert with --requests"));
@@ -123,6 +121,7 @@ impl RotateContext {
                     "for {name}, the key that has to sign is {need}"
                 )));
             }
+
             let has_cross = if self.is_first_run() {
                 can_cross_sign(key, &live)
             } else {
@@ -135,6 +134,7 @@ impl RotateContext {
                 }
                 notes.push(format!("{name} can't sign the new CA, so clients outside the cluster need the new one at once"));
             }
+
             notes.push(match (options.goal, &key.new.certificate) {
                 (RotationGoal::Extend, Some(new)) => format!(
                     "{name} will be valid until {}",
@@ -143,22 +143,24 @@ impl RotateContext {
                 (RotationGoal::Back, _) => format!("{name} comes back"),
                 _ => format!("{name} is replaced"),
             });
-            let above = key
-                .ancestors
-                .iter()
-                .filter_map(|one| one.certificate.as_ref())
-                .filter(|_| !change.is_back);
-            notes.extend(above.map(|one| {
-                format!(
-                    "'{}', the CA above it, is no longer trusted after the commit",
-                    one.subject
-                )
-            }));
+            if !change.is_back {
+                let above = key
+                    .ancestors
+                    .iter()
+                    .filter_map(|block| block.certificate.as_ref());
+                notes.extend(above.map(|ancestor| {
+                    format!(
+                        "'{}', the CA above it, is no longer trusted after the commit",
+                        ancestor.subject
+                    )
+                }));
+            }
         }
         Ok(notes)
     }
 
-    /// Only before a rotation or its commit has begun: a later run may be the repair.
+    /// Refuses an unhealthy cluster. Call this only before a rotation or its commit has begun,
+    /// because a later run may be what repairs the cluster.
     pub(super) async fn check_health(
         &self,
         servers: &[HostCredentials],
@@ -166,22 +168,22 @@ impl RotateContext {
         let site = &self.cx.site;
         let view = status::etcd(site).await?.view;
         let hosts = groups::etcd_hosts(site);
-        let known = Vec::from_iter(
-            hosts
-                .iter()
-                .filter_map(|host| Some(host_members::find_member(site, &view, host)?.member.id)),
-        );
-        let mut faults = Vec::from_iter(
-            view.members
-                .iter()
-                .filter(|seen| !seen.healthy())
-                .map(|seen| format!("etcd member {} is unhealthy", seen.member.label())),
-        );
-        if let Some(seen) = view
+        let known: Vec<_> = hosts
+            .iter()
+            .filter_map(|host| Some(host_members::find_member(site, &view, host)?.member.id))
+            .collect();
+
+        let mut faults: Vec<_> = view
             .members
             .iter()
-            .find(|seen| !known.contains(&seen.member.id))
-            .filter(|_| view.members.len() > hosts.len())
+            .filter(|seen| !seen.healthy())
+            .map(|seen| format!("etcd member {} is unhealthy", seen.member.label()))
+            .collect();
+        if view.members.len() > hosts.len()
+            && let Some(seen) = view
+                .members
+                .iter()
+                .find(|seen| !known.contains(&seen.member.id))
         {
             faults.push(format!(
                 "etcd member {} is not in the inventory",
@@ -192,6 +194,7 @@ impl RotateContext {
             faults
                 .push("etcd has two members, and would lose its quorum at each restart".to_owned());
         }
+
         for host in servers {
             faults.extend(
                 control_plane::find_fault(&host.remote, &host.machine)
@@ -204,10 +207,11 @@ impl RotateContext {
             faults.extend(
                 nodes
                     .iter()
-                    .filter(|one| !is_ready(one))
-                    .map(|one| format!("the node {} is not Ready", node::name(one))),
+                    .filter(|object| !is_ready(object))
+                    .map(|object| format!("the node {} is not Ready", node::name(object))),
             );
         }
+
         if !faults.is_empty() {
             return Err(StepFailure::new(format!(
                 "a rotation needs a healthy cluster: {}",
@@ -218,6 +222,7 @@ impl RotateContext {
         Ok(())
     }
 
+    /// Refuses a certificate in use that can't be replaced, and one whose key has a second purpose.
     fn check_leaves(
         &self,
         host: &HostCredentials,
@@ -229,10 +234,13 @@ impl RotateContext {
             TrustPhase::Sign
         };
         let token_key = host.find_by_flag(ComponentKind::ApiServer, SIGNING_KEY_FLAG);
+
         for leaf in change.list_outdated(phase, &host.files, self.identify_host(&host.remote.name))
         {
             let path = &leaf.path;
-            if let Some(why) = leaf.key.err().filter(|_| host.is_used(path)) {
+            if let Err(why) = &leaf.key
+                && host.is_used(path)
+            {
                 return Err(format!("a component uses {path}, {why}"));
             }
             if token_key.is_some_and(|(_, file)| {
@@ -242,9 +250,10 @@ impl RotateContext {
                     "the key of {path} also signs service account tokens"
                 ));
             }
+
             let mut used = host.files.iter().filter(|(other, _)| host.is_used(other));
-            let shares_key = |one: &PemBlock| {
-                one.has_same_key(&leaf.block) && !one.is_signed_by(change.retiring())
+            let shares_key = |block: &PemBlock| {
+                block.has_same_key(&leaf.block) && !block.is_signed_by(change.retiring())
             };
             if let Some((other, _)) = used.find(|(_, file)| file.blocks().any(shares_key)) {
                 return Err(format!(
@@ -256,8 +265,10 @@ impl RotateContext {
     }
 
     async fn check_host(&self, host: &HostCredentials) -> Result<(), StepFailure> {
-        let (name, state) = (&host.remote.name, self.state());
+        let name = &host.remote.name;
+        let state = self.state();
         let refusal = |why| StepFailure::new(format!("{name}: {why}"));
+
         let mut used = host.files.iter().filter(|(path, _)| host.is_used(path));
         if let Some((path, _)) = used.find(|(_, file)| {
             file.sections
@@ -279,6 +290,7 @@ impl RotateContext {
                     .hint("install openssl on that host"),
             );
         }
+
         for change in self.list_changes(&state) {
             let readers = change.list_readers(TrustPhase::Trust);
             check_restarts(name, &host.machine, &readers)?;
@@ -288,6 +300,7 @@ impl RotateContext {
             if readers.contains(&ComponentKind::Etcd) && self.identify_host(name).roles.etcd {
                 check_etcd(host)?;
             }
+
             let signs = |flag: &signer::SignerFlag| {
                 host.files
                     .get(&flag.path)
@@ -305,32 +318,41 @@ impl RotateContext {
         Ok(())
     }
 
-    /// Returns what depends on the keys that leave. `is_commit_due`: the first two phases must be done.
+    /// Checks all hosts, and returns notes on the files that depend on the retiring keys. If
+    /// `is_commit_due` is set, the first two phases must be done.
     pub(super) async fn check_hosts(
         &self,
         is_commit_due: bool,
     ) -> Result<Vec<String>, StepFailure> {
-        let each = self.list_hosts().map(async |name| {
+        let checks = self.list_hosts().map(async |name| {
             let host = self.read_host(name).await?;
             self.check_host(&host).await?;
             if is_commit_due
                 && (self.is_pending(&host, TrustPhase::Trust).await?
                     || self.is_pending(&host, TrustPhase::Sign).await?)
             {
-                let mut failure = StepFailure::new(format!("{name} still needs the old keys: the rotation is not complete")).hint(CONTINUE_HINT);
-if self.identify_host(name).roles.is_worker() {
-failure = failure.hint(format!("if the old files come back, somebody on that worker wants to keep the old keys: kopsrun remove-node {name}"));
-}
-return Err(failure);
+                let mut failure = StepFailure::new(format!(
+                    "{name} still needs the old keys: the rotation is not complete"
+                ))
+                .hint(CONTINUE_HINT);
+                if self.identify_host(name).roles.is_worker() {
+                    failure = failure.hint(format!("if the old files come back, somebody on that worker wants to keep the old keys: kopsrun remove-node {name}"));
+                }
+                return Err(failure);
             }
             Ok(self.list_host_dependents(&host))
         });
+
         let mut hosts: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (name, dependents) in self.list_hosts().zip(try_join_hosts(each.collect()).await?) {
+        for (name, dependents) in self
+            .list_hosts()
+            .zip(try_join_hosts(checks.collect()).await?)
+        {
             for dependent in dependents {
                 hosts.entry(dependent).or_default().push(name);
             }
         }
+
         if is_commit_due {
             if let Some(((_, text), hosts)) =
                 hosts.iter().find(|((is_of_network, _), _)| *is_of_network)
@@ -346,15 +368,17 @@ return Err(failure);
                 .hint(CONTINUE_HINT));
             }
         }
+
         Ok(hosts
             .into_iter()
             .map(|((_, text), hosts)| format!("{}: {text}", list_some(hosts)))
             .collect())
     }
 
-    /// On the way back, where the plan could not know it yet.
+    /// Refuses files of the network add-on that still need the retiring keys. This is a step when
+    /// going back, because the result can't be known when the plan is made.
     pub(super) async fn check_network_files(&self) -> Result<String, StepFailure> {
-        let each = self.list_hosts().map(async |name| {
+        let checks = self.list_hosts().map(async |name| {
             let mut dependents = self
                 .list_host_dependents(&self.read_host(name).await?)
                 .into_iter();
@@ -362,7 +386,9 @@ return Err(failure);
                 .find(|(is_of_network, _)| *is_of_network)
                 .map_or(Ok(()), |(_, text)| Err(refuse_network_file(name, &text)))
         });
-        try_join_hosts(each.collect()).await.map(|_| String::new())
+        try_join_hosts(checks.collect())
+            .await
+            .map(|_| String::new())
     }
 }
 
@@ -373,12 +399,13 @@ fn refuse_network_file(hosts: &str, text: &str) -> StepFailure {
 }
 
 fn check_etcd(host: &HostCredentials) -> Result<(), StepFailure> {
-    let (name, instances) = (&host.remote.name, list_etcd_instances(host));
-    let of_events = events::find_member(&instances).map(|one| &one.state);
+    let name = &host.remote.name;
+    let instances = list_etcd_instances(host);
+    let of_events = events::find_member(&instances).map(|instance| &instance.state);
     if let Some(other) = instances
         .others
         .iter()
-        .find(|one| Some(&one.state) != of_events)
+        .find(|instance| Some(&instance.state) != of_events)
     {
         return Err(StepFailure::new(format!(
             "{name}: {} is the etcd of another cluster, and may read the same CA",

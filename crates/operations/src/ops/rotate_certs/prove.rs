@@ -1,5 +1,6 @@
-//! Asks each port which keys it accepts. A port that also accepts a stranger, or nobody, proves nothing, and is not counted.
-//! One that accepts a stranger is named.
+//! Checks which keys each port accepts. A port that accepts no client, or also a "stranger" (a
+//! client that neither key has signed for), shows nothing about the keys and is not counted. Ports
+//! that accept a stranger are reported.
 
 use super::context::RotateContext;
 use super::key_store::{KeyStore, NewKey};
@@ -27,10 +28,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Components take a changed ConfigMap within a minute.
+/// The time limit for a port to reach the expected state. Components reload a changed ConfigMap
+/// within a minute.
 const LIMIT: Duration = Duration::from_secs(90);
+/// The time limit for one answer of a port.
 const ANSWER: Duration = Duration::from_secs(5);
-/// An account without rights, which every cluster has.
+/// The API path for a token of a service account that every cluster has, and that has no rights.
 const TOKEN_REQUEST: &str = "/api/v1/namespaces/kube-public/serviceaccounts/default/token";
 
 struct TlsPort {
@@ -58,6 +61,7 @@ fn find_port(component: &ComponentState) -> Option<TlsPort> {
             .map(str::to_owned)
             .or_else(|| file.as_ref()?.get(name).map(settings::to_text))
     };
+
     let address =
         setting(address_flag).filter(|address| !["0.0.0.0", "::"].contains(&address.as_str()));
     let number = setting(port_flag)
@@ -74,14 +78,15 @@ fn list_ports(machine: MachineModel, has_kubernetes: bool) -> Vec<TlsPort> {
     let in_use = machine
         .components
         .iter()
-        .filter(|one| has_kubernetes && one.is_in_use());
-    let mut ports = Vec::from_iter(in_use.filter_map(find_port));
+        .filter(|component| has_kubernetes && component.is_in_use());
+    let mut ports: Vec<_> = in_use.filter_map(find_port).collect();
+
     let etcd = EtcdInstances::from_machine(machine, EtcdClusterKind::default());
     for instance in etcd
         .member
         .iter()
         .chain(events::find_member(&etcd))
-        .filter(|one| one.state.is_in_use())
+        .filter(|instance| instance.state.is_in_use())
     {
         let served = instance.settings.served_certificates();
         for url in served.flat_map(|(_, urls)| urls) {
@@ -96,23 +101,23 @@ fn list_ports(machine: MachineModel, has_kubernetes: bool) -> Vec<TlsPort> {
     ports
 }
 
-/// What a port has shown about one key.
+/// The result of checking one key on one port.
 enum PortVerdict {
     Proves,
     AcceptsNobody,
     AcceptsStrangers,
 }
 
-/// What the ports of one host have shown.
+/// The results for all ports of one host.
 #[derive(Default)]
 struct HostProof {
-    /// For each port that proves something, the indexes of those probes.
+    /// For each port with a meaningful result, the indexes of the probes that gave one.
     ports: Vec<Vec<usize>>,
-    /// The ports that let anybody in, as `kubelet on node4, port 10250`.
+    /// The ports that accept any client, as `kubelet on node4, port 10250`.
     open_ports: BTreeSet<String>,
 }
 
-/// Three clients that differ only in who has signed for them.
+/// Three client identities that differ only in the key that has signed them.
 struct KeyProbe<'a> {
     change: KeySuccession<'a>,
     retiring: ProbeIdentity,
@@ -121,7 +126,8 @@ struct KeyProbe<'a> {
 }
 
 impl KeyProbe<'_> {
-    /// A token could be used again by who receives it, so no worker gets it.
+    /// Returns true if the probe applies to this port. A token is never sent to a worker, because
+    /// the receiver could reuse it.
     fn is_for_port(&self, port: &TlsPort, is_control_plane: bool) -> bool {
         self.change
             .key
@@ -137,7 +143,7 @@ impl KeyProbe<'_> {
             })
     }
 
-    /// An error: the port is not as the phase should have left it.
+    /// Tries all three identities on the port. Fails if the result is wrong after this phase.
     async fn ask_port(
         &self,
         remote: &RemoteHost,
@@ -155,10 +161,12 @@ impl KeyProbe<'_> {
         } else {
             "/configz"
         };
-        // Silence is no rejection. etcd ends the handshake, and the others answer 401.
+
+        // A timeout is not a rejection. To reject a client, etcd ends the handshake, and the other
+        // components answer 401.
         let accepts = async |identity| match timeout(
             ANSWER,
-            status_for(remote, (&port.address, port.number), path, identity),
+            status_for(remote, &port.address, port.number, path, identity),
         )
         .await
         {
@@ -166,15 +174,14 @@ impl KeyProbe<'_> {
             Ok(None) if port.kind == ComponentKind::Etcd => Ok(false),
             _ => Err(format!("{place} doesn't answer")),
         };
-        let (retiring, successor, stranger) = (
-            accepts(&self.retiring).await?,
-            accepts(&self.successor).await?,
-            accepts(&self.stranger).await?,
-        );
+        let retiring = accepts(&self.retiring).await?;
+        let successor = accepts(&self.successor).await?;
+        let stranger = accepts(&self.stranger).await?;
         let is_open = successor
             || server_certificate(remote, &port.address, port.number)
                 .await
                 .is_some();
+
         let key = self.change.key.describe();
         match phase {
             _ if !is_open => Err(format!("{place} doesn't answer")),
@@ -190,16 +197,17 @@ impl KeyProbe<'_> {
 }
 
 fn present_certificate<'a>(blocks: impl IntoIterator<Item = &'a PemBlock>) -> ProbeIdentity {
-    // The front proxy's certificate counts only together with the name of a user.
+    // A certificate of the front proxy is accepted only together with a user name.
     ProbeIdentity {
         certificate: Some(PemBlock::format_all(blocks)),
         headers: "X-Remote-User: kopsrun:probe\r\n".to_owned(),
     }
 }
 
-/// A self-signed client certificate without groups and addresses.
+/// Creates a self-signed client certificate without groups and addresses, and its key.
 fn make_stranger(name: &str) -> Option<(IssuedCertificate, NewKey)> {
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().ok()?);
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().ok()?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     Some((
@@ -209,7 +217,8 @@ fn make_stranger(name: &str) -> Option<(IssuedCertificate, NewKey)> {
 }
 
 impl RotateContext {
-    /// None: there is neither a private key nor a certificate of one of the two CAs.
+    /// Builds the probe for a CA. Returns `None` if, for one of the two CAs, the hosts have neither
+    /// its private key nor a client certificate that it signed.
     async fn prepare_certificates<'a>(
         &self,
         change: KeySuccession<'a>,
@@ -217,23 +226,25 @@ impl RotateContext {
     ) -> Result<Option<KeyProbe<'a>>, StepFailure> {
         let (stranger, key) = make_stranger(&change.key.client_name)
             .ok_or_else(|| StepFailure::new("no test certificate can be made"))?;
+
         let identify = async |authority: &PemBlock| {
-            // With all that a client could show: a port may trust only a CA above it.
+            // Present the longest chain that a client could: a port may trust only a CA above.
             let cross = change
                 .key
                 .cross
                 .iter()
                 .filter(|cross| cross.has_same_key(authority));
-            let chain = Vec::from_iter(cross.chain([authority]));
+            let chain: Vec<_> = cross.chain([authority]).collect();
             if store.find_key(authority).is_some() {
                 let end = Timestamp::now() + SignedDuration::from_hours(1);
                 let leaf = store
-                    .issue_certificate(authority, (&stranger, &key.public.public_key), end)
+                    .issue_certificate(authority, &stranger, &key.public.public_key, end)
                     .await?;
                 return Ok(Some(present_certificate(
                     [&leaf, &key.private].into_iter().chain(chain),
                 )));
             }
+
             let live = KeyStore::from_live_files(&self.read_servers().await?);
             let client = store
                 .find_client(authority)
@@ -242,6 +253,7 @@ impl RotateContext {
                 client.map(|blocks| present_certificate(blocks.into_iter().chain(chain))),
             )
         };
+
         let both = identify(change.retiring())
             .await?
             .zip(identify(change.successor()).await?);
@@ -254,18 +266,19 @@ impl RotateContext {
         }))
     }
 
+    /// Builds the probe for the service account key. Returns `None` if a token can't be signed with
+    /// one of the two keys.
     async fn prepare_tokens<'a>(
         &self,
         change: KeySuccession<'a>,
         store: &KeyStore,
     ) -> Result<Option<KeyProbe<'a>>, StepFailure> {
-        let (kube, request) = (
-            node::open(&self.cx.site).await?,
-            json!({ "spec": { "expirationSeconds": 600 } }),
-        );
+        let kube = node::open(&self.cx.site).await?;
+        let request = json!({ "spec": { "expirationSeconds": 600 } });
         let answer = kube
             .send("get a test token", (Method::POST, TOKEN_REQUEST), &request)
             .await?;
+
         let present = |token: String| ProbeIdentity {
             certificate: None,
             headers: format!("Authorization: Bearer {token}\r\n"),
@@ -281,6 +294,7 @@ impl RotateContext {
             }
             None => Ok(None),
         };
+
         let both = identify(change.retiring())
             .await?
             .zip(identify(change.successor()).await?);
@@ -301,6 +315,7 @@ impl RotateContext {
     ) -> Result<HostProof, StepFailure> {
         let remote = self.cx.site.host(host).await?;
         let is_control_plane = self.identify_host(host).roles.control_plane;
+
         let mut proof = HostProof::default();
         for port in list_ports(read_machine(&remote).await?, self.has_kubernetes) {
             let mut proven = Vec::new();
@@ -330,34 +345,44 @@ impl RotateContext {
                     }
                 }
             }
-            proof.ports.extend((!proven.is_empty()).then_some(proven));
+            if !proven.is_empty() {
+                proof.ports.push(proven);
+            }
         }
         Ok(proof)
     }
 
-    /// After [`TrustPhase::Trust`] or [`TrustPhase::Drop`].
+    /// Checks the ports of all hosts after [`TrustPhase::Trust`] or [`TrustPhase::Drop`], and
+    /// returns a summary.
     pub(super) async fn prove_ports(&self, phase: TrustPhase) -> Result<String, StepFailure> {
-        let (state, mut probes) = (self.state(), Vec::new());
+        let state = self.state();
+        let mut probes = Vec::new();
         for change in self.list_changes(&state) {
             probes.extend(match change.key.old.certificate {
                 Some(_) => self.prepare_certificates(change, &state.store).await?,
                 None => self.prepare_tokens(change, &state.store).await?,
             });
         }
-        let each = self
+
+        let checks = self
             .list_hosts()
             .map(|host| self.ask_host(host, &probes, phase));
-        let proofs = try_join_hosts(each.collect()).await?;
+        let proofs = try_join_hosts(checks.collect()).await?;
         let ports: Vec<&Vec<usize>> = proofs.iter().flat_map(|proof| &proof.ports).collect();
-        let (count, (stays, leaves)) =
-            (count_of(ports.len(), "port"), self.options.goal.name_keys());
-        let mut sentences = vec![match phase {
-            TrustPhase::Drop => {
-                format!("the {leaves} keys are rejected and the {stays} ones accepted on {count}")
-            }
-            _ => format!("the {stays} keys are accepted on {count}"),
-        }];
-        sentences.retain(|_| !ports.is_empty());
+
+        let count = count_of(ports.len(), "port");
+        let (stays, leaves) = self.options.goal.name_keys();
+        let mut sentences = Vec::new();
+        if !ports.is_empty() {
+            sentences.push(match phase {
+                TrustPhase::Drop => {
+                    format!(
+                        "the {leaves} keys are rejected and the {stays} ones accepted on {count}"
+                    )
+                }
+                _ => format!("the {stays} keys are accepted on {count}"),
+            });
+        }
         let unproven = state.record.keys.iter().filter(|key| {
             ports
                 .iter()

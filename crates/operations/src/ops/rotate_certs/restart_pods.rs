@@ -41,7 +41,7 @@ impl NodeChange for PodRestart {
         Box::pin(async { Ok(list_older_pods(rollout, target).await?.is_empty()) })
     }
 
-    /// A drain leaves the pods of DaemonSets.
+    /// Deletes the older pods that the drain has left, which are those of DaemonSets.
     fn apply<'a>(
         &'a self,
         rollout: &'a RollingContext,
@@ -49,10 +49,8 @@ impl NodeChange for PodRestart {
     ) -> ChangeResult<'a, ()> {
         Box::pin(async {
             for pod in list_older_pods(rollout, target).await? {
-                let (namespace, name) = (
-                    pod.metadata.namespace.unwrap_or_default(),
-                    pod.metadata.name.unwrap_or_default(),
-                );
+                let namespace = pod.metadata.namespace.unwrap_or_default();
+                let name = pod.metadata.name.unwrap_or_default();
                 let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
                 let body = json!({ "preconditions": { "uid": pod.metadata.uid } });
                 rollout
@@ -64,6 +62,7 @@ impl NodeChange for PodRestart {
                     )
                     .await?;
             }
+
             let look = async || {
                 Ok(self
                     .is_applied(rollout, target)
@@ -87,26 +86,32 @@ impl NodeChange for PodRestart {
     }
 }
 
-/// `kube` stays valid: these steps come before the certificates change, or after they all have.
+/// Plans one drain for each node. `kube` stays valid for these steps, because they run either
+/// before any certificate changes or after all have changed.
 pub(super) async fn plan_restarts(
     rotation: &RotateContext,
     kube: &KubeClient,
 ) -> Result<PlanPart, StepFailure> {
-    let targets = Vec::from_iter(rotation.nodes.iter().map(|(host, name)| RollingTarget {
-        name: name.clone(),
-        host: host.clone(),
-        is_node: true,
-        plane: rotation.identify_host(host).roles.control_plane,
-        ready: ReadinessConditions::default(),
-    }));
+    let targets: Vec<_> = rotation
+        .nodes
+        .iter()
+        .map(|(host, name)| RollingTarget {
+            name: name.clone(),
+            host: host.clone(),
+            is_node: true,
+            plane: rotation.identify_host(host).roles.control_plane,
+            ready: ReadinessConditions::default(),
+        })
+        .collect();
     let options = rotation.options.rolling.clone();
     let notes = rolling::survey_pods(
         &rotation.cx,
         kube,
-        &Vec::from_iter(&targets),
+        &targets.iter().collect::<Vec<_>>(),
         &options.drain,
     )
     .await?;
+
     let rollout = Arc::new(RollingContext {
         command: "restart-pods",
         step_suffix: String::new(),

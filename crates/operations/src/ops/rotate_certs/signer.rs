@@ -1,4 +1,5 @@
-//! The controller manager refuses to sign with a file that has two CAs. While there are two, its flags name a file with the first.
+//! Keeps the controller manager able to sign certificates. It refuses a file with two CAs, so while
+//! there are two, its flags name a separate file that contains only the first.
 
 use crate::engine::{StepFailure, host_files};
 use crate::facts::certs::credential_file::PemBlock;
@@ -11,11 +12,12 @@ use kopsrun_cluster::machine::edit::replace_assignment;
 /// A flag such as `--cluster-signing-cert-file`.
 pub(super) struct SignerFlag {
     name: String,
-    /// Without [`SIGNER_SUFFIX`].
+    /// The value of the flag, without [`SIGNER_SUFFIX`].
     value: String,
-    /// Of the file with both CAs, among the host's credentials.
+    /// The path of the file with both CAs, as a key of the host's credential files.
     pub(super) path: String,
-    /// Where the host has the file with the first CA. None: the component could not see one.
+    /// The host path of the file with only the first CA, or `None` if the controller manager could
+    /// not see such a file.
     copy: Option<String>,
 }
 
@@ -23,7 +25,7 @@ pub(super) fn list_signer_flags(host: &HostCredentials) -> Vec<SignerFlag> {
     let Some(config) = host
         .machine
         .component(ControllerManager)
-        .map(|one| &one.config)
+        .map(|component| &component.config)
     else {
         return Vec::new();
     };
@@ -43,10 +45,11 @@ pub(super) fn list_signer_flags(host: &HostCredentials) -> Vec<SignerFlag> {
     flags.filter_map(describe).collect()
 }
 
-/// The controller manager's changed files. `is_split` says which flags name their own file.
+/// Returns the controller manager's files that change, each as path and new text. `is_split`
+/// selects the flags that must name the separate file.
 ///
 /// # Errors
-/// The model would not read those values from them.
+/// A flag can't be changed so that the machine model reads the new value from these files.
 pub(super) fn edit_flags(
     host: &HostCredentials,
     is_split: impl Fn(&SignerFlag) -> bool,
@@ -64,26 +67,31 @@ pub(super) fn edit_flags(
         if component.config.flag(&flag.name) == Some(&value) {
             continue;
         }
+
         for (_, text) in &mut files {
             if let Some(new) = replace_assignment(text, &format!("--{}", flag.name), Some(&value)) {
                 *text = new;
             }
         }
+
         let edited = host.machine.with_files(&files);
         let now = edited
             .component(ControllerManager)
-            .and_then(|one| one.config.flag(&flag.name));
+            .and_then(|manager| manager.config.flag(&flag.name));
         if flag.copy.is_none() || !component.copies.is_empty() || now != Some(&value) {
-            let (name, supervisor) = (&host.remote.name, &component.supervisor);
+            let name = &host.remote.name;
+            let supervisor = &component.supervisor;
             return Err(StepFailure::new(format!("{name}: --{} can't be set to {value} in {supervisor}", flag.name))
                 .hint("it needs the flag as plain text, the whole directory mounted, and no second manifest"));
         }
     }
+
     files.retain(|file| !component.files.contains(file));
     Ok(files)
 }
 
-/// What has to follow when the host's files become `next`.
+/// Returns the updates of the signer files and of the controller manager's flags that are needed
+/// when the host's files become `next`.
 pub(super) async fn list_updates(
     host: &HostCredentials,
     next: &CredentialFiles,
@@ -92,40 +100,41 @@ pub(super) async fn list_updates(
         next.get(&flag.path)
             .filter(|file| file.blocks().count() > 1)
     };
-    let (flags, settings) = (
-        list_signer_flags(host),
-        edit_flags(host, |flag| bundle(flag).is_some())?,
-    );
+    let flags = list_signer_flags(host);
+    let settings = edit_flags(host, |flag| bundle(flag).is_some())?;
     if flags.is_empty() {
         return Ok(Vec::new());
     }
+
     let paths = flags
         .iter()
         .filter_map(|flag| flag.copy.as_deref())
         .chain(settings.iter().map(|(path, _)| path.as_str()));
-    let found = host_files::files(&host.remote, &Vec::from_iter(paths)).await?;
+    let existing = host_files::files(&host.remote, &paths.collect::<Vec<_>>()).await?;
+
     let mut updates: Vec<FileUpdate> = Vec::new();
     for flag in &flags {
         let Some(copy) = flag
             .copy
             .as_ref()
-            .filter(|copy| updates.iter().all(|one| one.path != **copy))
+            .filter(|copy| updates.iter().all(|update| update.path != **copy))
         else {
             continue;
         };
         let first = bundle(flag).map(|file| PemBlock::format_all(file.blocks().take(1)));
-        let like = found.get(copy).or(bundle(flag).map(|file| &file.found));
+        let like = existing.get(copy).or(bundle(flag).map(|file| &file.found));
         let after = first.as_ref().map(|pem| pem.expose().as_bytes());
-        if FileUpdate::if_needed(copy, found.get(copy), after).is_some() {
+        if FileUpdate::if_needed(copy, existing.get(copy), after).is_some() {
             updates.push(FileUpdate::new(copy, like, after));
         }
     }
     updates.extend(
         settings
             .iter()
-            .map(|(path, text)| FileUpdate::new(path, found.get(path), Some(text.as_bytes()))),
+            .map(|(path, text)| FileUpdate::new(path, existing.get(path), Some(text.as_bytes()))),
     );
-    // A file goes after the flag that names it.
+
+    // Removals come last: a file is deleted only after no flag names it any more.
     updates.sort_by_key(|update| update.after.is_none());
     Ok(updates)
 }

@@ -1,4 +1,4 @@
-//! Service account tokens: which key has signed one, and the tokens that pods have.
+//! Finds out which key has signed a service account token, and refreshes the tokens of pods.
 
 use super::context::RotateContext;
 use super::key_store::KeyOnHost;
@@ -30,18 +30,19 @@ use x509_parser::signature_value::EcdsaSigValue;
 
 /// client-go reads its token file again after this time.
 const REREAD: Duration = Duration::from_secs(60);
-/// A kubelet looks at each pod's volumes about once a minute.
+/// The time limit for new tokens to appear. A kubelet updates a pod's volumes about once a minute.
 const REFRESH: Duration = Duration::from_secs(180);
 
 /// A regular expression for the first part of a JWT.
 const HEADER: &str = concat!("^", JWT_START, "[A-Za-z0-9_-]+");
 
-/// The `kid` that Kubernetes gives to the tokens of this key.
+/// Returns the key ID (`kid`) that Kubernetes puts into the tokens of this key.
 fn format_key_id(public: &PemBlock) -> String {
     URL_SAFE_NO_PAD.encode(Sha256::digest(&public.public_key))
 }
 
-/// The text has a token of this key, or the header of one. Tokens from before Kubernetes 1.16 have an empty key id, and count.
+/// Returns true if the text contains a token of this key, or the header of one. Tokens from before
+/// Kubernetes 1.16 have an empty key ID, and match any key.
 pub(super) fn has_token_of(text: &str, public: &PemBlock) -> bool {
     let words =
         text.split(|letter: char| !letter.is_ascii_alphanumeric() && !"-_".contains(letter));
@@ -52,7 +53,8 @@ pub(super) fn has_token_of(text: &str, public: &PemBlock) -> bool {
     headers.any(|header| header["kid"] == format_key_id(public) || header["kid"] == "")
 }
 
-/// A token with the claims of `token`, signed by this key. None: its curve is not P-256.
+/// Returns a token with the claims of `token`, signed by this key. Returns `None` if the key is
+/// neither RSA nor on the curve P-256.
 pub(super) async fn sign_token(
     token: &str,
     public: &PemBlock,
@@ -64,6 +66,7 @@ pub(super) async fn sign_token(
         Some(PublicKey::EC(point)) if point.key_size() == 256 => "ES256",
         _ => return Ok(None),
     };
+
     let header = URL_SAFE_NO_PAD
         .encode(json!({ "alg": algorithm, "kid": format_key_id(public) }).to_string());
     let signed = format!("{header}.{}", token.split('.').nth(1).unwrap_or_default());
@@ -71,19 +74,22 @@ pub(super) async fn sign_token(
     if algorithm == "ES256"
         && let Ok((_, value)) = EcdsaSigValue::from_der(&signature.clone())
     {
-        // RFC 7518, 3.4: two numbers of 32 bytes.
+        // RFC 7518, section 3.4: the signature is two numbers of 32 bytes each.
         let pad = |number: &[u8]| [&[0; 32], number].concat().split_off(number.len());
         signature = [pad(value.r.as_ref()), pad(value.s.as_ref())].concat();
     }
+
     Ok(Some(format!(
         "{signed}.{}",
         URL_SAFE_NO_PAD.encode(signature)
     )))
 }
 
-/// The files below a kubelet's directory `pods` into which it writes this pod's tokens.
+/// Returns the files into which the kubelet writes this pod's tokens, relative to its `pods`
+/// directory.
 ///
-/// The pod's owner can project any text that looks like a token. So only a file counts that no other source of its volume can write.
+/// The owner of the pod can project any text that looks like a token. So a file is included only if
+/// no other source of its volume can write it.
 fn list_token_files(pod: &Pod) -> Vec<String> {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let mut files = Vec::new();
@@ -115,7 +121,7 @@ fn list_token_files(pod: &Pod) -> Vec<String> {
     files
 }
 
-/// Returns whether this source can put its owner's text into a file with the name of that at `path`.
+/// Returns true if this source can write text of the pod's owner to a file named like `path`.
 fn may_write(source: &VolumeProjection, path: &str) -> bool {
     let is_same = |other: &str| Path::new(other).file_name() == Path::new(path).file_name();
     // Without items, each key becomes a file.
@@ -127,19 +133,19 @@ fn may_write(source: &VolumeProjection, path: &str) -> bool {
     let mut fields = source
         .downward_api
         .iter()
-        .flat_map(|one| one.items.iter().flatten());
+        .flat_map(|projection| projection.items.iter().flatten());
     source
         .config_map
         .as_ref()
-        .is_some_and(|one| has_item(&one.items))
+        .is_some_and(|projection| has_item(&projection.items))
         || source
             .secret
             .as_ref()
-            .is_some_and(|one| has_item(&one.items))
+            .is_some_and(|projection| has_item(&projection.items))
         || fields.any(|item| is_same(&item.path))
 }
 
-/// The pods that have a token of the key that leaves, as `namespace/name`, by host.
+/// For each host, the pods that have a token of the retiring key, as `namespace/name`.
 pub(super) type OldTokenPods = BTreeMap<String, Vec<String>>;
 
 pub(super) fn describe_pods(pods: &OldTokenPods) -> String {
@@ -150,7 +156,7 @@ pub(super) fn describe_pods(pods: &OldTokenPods) -> String {
 }
 
 impl RotateContext {
-    /// Only the tokens' headers are read.
+    /// Finds the pods that have a token of the retiring key. Reads only the headers of the tokens.
     pub(super) async fn find_old_tokens(
         &self,
         hosts: &[String],
@@ -158,17 +164,18 @@ impl RotateContext {
         let state = self.state();
         let mut changes = self.list_changes(&state).into_iter();
         let Some(change) =
-            changes.find(|one| one.key.purposes.contains(&KeyPurpose::ServiceAccount))
+            changes.find(|change| change.key.purposes.contains(&KeyPurpose::ServiceAccount))
         else {
             return Ok(OldTokenPods::new());
         };
+
         let kube = OnceCell::new();
-        let each = hosts.iter().map(async |host| {
+        let searches = hosts.iter().map(async |host| {
             let remote = self.cx.site.host(host).await?;
             let kubelet = read_machine(&remote)
                 .await?
                 .component(Kubelet)
-                .map(|one| one.current_config())
+                .map(|component| component.current_config())
                 .unwrap_or_default();
             let root = quote(kubelet.flag("root-dir").unwrap_or("/var/lib/kubelet"));
             let script = format!(
@@ -194,6 +201,7 @@ impl RotateContext {
                     files.join(" ")
                 ))
                 .await?;
+
             let old = headers
                 .lines()
                 .filter(|line| has_token_of(line, change.retiring()));
@@ -209,7 +217,8 @@ impl RotateContext {
                 .collect();
             Ok::<_, StepFailure>((!names.is_empty()).then(|| (host.clone(), names)))
         });
-        Ok(try_join_hosts(each.collect())
+
+        Ok(try_join_hosts(searches.collect())
             .await?
             .into_iter()
             .flatten()
@@ -234,7 +243,8 @@ impl RotateContext {
         ))
     }
 
-    /// A kubelet would keep a token for most of an hour. After a restart it asks for new ones.
+    /// Restarts the kubelets whose pods have old tokens, and waits for new tokens. A kubelet would
+    /// keep a token for most of an hour, but requests new ones after a restart.
     pub(super) async fn refresh_tokens(&self) -> Result<(), StepFailure> {
         let pods = self.find_old_tokens(&self.list_node_hosts()).await?;
         let hosts: Vec<String> = pods.into_keys().collect();
@@ -245,6 +255,7 @@ impl RotateContext {
                 .await
         };
         change_in_waves(&hosts, async || self.cx.check_cancelled(), restart).await?;
+
         let look = async || {
             let left = self.find_old_tokens(&hosts).await?;
             Ok(left
@@ -273,14 +284,15 @@ impl RotateContext {
             .await
     }
 
-    /// The files are new, but programs still send what they read last.
+    /// Waits until programs in pods have had time to read their token files again. Until then, they
+    /// still send the token that they read last.
     pub(super) async fn wait_for_token_readers(&self) -> Result<String, StepFailure> {
         let starts = self.nodes.keys().map(async |host| {
             let machine = read_machine(&self.cx.site.host(host).await?).await?;
             Ok::<_, StepFailure>(
                 machine
                     .component(Kubelet)
-                    .and_then(|one| Some(one.process.as_ref()?.started)),
+                    .and_then(|kubelet| Some(kubelet.process.as_ref()?.started)),
             )
         });
         let latest = try_join_hosts(starts.collect())
@@ -289,6 +301,7 @@ impl RotateContext {
             .flatten()
             .max()
             .unwrap_or_default();
+
         let age = Duration::from_secs(
             jiff::Timestamp::now()
                 .as_second()
@@ -296,7 +309,7 @@ impl RotateContext {
                 .max(0)
                 .unsigned_abs(),
         );
-        // The kubelet needs some seconds to write them.
+        // The extra quarter is for the seconds that the kubelet needs to write the tokens.
         let rest = (REREAD + REREAD / 4).saturating_sub(age);
         self.cx
             .wait()

@@ -1,4 +1,5 @@
-//! `secrets rotate`, and the part of `apply` that turns the encryption on: all objects get a new key, and the old ones go.
+//! `secrets rotate`, and the part of `apply` that turns on encryption at rest: encrypts all objects
+//! with a new key, and removes the old keys.
 //!
 //! The order is that of <https://kubernetes.io/docs/tasks/administer-cluster/encrypt-data/#rotating-a-decryption-key>.
 
@@ -33,16 +34,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The verb, as runs record it.
+/// The name of the command in run records.
 pub const COMMAND: &str = "secrets rotate";
 
-/// What the operator asked for. Kept in the run, so that it can be resumed.
+/// Options of `secrets rotate`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RotateOptions {
-    /// No new key if Secrets are encrypted already.
+    /// Only turn encryption on: generate no new key if Secrets are already encrypted.
     pub only_turns_on: bool,
-    /// Its hosts don't count: all API servers take part.
+    /// Options of the rolling restarts. Their host list is ignored: all API servers take part.
     #[serde(flatten)]
     pub rolling: RollingOptions,
 }
@@ -52,7 +53,7 @@ pub(crate) struct KeyRotation {
     kube: KubeClient,
     etcd: Arc<EtcdCluster>,
     key: EncryptionKey,
-    /// The encrypted ones, as `snapshot::resource` names them.
+    /// The resources that are encrypted, as `snapshot::resource` names them.
     resources: Vec<String>,
 }
 
@@ -70,15 +71,17 @@ struct RotatedNode {
 }
 
 impl RotatedNode {
-    /// For each phase, what changes on this node.
+    /// Returns the update of this node for each phase, or `None` where the phase changes nothing.
     fn list_updates(&self, key: &EncryptionKey) -> [Option<ComponentUpdate>; 3] {
-        let (mut content, mut found) = (self.file.content.clone(), self.file.found.clone());
+        let mut content = self.file.content.clone();
+        let mut found = self.file.found.clone();
         RotationPhase::ALL.map(|phase| {
             let next = phase.advance(&content, key);
             // No API server may write with the key before all have loaded it.
             if next == content && (self.is_loaded || phase != RotationPhase::Add) {
                 return None;
             }
+
             let mut files = Vec::new();
             if phase == RotationPhase::Remove {
                 let old = content
@@ -101,7 +104,9 @@ impl RotatedNode {
                 Some(&found),
                 Some(&next.to_bytes()),
             ));
-            (found.bytes, content) = (Secret::new(next.to_bytes()), next);
+
+            found.bytes = Secret::new(next.to_bytes());
+            content = next;
             Some(ComponentUpdate {
                 kind: ComponentKind::ApiServer,
                 files,
@@ -112,8 +117,10 @@ impl RotatedNode {
     }
 }
 
+/// Returns the node's encryption configuration, and its file of retired keys if it has one.
+///
 /// # Errors
-/// kopsrun doesn't have the node's keys, or can't find all values that have them.
+/// kopsrun doesn't have the node's keys, or can't find all values that are encrypted with them.
 fn require_keys(
     node: NodeEncryption,
 ) -> Result<(InstalledKeys, Option<InstalledKeys>), StepFailure> {
@@ -131,6 +138,7 @@ fn require_keys(
             "the API server on {host} uses a KMS plugin, so its keys are rotated in the KMS"
         )));
     }
+
     let has_events = file
         .content
         .meant_entries()
@@ -146,6 +154,7 @@ fn require_keys(
             "the API server on {host} has --etcd-prefix or encrypts in a second etcd, so kopsrun can't check that no value has the old key"
         )));
     }
+
     if file.content.meant_entries().next().is_none() {
         return Err(StepFailure::new(format!(
             "{host}: {} names no resource to encrypt",
@@ -188,26 +197,29 @@ impl KeyRotation {
 impl RotationFindings {
     fn plan_phases(&self, options: &RollingOptions) -> [Vec<SharedStep>; 3] {
         let KeyRotation { cx, kube, key, .. } = &*self.rotation;
-        let all = Vec::from_iter(
-            self.nodes
-                .iter()
-                .map(|node| (&node.target, node.list_updates(key))),
-        );
+        let all: Vec<_> = self
+            .nodes
+            .iter()
+            .map(|node| (&node.target, node.list_updates(key)))
+            .collect();
+
         RotationPhase::ALL.map(|phase| {
             let (suffix, title) = match phase {
                 RotationPhase::Add => ("-add", "Add the new key on"),
                 RotationPhase::Promote => ("-promote", "Write with the new key on"),
                 RotationPhase::Remove => ("-remove", "Remove the old keys on"),
             };
-            let due =
-                Vec::from_iter(all.iter().filter_map(|(target, updates)| {
-                    Some((*target, updates[phase as usize].clone()?))
-                }));
-            let updates = BTreeMap::from_iter(
-                due.iter()
-                    .map(|(target, update)| (target.host.clone(), vec![update.clone()])),
-            );
-            let rollout = prepare_rollout((cx, kube), ("rotate", suffix), options, updates);
+
+            let due: Vec<_> = all
+                .iter()
+                .filter_map(|(target, updates)| Some((*target, updates[phase as usize].clone()?)))
+                .collect();
+            let updates: BTreeMap<_, _> = due
+                .iter()
+                .map(|(target, update)| (target.host.clone(), vec![update.clone()]))
+                .collect();
+            let rollout = prepare_rollout(cx, kube, "rotate", suffix, options, updates);
+
             let what =
                 "write the file, restart kube-apiserver, and put the old file back if that fails";
             let step = |(target, _): (&RollingTarget, _)| {
@@ -233,15 +245,14 @@ impl Operation for RotateOptions {
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
         let site = &cx.site;
         change_settings::wait_for_reverts(cx, &groups::control_plane_hosts(site)).await?;
-        let (kube, etcd) = (
-            node::open(site).await?,
-            Arc::new(status::open(site).await?.0),
-        );
+        let kube = node::open(site).await?;
+        let etcd = Arc::new(status::open(site).await?.0);
         cx.lock_etcd(&etcd).await?;
+
         let all = kube.nodes().await?;
-        if let Some(other) = all.iter().find(|one| {
-            node::is_plane(one)
-                && node::host(site, &all, node::name(one))
+        if let Some(other) = all.iter().find(|object| {
+            node::is_plane(object)
+                && node::host(site, &all, node::name(object))
                     .is_none_or(|host| !groups::control_plane_hosts(site).contains(&host))
         }) {
             return Err(StepFailure::new(format!("the control-plane node {} is not in the inventory's group, and would not get the new key", node::name(other))).into());
@@ -250,15 +261,18 @@ impl Operation for RotateOptions {
             &concurrent_maintenance::find_maintenance(&kube, &all).await?,
             self.rolling.despite_others,
         )?;
+
         let planes = NodeEncryption::read_all(site).await?;
         encryption_faults::check_nodes(&planes)?;
         if self.only_turns_on && encryption_faults::find_gap(&planes, &etcd).await?.is_none() {
             return Err(OperationReport::done("Secrets are encrypted already").into());
         }
+
         let mut nodes = Vec::new();
-        for found in planes {
-            let (remote, is_loaded) = (found.remote.clone(), found.is_loaded);
-            let (file, retired) = require_keys(found)?;
+        for plane in planes {
+            let remote = plane.remote.clone();
+            let is_loaded = plane.is_loaded;
+            let (file, retired) = require_keys(plane)?;
             let restart = ComponentUpdate {
                 kind: ComponentKind::ApiServer,
                 files: Vec::new(),
@@ -281,11 +295,13 @@ impl Operation for RotateOptions {
                 is_loaded,
             });
         }
-        let files = Vec::from_iter(nodes.iter().map(|node| &node.file.content));
+
+        let files: Vec<_> = nodes.iter().map(|node| &node.file.content).collect();
         let is_marked = encryption::is_rotation_begun(&etcd).await?;
         let unfinished = phases::find_unfinished(&files, is_marked);
         let meant = files.iter().take(1).flat_map(|file| file.meant_entries());
-        let resources = Vec::from_iter(meant.flat_map(|entry| entry.resources.clone()));
+        let resources: Vec<_> = meant.flat_map(|entry| entry.resources.clone()).collect();
+
         let mut notes = vec![format!("the new key is for: {}", resources.join(", "))];
         notes.extend(unfinished.as_ref().map(|key| {
             format!(
@@ -299,6 +315,7 @@ impl Operation for RotateOptions {
         {
             notes.push("the next run of kubespray may overwrite the file with its own key, and then no Secret can be read: copy the file into its template first".to_owned());
         }
+
         let key = unfinished.unwrap_or_else(|| phases::generate_key(&files));
         let rotation = Arc::new(KeyRotation {
             cx: cx.clone(),
@@ -315,8 +332,8 @@ impl Operation for RotateOptions {
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let (rotation, [add, promote, remove]) =
-            (&facts.rotation, facts.plan_phases(&self.rolling));
+        let rotation = &facts.rotation;
+        let [add, promote, remove] = facts.plan_phases(&self.rolling);
         let mark = StepDefinition::new("mark", KeyRotation::check_mark, KeyRotation::set_mark)
             .title("Note that a rotation has begun")
             .sentence("write a key to etcd, so that a later run also does the last steps");
@@ -329,7 +346,9 @@ impl Operation for RotateOptions {
         let last_backup = StepDefinition::once("backup", KeyRotation::finish)
             .title("Take a new backup and verify it")
             .sentence("take the first set that has only values with the new key");
-        // The mark says that the newest key is the rotation's own, so it can't come before that key.
+
+        // The mark says that the newest key belongs to this rotation, so it must not be written
+        // before that key is added.
         let part = PlanPart::new(facts.notes.clone(), add)
             .ends_with(Some(mark.bind_context(rotation)))
             .ends_with((!promote.is_empty()).then(|| first_backup.bind_context(rotation)))

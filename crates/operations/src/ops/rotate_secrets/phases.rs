@@ -1,42 +1,47 @@
-//! Which files the API servers need, in which order, from whatever files they have. Pure.
+//! Computes the next encryption configuration of an API server from its current one. Does no I/O.
 //!
-//! The mark in etcd says only that a rotation has begun, not how far it has come: a separate state can disagree with the files
+//! The mark in etcd says only that a rotation has begun, not how far it has come, because a
+//! separate record of progress can disagree with the files
 //! (<https://github.com/k3s-io/k3s/issues/13763>).
 
 use crate::facts::encryption::{EncryptionFile, EncryptionKey};
 use crate::facts::encryption_faults::find_newest;
 
-/// Each is complete on all API servers before the next begins.
+/// A phase of a key rotation. Each is complete on all API servers before the next begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RotationPhase {
-    /// All can read with the new key.
+    /// All API servers can read with the new key.
     Add,
-    /// All write with it.
+    /// All API servers write with the new key.
     Promote,
-    /// All forget the old keys. Before it, every value is written again.
+    /// The old keys are removed from all API servers. Before this, every value is written again.
     Remove,
 }
 
 impl RotationPhase {
     pub(super) const ALL: [Self; 3] = [Self::Add, Self::Promote, Self::Remove];
 
-    /// A file that has come further stays as it is.
+    /// Returns the file as it is after this phase. A file that is already further is unchanged.
     pub(super) fn advance(self, file: &EncryptionFile, new: &EncryptionKey) -> EncryptionFile {
         file.map_keys(|keys| match self {
             Self::Add if keys.contains(new) => {}
             Self::Add => keys.insert(keys.len().min(1), new.clone()),
             Self::Promote => keys.sort_by_key(|key| key != new),
-            // Plain text stays readable where it was, as for a set from before the encryption.
+            // Keep an `identity` provider, so that plain text stays readable, for example after a
+            // restore of a backup set from before the encryption.
             Self::Remove => keys.retain(|key| key == new || key.is_identity()),
         })
     }
 }
 
 fn finish(file: &EncryptionFile, new: &EncryptionKey) -> EncryptionFile {
-    (RotationPhase::ALL.iter()).fold(file.clone(), |file, phase| phase.advance(&file, new))
+    RotationPhase::ALL
+        .iter()
+        .fold(file.clone(), |file, phase| phase.advance(&file, new))
 }
 
-/// The key of a rotation that is not finished. `is_marked`: etcd has the mark of one.
+/// Returns the key of an unfinished rotation, or `None` if there is none. `is_marked` is true if
+/// etcd has the mark of a rotation.
 pub(super) fn find_unfinished(files: &[&EncryptionFile], is_marked: bool) -> Option<EncryptionKey> {
     let newest = find_newest(files)?;
     (is_marked || files.iter().any(|file| finish(file, newest) != **file)).then(|| newest.clone())
@@ -54,12 +59,14 @@ mod tests {
     use crate::facts::encryption_faults::check_agreement;
 
     fn check(files: &[EncryptionFile]) -> Result<(), StepFailure> {
-        check_agreement(&Vec::from_iter(files.iter().map(|file| ("node", file))))
+        let named: Vec<_> = files.iter().map(|file| ("node", file)).collect();
+        check_agreement(&named)
     }
 
-    /// The files after each step of a rotation that begins with these.
+    /// Returns the files after each step of a rotation that starts from `begin`.
     fn list_states(begin: &[EncryptionFile], key: &EncryptionKey) -> Vec<Vec<EncryptionFile>> {
-        let (mut files, mut states) = (begin.to_vec(), Vec::new());
+        let mut files = begin.to_vec();
+        let mut states = Vec::new();
         for phase in RotationPhase::ALL {
             for node in 0..files.len() {
                 files[node] = phase.advance(&files[node], key);
@@ -76,6 +83,7 @@ mod tests {
             EncryptionKey::generate(1),
             EncryptionKey::identity(),
         ]);
+
         for file in [EncryptionFile::without_key(), old.expect("a file"), own] {
             assert!(find_unfinished(&[&file], false).is_none());
             let key = generate_key(&[&file]);
@@ -83,14 +91,13 @@ mod tests {
             let end = states.last().expect("a state");
             assert!(
                 end[0].0[0].keys[0] == key
-                    && end[0].keys().filter(|one| !one.is_identity()).count() == 1
+                    && end[0].keys().filter(|key| !key.is_identity()).count() == 1
             );
+
             for killed in &states {
-                assert!(find_unfinished(&Vec::from_iter(killed), true) == Some(key.clone()));
-                assert_eq!(
-                    find_unfinished(&Vec::from_iter(killed), false).is_none(),
-                    killed == end
-                );
+                let files: Vec<_> = killed.iter().collect();
+                assert!(find_unfinished(&files, true) == Some(key.clone()));
+                assert_eq!(find_unfinished(&files, false).is_none(), killed == end);
                 let resumed = list_states(killed, &key);
                 assert!(
                     resumed.iter().all(|files| check(files).is_ok()) && resumed.last() == Some(end)

@@ -1,4 +1,5 @@
-//! Writes each object again that etcd doesn't have with the new key. Only etcd shows that: an API server answers lists from its cache.
+//! Rewrites each object that is not yet encrypted with the new key. Only etcd shows which objects
+//! these are, because an API server answers list requests from its cache.
 
 use super::KeyRotation;
 use crate::engine::step::StepDefinition;
@@ -15,10 +16,11 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Each writer waits so long before each object, which makes at most 100 writes a second.
+/// The number of writes that run in parallel.
 const WRITERS: usize = 4;
+/// The pause of each writer before each object, which limits the rate to 100 writes a second.
 const PAUSE: Duration = Duration::from_millis(40);
-/// A dead webhook takes its timeout for each object.
+/// The number of failures after which the step stops: a dead webhook costs a timeout per object.
 const MOST_FAILURES: usize = 10;
 
 pub(super) fn step(rotation: &Arc<KeyRotation>) -> SharedStep {
@@ -28,15 +30,18 @@ pub(super) fn step(rotation: &Arc<KeyRotation>) -> SharedStep {
         .bind_context(rotation)
 }
 
-/// Their keys in etcd.
+/// Returns the etcd keys of the values that should be encrypted with the new key, but are not.
 async fn list_stale(rotation: &KeyRotation) -> Result<Vec<String>, StepFailure> {
-    let (new, mut stale) = (rotation.key.id(), Vec::new());
+    let new = rotation.key.id();
+    let mut stale = Vec::new();
     let visit = |key: &[u8], value: &[u8]| {
         let is_stale = match key_of_value(value) {
-            Some(found) => found != new,
+            Some(used) => used != new,
             None => rotation.resources.contains(&resource(key)),
         };
-        stale.extend(is_stale.then(|| String::from_utf8_lossy(key).into_owned()));
+        if is_stale {
+            stale.push(String::from_utf8_lossy(key).into_owned());
+        }
     };
     rotation.etcd.scan(REGISTRY, visit).await?;
     Ok(stale)
@@ -50,10 +55,12 @@ async fn check(rotation: &KeyRotation) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-/// The path of the object that etcd has under this key.
+/// Returns the API path of the object under this etcd key, or `None` if it can't be determined.
 fn find_path(served: &[ServedResource], key: &str) -> Option<String> {
     let stored = resource(key.as_bytes());
-    let resource = served.iter().find(|one| one.is_stored_as(&stored))?;
+    let resource = served
+        .iter()
+        .find(|resource| resource.is_stored_as(&stored))?;
     let mut parts = key.rsplit('/');
     let is_name = |name: &&str| {
         !name.starts_with('.')
@@ -70,13 +77,13 @@ fn find_path(served: &[ServedResource], key: &str) -> Option<String> {
     Some(format!("{}/{name}", resource.path(namespace)))
 }
 
-/// An empty patch writes an object only if it is stale, also an immutable one.
+/// Sends an empty patch for each stale object. The API server then writes the object only if it is
+/// stale, and does so even if the object is immutable.
 async fn run(rotation: &KeyRotation) -> Result<(), StepFailure> {
-    let (stale, served) = (
-        list_stale(rotation).await?,
-        &list_resources(&rotation.kube).await?,
-    );
-    let writes = Vec::from_iter(stale.iter().map(async |key| {
+    let stale = list_stale(rotation).await?;
+    let served = &list_resources(&rotation.kube).await?;
+
+    let writes = stale.iter().map(async |key| {
         let name = key.trim_start_matches(REGISTRY);
         let path =
             find_path(served, key).ok_or_else(|| format!("{name}: no API server serves it"))?;
@@ -89,15 +96,13 @@ async fn run(rotation: &KeyRotation) -> Result<(), StepFailure> {
             Err(why) if why.code() != 404 => Err(why.to_string()),
             _ => Ok(()),
         }
-    }));
-    let (mut results, mut failures) = (
-        stream::iter(writes).buffer_unordered(WRITERS).enumerate(),
-        Vec::new(),
-    );
-    while let Some((done, result)) = results
-        .next()
-        .await
-        .filter(|_| failures.len() < MOST_FAILURES)
+    });
+    let writes: Vec<_> = writes.collect();
+
+    let mut results = stream::iter(writes).buffer_unordered(WRITERS).enumerate();
+    let mut failures = Vec::new();
+    while let Some((done, result)) = results.next().await
+        && failures.len() < MOST_FAILURES
     {
         rotation.cx.check_cancelled()?;
         failures.extend(result.err());
@@ -107,6 +112,7 @@ async fn run(rotation: &KeyRotation) -> Result<(), StepFailure> {
                 .progress(format!("{done} of {}", count_of(stale.len(), "object")));
         }
     }
+
     if failures.is_empty() {
         return Ok(());
     }

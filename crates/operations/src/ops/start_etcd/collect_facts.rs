@@ -1,4 +1,4 @@
-//! Which hosts have data to start from, and whether a majority can come of them. Nothing is changed here.
+//! Finds the hosts that have etcd data, and checks that they can form a quorum. Changes nothing.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -13,15 +13,19 @@ use futures::future::join_all;
 use kopsrun_cluster::etcd::quorum::quorum;
 use kopsrun_cluster::etcd::wal::WalIdentity;
 
-/// Hosts with data of the cluster, and what a person should know. Refused where a majority can't come of them.
+/// Returns the hosts with data of the cluster, and notes for the plan. Fails if these hosts can't
+/// form a quorum.
 pub(super) async fn hosts_with_data(
     site: &ClusterSite,
 ) -> Result<(Vec<RestoreHost>, Vec<String>), StepFailure> {
     let (remotes, unreachable) = etcd::connect_hosts(site, groups::list_group(site)?).await;
-    let (mut hosts, mut notes, mut moved) = (Vec::new(), Vec::new(), None);
+    let mut notes = Vec::new();
     for (name, why) in unreachable {
         notes.push(format!("{name} is unreachable and is left out: {why}"));
     }
+
+    let mut hosts = Vec::new();
+    let mut moved = None;
     for remote in &remotes {
         let name = &remote.name;
         let Some(host) = stored_data::member_host(remote).await? else {
@@ -50,10 +54,12 @@ pub(super) async fn hosts_with_data(
             )),
         }
     }
+
     let clusters = hosts
         .iter()
         .map(|(host, identity)| (host.remote.name.as_str(), identity.cluster));
     check_one_cluster(&clusters.collect::<Vec<_>>())?;
+
     let remotes: Vec<_> = hosts.iter().map(|(host, _)| host.remote.clone()).collect();
     let census = detect_quorum::majority(site, &remotes).await?;
     if census.quorum.is_none() {
@@ -67,24 +73,25 @@ pub(super) async fn hosts_with_data(
             None => None,
         };
         let known = KnownMembers::new(site, &census.members, newest.zip(stored.as_ref()));
-        // `recover` counts the data of a host that has moved, and would lead back here.
+        // If a host with data has a new address, report that instead of advising `recover`, which
+        // counts that host's data and would advise this command again.
         check_majority(&known, hosts.iter().map(|(_, identity)| *identity))
             .map_err(|few| moved.map_or(few, |host| stored_data::refuse_moved_host(host)))?;
         hosts.retain(|(host, identity)| {
             let is_removed = known.was_removed(identity.member);
-            notes.extend(is_removed.then(|| {
-                format!(
+            if is_removed {
+                notes.push(format!(
                     "{} has the data of a removed member and is left out",
                     host.remote.name
-                )
-            }));
+                ));
+            }
             !is_removed
         });
     }
     Ok((hosts.into_iter().map(|(host, _)| host).collect(), notes))
 }
 
-/// Its member list is the newest.
+/// Returns the host with the most advanced data, because its member list is the newest.
 async fn furthest_host(hosts: &[(RestoreHost, WalIdentity)]) -> Option<&RestoreHost> {
     let positions = join_all(
         hosts
@@ -97,7 +104,7 @@ async fn furthest_host(hosts: &[(RestoreHost, WalIdentity)]) -> Option<&RestoreH
         .map(|((host, _), _)| host)
 }
 
-/// `hosts`: names, with the id of the cluster that their data are of.
+/// Refuses data of different clusters. `hosts` pairs each host with the cluster ID of its data.
 fn check_one_cluster(hosts: &[(&str, u64)]) -> Result<(), StepFailure> {
     let Some([(a, ours), (b, theirs)]) = hosts.windows(2).find(|two| two[0].1 != two[1].1) else {
         return Ok(());
@@ -112,15 +119,16 @@ fn check_majority(
     known: &KnownMembers,
     disks: impl Iterator<Item = WalIdentity>,
 ) -> Result<(), StepFailure> {
-    let (there, all) = (known.count_voters(disks), known.voters());
-    if there >= quorum(all) {
+    let available = known.count_voters(disks);
+    let all = known.voters();
+    if available >= quorum(all) {
         Ok(())
     } else {
         Err(StepFailure::new(format!(
-        "only {there} of {all} voters are reachable and have their data; {} are needed for quorum",
-        quorum(all)
-    ))
-    .hint("bring the other members back, or if they are lost: kopsrun recover"))
+            "only {available} of {all} voters are reachable and have their data; {} are needed for quorum",
+            quorum(all)
+        ))
+        .hint("bring the other members back, or if they are lost: kopsrun recover"))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Start the members of a stopped etcd together: none of them serves before there is a majority, so one after the other
-//! would wait for ever.
+//! Starts the members of a stopped etcd cluster together. No member serves before there is a
+//! quorum, so starting them one after the other would wait forever.
 
 mod collect_facts;
 mod steps;
@@ -15,11 +15,11 @@ use kopsrun_journal::EventSink;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The verb, as runs record it.
+/// The name of the command in run records.
 pub const COMMAND: &str = "start etcd";
 const STEP_FILE: &str = "restore-etcd.yml";
 
-/// It has no options.
+/// Options of `start etcd`. There are none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ColdstartOptions {}
 
@@ -78,7 +78,7 @@ pub(crate) struct ColdstartContext {
     notes: Vec<String>,
     cx: RunContext,
     hosts: Vec<RestoreHost>,
-    /// Control-plane nodes without a member.
+    /// The control-plane nodes that run no etcd member.
     control_plane_hosts: Vec<RemoteHost>,
 }
 
@@ -87,6 +87,7 @@ impl ColdstartContext {
         self.cx.step_file(STEP_FILE)
     }
 
+    /// Runs one part of the step file on all hosts with etcd data in parallel.
     async fn parts(&self, part: &str) -> Result<(), StepFailure> {
         let parts = self.step_file();
         let all = self.hosts.iter();
@@ -94,6 +95,8 @@ impl ColdstartContext {
         join_all(all).await.into_iter().collect()
     }
 
+    /// Warns of each unhealthy member, and returns a summary of the voters. Returns `None` if etcd
+    /// can't be queried.
     async fn describe_voters(&self) -> Option<String> {
         let (etcd, _) = status::open(&self.cx.site).await.ok()?;
         let view = etcd.cluster_view().await.ok()?;

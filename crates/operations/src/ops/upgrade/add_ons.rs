@@ -1,4 +1,5 @@
-//! kubeadm writes kube-proxy and `CoreDNS` anew at each upgrade. What the operator has removed or edited in them stays as it is.
+//! Protects kube-proxy and `CoreDNS`, which kubeadm rewrites at each upgrade. An add-on that the
+//! operator has removed or edited stays as it is.
 
 use crate::engine::StepFailure;
 use crate::facts::settings::items;
@@ -6,7 +7,8 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::KubeClient;
 use serde_json::Value as Json;
 
-/// The name of each, which is also that of its ConfigMap and of its phase, and its kind in a URL.
+/// The name of each add-on, and the resource of its workload as it appears in a URL. Its ConfigMap
+/// and its kubeadm phase have the same name.
 const ADD_ONS: [(&str, &str); 2] = [("kube-proxy", "daemonsets"), ("coredns", "deployments")];
 /// From this minor version on, `kubeadm upgrade` can skip the phase of an add-on.
 const FIRST_WITH_PHASES: u32 = 32;
@@ -17,10 +19,12 @@ pub(super) struct KeptAddOns {
     pub(super) notes: Vec<String>,
 }
 
-/// `first`: the first version on the way. `discard`: kubeadm may undo edits, but it never brings back what was removed.
+/// Returns the add-on phases that kubeadm must skip, and notes for the plan. `first` is the first
+/// version of the route. With `discard`, kubeadm may undo edits, but still must not install a
+/// removed add-on again.
 ///
 /// # Errors
-/// kubeadm would undo what the operator did, and is too old to be kept from that.
+/// kubeadm would undo a change of the operator, and is too old to skip the add-on.
 pub(super) async fn check(
     kube: &KubeClient,
     first: ReleaseVersion,
@@ -80,7 +84,8 @@ impl KeptAddOns {
     }
 }
 
-/// The field manager that has changed the pods of a workload which kubeadm has made. A restart or another number of replicas is no edit.
+/// Returns the field manager that has edited the pod spec of a workload that kubeadm created, or
+/// `None` if there is none. A restart or a change of the number of replicas is not an edit.
 fn find_editor(workload: &Json) -> Option<&str> {
     let entries = || items(&workload["metadata"]["managedFields"]);
     entries().find(|entry| entry["manager"] == "kubeadm")?;

@@ -1,4 +1,5 @@
-//! What there is: versions, places, who leads, and what runs on the nodes that are meant. Changes nothing.
+//! Reads the facts for an upgrade: versions, zones, the etcd leader, and what runs on the selected
+//! nodes. Changes nothing.
 
 use super::UpgradeOptions;
 use super::kubernetes_change::UpgradeTarget;
@@ -31,6 +32,7 @@ pub(super) async fn facts(
     let all = addresses::list_nodes(site, kube).await?;
     let (etcd, leader) = etcd(site).await;
     let control_plane_hosts = groups::control_plane_hosts(site);
+
     let hosts = site.inventory.hosts();
     let hosts = hosts.iter().map(ToString::to_string);
     let hosts: Vec<(String, &str)> = hosts
@@ -39,13 +41,12 @@ pub(super) async fn facts(
             Some((host, node::name(node)))
         })
         .collect();
-    let look = |node| {
+
+    let observe = |node| {
         let host = hosts.iter().find(|(_, name)| *name == node::name(node));
         let host = host.map_or_else(String::new, |(host, _)| host.clone());
-        let (plane, leads) = (
-            control_plane_hosts.contains(&host),
-            leader.as_ref() == Some(&host),
-        );
+        let plane = control_plane_hosts.contains(&host);
+        let leads = leader.as_ref() == Some(&host);
         async move {
             let server = if plane {
                 server(site, &host).await
@@ -60,39 +61,42 @@ pub(super) async fn facts(
                 plane,
                 leads,
                 fit: seen.fit && (!plane || server.is_some()),
-                // One that can't be asked: a kubelet isn't newer than its API server.
+                // If the API server can't be asked, assume the version of the kubelet, which is
+                // never newer than its API server.
                 server: server.or_else(|| plane.then_some(seen.kubelet)),
                 ..seen
             })
         }
     };
-    let looks = stream::iter(&all).map(look).buffered(AT_ONCE);
+
+    let observations = stream::iter(&all).map(observe).buffered(AT_ONCE);
     Ok(UpgradeFacts {
-        nodes: looks.try_collect().await?,
+        nodes: observations.try_collect().await?,
         etcd,
         is_begun: maintenance_cordon::has_half_done_node(site, &all),
         others_at_work: concurrent_maintenance::find_maintenance(kube, &all).await?,
     })
 }
 
-/// The version of the API server of this very host.
+/// Returns the version of the API server on this host, or `None` if it can't be read.
 pub(super) async fn server(site: &ClusterSite, host: &str) -> Option<ReleaseVersion> {
     let version = api::plane(site, host).await.ok()?.version().await.ok()?;
     ReleaseVersion::parse(&version)
 }
 
-/// What programs still ask for, and won't find any more. Each API server knows of those that have asked it.
+/// Returns a note for each API that clients still use and that version `to` no longer serves. Asks
+/// all API servers, because each knows only the requests that it has received.
 pub(super) async fn removed_api_usage(site: &ClusterSite, to: ReleaseVersion) -> Vec<String> {
     let control_plane_hosts = groups::control_plane_hosts(site);
-    let asked = control_plane_hosts.iter().map(|host| async move {
+    let reads = control_plane_hosts.iter().map(|host| async move {
         let metrics = api::plane(site, host).await.ok()?.metrics().await.ok()?;
         Some(removed_apis::parse_removed_apis(&metrics, to))
     });
-    let found = futures::future::join_all(asked).await;
-    let found: BTreeSet<String> = found.into_iter().flatten().flatten().collect();
+    let results = futures::future::join_all(reads).await;
+    let removed: BTreeSet<String> = results.into_iter().flatten().flatten().collect();
     let describe =
         |what| format!("a client still uses the API {what}, which v{to} no longer serves");
-    found.into_iter().map(describe).collect()
+    removed.into_iter().map(describe).collect()
 }
 
 fn observe_node(
@@ -114,7 +118,7 @@ fn observe_node(
     })
 }
 
-/// The oldest version among etcd's members, and the host of its leader.
+/// Returns the oldest version among the etcd members, and the host of the leader, where known.
 async fn etcd(site: &ClusterSite) -> (Option<ReleaseVersion>, Option<String>) {
     let Ok((etcd, _)) = status::open(site).await else {
         return (None, None);
@@ -132,14 +136,14 @@ async fn etcd(site: &ClusterSite) -> (Option<ReleaseVersion>, Option<String>) {
     )
 }
 
-/// The nodes that are worked on, by name, with what has to be there again afterwards.
+/// Returns the nodes to upgrade, by name, each with its readiness conditions after the upgrade.
 pub(super) async fn targets(
     site: &ClusterSite,
     kube: &KubeClient,
     plan: &UpgradePlan,
     selected: &[String],
 ) -> Result<BTreeMap<String, UpgradeTarget>, StepFailure> {
-    let looks = plan.nodes().into_iter().cloned().map(|node| async move {
+    let reads = plan.nodes().into_iter().cloned().map(|node| async move {
         let remote = site.host(&node.host).await.map_err(|why| {
             let why = StepFailure::from(why);
             StepFailure::new(format!("{} is unreachable: {}", node.host, why.message)).hint(
@@ -166,6 +170,6 @@ pub(super) async fn targets(
         };
         Ok((node.name, target))
     });
-    let looks: Vec<_> = looks.collect();
-    stream::iter(looks).buffered(AT_ONCE).try_collect().await
+    let reads: Vec<_> = reads.collect();
+    stream::iter(reads).buffered(AT_ONCE).try_collect().await
 }

@@ -1,4 +1,5 @@
-//! Workers leave a version out, but their kubeadm mustn't: it changes settings only from one minor version to the next
+//! The step that upgrades only kubeadm on workers that skip a version. kubeadm must not skip it,
+//! because it migrates settings only from one minor version to the next
 //! (<https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/create-cluster-kubeadm/#kubeadm-s-skew-against-kubeadm>).
 
 use super::provisioner::{SoftwareTarget, UpgradePart};
@@ -10,8 +11,11 @@ use crate::steps::rolling::RollingContext;
 use crate::wording::count_of;
 use std::sync::Arc;
 
-/// The version, and the hosts.
-type FollowStep = (Arc<RollingContext>, String, Vec<String>);
+struct FollowStep {
+    rollout: Arc<RollingContext>,
+    version: String,
+    hosts: Vec<String>,
+}
 
 pub(super) fn step(rollout: &Arc<RollingContext>, version: &str, hosts: Vec<String>) -> SharedStep {
     StepDefinition::once(&format!("kubeadm-{version}"), run)
@@ -19,14 +23,25 @@ pub(super) fn step(rollout: &Arc<RollingContext>, version: &str, hosts: Vec<Stri
         .sentence(format!(
             "on the other workers, upgrade only kubeadm to {version}; they are not drained and keep their kubelet version"
         ))
-        .bind_context(&Arc::new((Arc::clone(rollout), version.to_owned(), hosts)))
+        .bind_context(&Arc::new(FollowStep {
+            rollout: Arc::clone(rollout),
+            version: version.to_owned(),
+            hosts,
+        }))
 }
 
-async fn run((rollout, version, hosts): &FollowStep) -> Result<String, StepFailure> {
-    // A node that an earlier run has left half-way comes after this step.
+async fn run(step: &FollowStep) -> Result<String, StepFailure> {
+    let FollowStep {
+        rollout,
+        version,
+        hosts,
+    } = step;
+
+    // A node that an earlier run has left half done is finished only after this step.
     let nodes = rollout.kube.nodes().await?;
     let is_begun = maintenance_cordon::has_half_done_node(&rollout.cx.site, &nodes);
     rollout.can_go_on(&[], &[], is_begun).await?;
+
     let software = SoftwareTarget {
         packages: None,
         keeps_certificates: false,

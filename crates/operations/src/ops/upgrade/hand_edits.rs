@@ -1,4 +1,5 @@
-//! What `kubeadm upgrade` would undo. It writes the control plane's manifests and the kubelet's configuration again from its ConfigMaps.
+//! Finds manual edits that `kubeadm upgrade` would undo. It rewrites the control-plane manifests
+//! and the kubelet configuration from its ConfigMaps.
 
 use super::kubernetes_change::UpgradeTarget;
 use crate::engine::StepFailure;
@@ -16,26 +17,27 @@ use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MOST_SHOWN: usize = 30;
-/// The one refusal that `apply` may lift before it upgrades: by making the edits part of the settings.
+/// The message of the only refusal that `apply` may resolve before it upgrades, by making the edits
+/// part of the settings.
 pub(crate) const EDITS_IN_THE_WAY: &str =
     "kubeadm would undo changes that were made by hand on the nodes";
 
-/// What kubeadm will write.
+/// A preview of the files that kubeadm will write.
 #[derive(Default)]
 pub(super) struct KubeadmOutlook {
-    /// For the plan. With `discard` they list the edits that will be lost.
+    /// Notes for the plan. With `discard`, they list the edits that will be lost.
     pub(super) notes: Vec<String>,
-    /// By host.
+    /// The manifests and the kubelet configuration, by host and component.
     pub(super) manifests: BTreeMap<String, BTreeMap<ComponentKind, Json>>,
 }
 
 #[derive(Default)]
 struct NodeOutlook {
     edits: Vec<SettingChange>,
-    /// Names of kubelet settings.
+    /// The names of the kubelet settings that kubeadm will add.
     added: Vec<String>,
     manifests: BTreeMap<ComponentKind, Json>,
-    /// Why its kubeadm can't say what it would write.
+    /// The reason why the node's kubeadm can't render the manifests, if it can't.
     unknown: Option<String>,
 }
 
@@ -47,11 +49,13 @@ async fn read_node(
     let installed =
         InstalledSettings::read(site.host(&target.node.host).await?, target.node.plane, &[])
             .await?;
-    let (patches, mut node, mut compared) =
-        (installed.list_patches(), NodeOutlook::default(), Vec::new());
+    let patches = installed.list_patches();
+
+    let mut node = NodeOutlook::default();
+    let mut compared = Vec::new();
     if target.node.plane && !documents.cluster.is_null() {
         match installed
-            .compare_manifests(site, &documents.cluster, (&documents.cluster, &patches))
+            .compare_manifests(site, &documents.cluster, &documents.cluster, &patches)
             .await
         {
             Ok(manifests) => compared = manifests,
@@ -62,22 +66,28 @@ async fn read_node(
             }
         }
     }
-    compared.extend(installed.compare_kubelet(&documents.kubelet, (&documents.kubelet, &patches)));
+    compared.extend(installed.compare_kubelet(&documents.kubelet, &documents.kubelet, &patches));
+
     for component in compared {
-        let (edits, others): (Vec<_>, Vec<_>) =
-            component.changes.into_iter().partition(|one| one.is_edit);
+        let (edits, others): (Vec<_>, Vec<_>) = component
+            .changes
+            .into_iter()
+            .partition(|change| change.is_edit);
         node.edits.extend(edits);
         if component.kind == ComponentKind::Kubelet {
             node.added
-                .extend(others.iter().map(|one| one.setting.name()));
+                .extend(others.iter().map(|change| change.setting.name()));
         }
         node.manifests.insert(component.kind, component.desired);
     }
     Ok(node)
 }
 
+/// Compares the files on the nodes with those that kubeadm will write.
+///
 /// # Errors
-/// Without `discard`: a node has edits, or its kubeadm can't say what it would write. With it: an edit is one that the data depend on.
+/// Without `discard`: a node has edits, or its kubeadm can't render the manifests. With `discard`:
+/// Secrets or tokens depend on an edit.
 pub(super) async fn check(
     site: &ClusterSite,
     kube: &KubeClient,
@@ -85,23 +95,24 @@ pub(super) async fn check(
     discard: bool,
 ) -> Result<KubeadmOutlook, StepFailure> {
     let by_kubeadm = |target: &&UpgradeTarget| target.provisioner == NodeProvisioner::Kubeadm;
-    let targets = Vec::from_iter(targets.values().filter(by_kubeadm));
+    let targets: Vec<_> = targets.values().filter(by_kubeadm).collect();
     if targets.is_empty() {
         return Ok(KubeadmOutlook::default());
     }
+
     let documents = &SettingDocuments::read(kube).await?;
-    let found = try_join_hosts(Vec::from_iter(
-        targets
-            .iter()
-            .map(|target| read_node(site, documents, target)),
-    ))
-    .await?;
+    let reads: Vec<_> = targets
+        .iter()
+        .map(|target| read_node(site, documents, target))
+        .collect();
+    let outlooks = try_join_hosts(reads).await?;
     let nodes = || {
         targets
             .iter()
             .map(|target| target.node.host.as_str())
-            .zip(&found)
+            .zip(&outlooks)
     };
+
     let mut lines = group_by_text(nodes().flat_map(|(host, node)| {
         let texts = node
             .unknown
@@ -114,7 +125,8 @@ pub(super) async fn check(
         let more = lines.split_off(MOST_SHOWN).len();
         lines.push(format!("and {more} more"));
     }
-    let mut edits = found.iter().flat_map(|node| &node.edits);
+
+    let mut edits = outlooks.iter().flat_map(|node| &node.edits);
     let is_vital = edits.any(|edit| {
         edit.flag()
             .is_some_and(|flag| flag == encryption::FLAG || flag == "service-account-issuer")
@@ -131,20 +143,25 @@ pub(super) async fn check(
         .hint("when the inventory has them, they are kept after: kopsrun apply")
         .hint(if is_vital { "without the encryption configuration or a service account issuer, Secrets or tokens would be lost: --discard-edits doesn't drop those" } else { "to lose them, add: --discard-edits" }));
     }
-    let mut notes = Vec::from_iter(lines.iter().map(|line| format!("will be lost on {line}")));
-    // No refusal: a setting that was deleted on a node looks like one that was added to the ConfigMap.
-    let added = BTreeSet::from_iter(
-        found
-            .iter()
-            .flat_map(|node| &node.added)
-            .map(String::as_str),
-    );
+
+    let mut notes: Vec<_> = lines
+        .iter()
+        .map(|line| format!("will be lost on {line}"))
+        .collect();
+    // Added settings are not refused: a setting that was deleted on a node looks the same as one
+    // that was added to the ConfigMap.
+    let added: BTreeSet<_> = outlooks
+        .iter()
+        .flat_map(|node| &node.added)
+        .map(String::as_str)
+        .collect();
     if !added.is_empty() {
-        let names = Vec::from_iter(added).join(", ");
+        let names = added.into_iter().collect::<Vec<_>>().join(", ");
         notes.push(format!(
             "kubelets that lack these settings get them from the ConfigMap kubelet-config: {names}"
         ));
     }
+
     let manifests = nodes().map(|(host, node)| (host.to_owned(), node.manifests.clone()));
     Ok(KubeadmOutlook {
         notes,

@@ -1,4 +1,5 @@
-//! What a version of Kubernetes needs of a machine, found before the first node is drained. The rules are in `machine_rules`.
+//! Checks that the machines meet the requirements of a Kubernetes version, before the first node is
+//! drained. The rules are in `machine_rules`.
 
 use super::kubernetes_change::UpgradeTarget;
 use crate::engine::StepFailure;
@@ -19,8 +20,9 @@ use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_safe_types::foreign::HostPath;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Prints a line for each finding, by the kubelet's `$settings`. Flags come without their values, which may be secret: those that kubeadm
-/// has written, and the others that the next kubelet gets.
+/// A shell script that prints one line for each finding. `$settings` holds the paths of the
+/// kubelet's configuration. It lists the flags that kubeadm has written, and the other flags that
+/// the next kubelet gets, without their values, which may be secret.
 const READ: &str = r#"grep -qsrE '^[^#]*failCgroupV1"?: *false' ${settings:-/var/lib/kubelet/config.yaml} && echo cgroup-v1-allowed
 [ ! -e /sys/fs/selinux/enforce ] || echo selinux
 names() { grep -v '^ *#' | grep -oE -e '--[a-z0-9_-]+' | tr _ - | sed "s/^--/$1 /"; }
@@ -34,7 +36,8 @@ toml=/etc/containerd/config.toml
 ! grep -qsE '^ *(systemd_cgroup|disable_cgroup) *= *true|^ *runtime_type *=.*io.containerd.(runc.v1|runtime.v1.linux)|^ *snapshotter *=.*aufs' $toml || echo containerd-removed
 exit 0"#;
 
-/// Notes for the plan. `route`: the versions that the cluster goes through, the goal last.
+/// Checks the machines of all targets, and returns notes for the plan. `route` holds the versions
+/// that the cluster goes through, with the final one last.
 ///
 /// # Errors
 /// A kubelet wouldn't start.
@@ -45,12 +48,14 @@ pub(super) async fn check(
     targets: &BTreeMap<String, UpgradeTarget>,
     route: &[ReleaseVersion],
 ) -> Result<Vec<String>, StepFailure> {
-    // `kubeadm upgrade` writes the kubelet's settings anew, from here.
+    // `kubeadm upgrade` rewrites the kubelet's settings from this ConfigMap.
     let shared = kube.config_map("kube-system", "kubelet-config").await?;
     let shared = shared
         .and_then(|map| map.data?.remove("kubelet"))
         .unwrap_or_default();
-    let (shared, control_plane_hosts) = (&shared, &groups::control_plane_hosts(site));
+    let shared = &shared;
+    let control_plane_hosts = &groups::control_plane_hosts(site);
+
     let read = targets.values().map(|target| async move {
         let host = target.node.host.as_str();
         let info = node::find(site, nodes, host)
@@ -58,15 +63,16 @@ pub(super) async fn check(
             .unwrap_or_default();
         let remote = site.host(host).await?;
         let machine = read_machine(&remote).await?;
-        // Other playbooks may know other names.
+        // Other playbooks may use other names than the layout check expects.
         if !matches!(
             target.provisioner,
             NodeProvisioner::Kubespray(_) | NodeProvisioner::Own(_)
         ) {
             check_node_layout(host, &machine, control_plane_hosts.contains(&remote.name))?;
         }
-        let found = read_findings(&remote, &machine).await?;
-        let has = |finding: &str| found.lines().any(|line| line == finding);
+
+        let findings = read_findings(&remote, &machine).await?;
+        let has = |finding: &str| findings.lines().any(|line| line == finding);
         let allows_cgroup_v1 = match target.provisioner {
             NodeProvisioner::Kubeadm => {
                 let ignored = site.variable(host, variables::KUBEADM_IGNORE_PREFLIGHT_ERRORS)?;
@@ -75,13 +81,14 @@ pub(super) async fn check(
                     Some(&ignored.unwrap_or_default().to_string()),
                 )
             }
-            // It writes the setting only during the upgrade to 1.35.
+            // kubespray writes the setting only during the upgrade to 1.35.
             NodeProvisioner::Kubespray(_) => site
                 .variable(host, variables::KUBELET_FAIL_CGROUP_V1)?
                 .map_or(has("cgroup-v1-allowed"), |fails| !fails),
             _ => has("cgroup-v1-allowed"),
         };
-        let kubeadm = found
+
+        let kubeadm = findings
             .lines()
             .find_map(|line| ReleaseVersion::parse(line.strip_prefix("kubeadm-version ")?));
         let containerd = info.container_runtime_version.strip_prefix("containerd://");
@@ -90,22 +97,26 @@ pub(super) async fn check(
             kubelet: target.before,
             kernel: ReleaseVersion::parse(&info.kernel_version),
             containerd: containerd.and_then(ReleaseVersion::parse),
-            flags: next_flags(&found, &target.provisioner, route),
+            flags: next_flags(&findings, &target.provisioner, route),
             refuses_cgroups: has("cgroup-v1") && !allows_cgroup_v1,
             skips_kubeadm: target.provisioner == NodeProvisioner::Kubeadm
                 && kubeadm
                     .zip(route.first())
-                    .is_some_and(|(own, first)| own.minor < first.minor.saturating_sub(1)),
+                    .is_some_and(|(installed, first)| {
+                        installed.minor < first.minor.saturating_sub(1)
+                    }),
             has_version_lock: has("version-lock") && target.provisioner == NodeProvisioner::Kubeadm,
             has_selinux: has("selinux"),
             has_containerd_format_1: has("containerd-format-1"),
             has_removed_containerd_settings: has("containerd-removed"),
         })
     });
+
     let goal = route.last().copied().unwrap_or_default();
     let mut notes = machine_rules::apply(&try_join_hosts(read.collect()).await?, goal)?;
     // A ConfigMap that can't be read is no reason to refuse an upgrade.
-    let proxy = settings::read_config_map(kube, settings::PROXY_CONFIGURATION).await;
+    let (name, key) = settings::PROXY_CONFIGURATION;
+    let proxy = settings::read_config_map(kube, name, key).await;
     notes.extend(
         proxy
             .ok()
@@ -119,10 +130,11 @@ pub(super) async fn check(
 pub(super) const CHAIN_NOTE: &str = "pods from before a CA rotation need the API servers' cross-certificate, so kubeadm renews no certificate; \
     renew them afterwards: kopsrun certs renew";
 
-/// kubeadm's renewal drops the chain behind the API server's certificate, by which older pods trust it.
+/// Returns true if pods from before a CA rotation need the cross-certificate that follows the API
+/// server's certificate. kubeadm drops that chain when it renews the certificate.
 ///
 /// # Errors
-/// They need it, and kubespray would run kubeadm.
+/// Pods need the cross-certificate, and kubespray would run kubeadm.
 pub(super) async fn needs_cross_certificate(
     site: &ClusterSite,
     kube: &KubeClient,
@@ -141,6 +153,7 @@ pub(super) async fn needs_cross_certificate(
     else {
         return Ok(false);
     };
+
     let host = Box::pin(HostCredentials::read(site, &target.node.host)).await?;
     let served = host.find_by_flag(ComponentKind::ApiServer, "tls-cert-file");
     if served.is_none_or(|(_, file)| {
@@ -151,7 +164,9 @@ pub(super) async fn needs_cross_certificate(
     }) {
         return Ok(false);
     }
-    let (change, mut older) = (rotation::read_root_change(kube).await?, 0);
+
+    let change = rotation::read_root_change(kube).await?;
+    let mut older = 0;
     kube.for_each_pod(None, |pod| {
         older += usize::from(rotation::is_older_pod(&pod.take_to_hold_up(), change));
     })
@@ -163,7 +178,7 @@ pub(super) async fn needs_cross_certificate(
     Ok(older > 0)
 }
 
-/// The lines of [`READ`], and those of the kubelet that runs.
+/// Returns the output of [`READ`], followed by lines for the flags of the running kubelet.
 async fn read_findings(remote: &RemoteHost, machine: &MachineModel) -> Result<String, StepFailure> {
     let kubelet = machine.component(ComponentKind::Kubelet);
     let kubelet = kubelet
@@ -174,7 +189,8 @@ async fn read_findings(remote: &RemoteHost, machine: &MachineModel) -> Result<St
         .into_iter()
         .flatten()
         .filter(|path| HostPath::new(path).is_some());
-    let settings = quote(&Vec::from_iter(paths).join(" "));
+    let settings = quote(&paths.collect::<Vec<_>>().join(" "));
+
     let mut lines = vec![
         remote
             .script(&format!("settings={settings}; {READ_CGROUPS}\n{READ}"))
@@ -192,9 +208,10 @@ async fn read_findings(remote: &RemoteHost, machine: &MachineModel) -> Result<St
     Ok(lines.join("\n"))
 }
 
-/// Those that the new kubelet will be started with. Installers take away the flag that they have written: of kubeadm, only 1.35 does.
+/// Returns the flags with which the new kubelet will be started. Installers remove the flag
+/// `pod-infra-container-image` that they have written, but kubeadm does so only in version 1.35.
 fn next_flags(
-    found: &str,
+    findings: &str,
     provisioner: &NodeProvisioner,
     route: &[ReleaseVersion],
 ) -> BTreeSet<String> {
@@ -206,7 +223,7 @@ fn next_flags(
         (NodeProvisioner::Kubespray(_), _) => *origin == "running" && *flag != POD_INFRA,
         _ => *origin == "running",
     };
-    let all = found.lines().filter_map(|line| line.split_once(' '));
+    let all = findings.lines().filter_map(|line| line.split_once(' '));
     all.filter(stays).map(|(_, flag)| flag.to_owned()).collect()
 }
 
@@ -226,7 +243,7 @@ mod tests {
         };
         assert_eq!(count(found, "1.35.1 1.36.0"), 1);
         assert_eq!(count(found, "1.36.0"), 2);
-        // A run that goes on after 1.35: the old kubelet still runs with it.
+        // A run that resumes after 1.35: the old kubelet is still running with the flag.
         assert_eq!(
             count(&found.replace("kubeadm pod", "running pod"), "1.36.0"),
             1

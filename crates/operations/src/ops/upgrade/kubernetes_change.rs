@@ -1,4 +1,4 @@
-//! What `upgrade` does to a node that is drained.
+//! The change that `upgrade` applies to each drained node: another Kubernetes version.
 
 use super::plan::{ObservedNode, VersionPlan};
 use super::provisioner::PackageChoices;
@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-/// What the cluster knows of how kubeadm has made it.
+/// The API path of the ConfigMap in which kubeadm stores the cluster's configuration.
 const KUBEADM: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
 
 #[derive(Clone)]
@@ -30,19 +30,19 @@ pub(super) struct UpgradeTarget {
 }
 
 pub(super) struct KubernetesChange {
-    /// `v1.21.0`
+    /// The version to install, such as `v1.21.0`.
     pub(super) version: String,
     back: bool,
     keeps_certificates: bool,
     waves: Vec<Vec<UpgradeTarget>>,
-    /// Workers that leave this version out, and have a kubeadm.
+    /// Workers that skip this version but have kubeadm, which must not skip it.
     followers: Vec<UpgradeTarget>,
     bundles: OnceLock<BundleSupply>,
     packages: OnceLock<PackageChoices>,
 }
 
 impl KubernetesChange {
-    /// `targets`: all nodes of the whole plan, by name.
+    /// Creates the change for one version. `targets` has all nodes of the whole plan, by name.
     pub(super) fn new(
         plan: &VersionPlan,
         targets: &BTreeMap<String, UpgradeTarget>,
@@ -62,7 +62,7 @@ impl KubernetesChange {
                 .map(|wave| wave.iter().filter_map(target).collect())
                 .collect(),
             followers: followers
-                .filter(|one| one.provisioner == NodeProvisioner::Kubeadm)
+                .filter(|target| target.provisioner == NodeProvisioner::Kubeadm)
                 .collect(),
             bundles: OnceLock::new(),
             packages: OnceLock::new(),
@@ -115,9 +115,9 @@ impl KubernetesChange {
         let mut hosts: Vec<String> = self
             .targets()
             .chain(&self.followers)
-            .map(|one| one.node.host.clone())
+            .map(|target| target.node.host.clone())
             .collect();
-        if self.targets().any(|one| one.node.plane) {
+        if self.targets().any(|target| target.node.plane) {
             let is_other = |host: &String| {
                 !hosts.contains(host)
                     && node::find(&rollout.cx.site, nodes, host).is_some_and(is_ready)
@@ -128,6 +128,7 @@ impl KubernetesChange {
                 .collect();
             hosts.extend(others);
         }
+
         let version = BundleVersion::Required(&self.version);
         let found = BundleSupply::find(&rollout.cx, &hosts, version).await?;
         Ok(self.bundles.get_or_init(|| found).notes())
@@ -163,6 +164,7 @@ impl KubernetesChange {
             )
         });
         let notes = notes.collect();
+
         self.packages.get_or_init(|| PackageChoices {
             repositories,
             skipped_phases: skipped_phases.to_vec(),
@@ -170,25 +172,26 @@ impl KubernetesChange {
         Ok(notes)
     }
 
-    /// Finds what is wrong with step files and hooks while nothing has been changed yet.
+    /// Checks the step files and hooks, so that a mistake is found before anything is changed.
     pub(super) fn check_step_files(&self, rollout: &RollingContext) -> Result<(), StepFailure> {
         for (provisioner, hosts) in self.hosts_by_provisioner() {
             if self.back && matches!(provisioner, NodeProvisioner::Kubespray(_)) {
                 return Err(kubespray_rollback_refusal());
             }
             provisioner.check(hosts[0], self.software(rollout, false))?;
-            (rollout.options.hooks).check(&rollout.cx, rollout.command, hosts[0])?;
+            let hooks = &rollout.options.hooks;
+            hooks.check(&rollout.cx, rollout.command, hosts[0])?;
         }
         Ok(())
     }
 
-    /// The step that brings the software to all machines, if any.
+    /// Returns the step that copies the software to all hosts, or `None` if there are no hosts.
     pub(super) fn stage_step(&self, rollout: &Arc<RollingContext>) -> Option<SharedStep> {
         (!self.hosts_by_provisioner().is_empty())
             .then(|| steps::stage::step(rollout, &self.version))
     }
 
-    /// The steps of the waves, then one for the followers.
+    /// Returns the steps of the waves, then one step for the workers that skip this version.
     pub(super) fn steps(&self, rollout: &Arc<RollingContext>) -> Vec<SharedStep> {
         let mut all = Vec::new();
         let waves = self.waves.iter();
@@ -202,8 +205,9 @@ impl KubernetesChange {
             };
             all.push(steps::wave::step(rollout, nodes, title, &what));
         }
+
         if !self.followers.is_empty() {
-            let hosts = self.followers.iter().map(|one| one.node.host.clone());
+            let hosts = self.followers.iter().map(|target| target.node.host.clone());
             all.push(follow_step::step(rollout, &self.version, hosts.collect()));
         }
         all
@@ -259,17 +263,21 @@ impl NodeChange for KubernetesChange {
             } else {
                 UpgradePart::Swap
             };
-            let planned = self.targets().find(|one| one.node.host == target.host);
+            let planned = self
+                .targets()
+                .find(|planned| planned.node.host == target.host);
             let planned = planned
                 .ok_or_else(|| StepFailure::new(format!("{} is not in the plan", target.host)))?;
             let provisioner = &planned.provisioner;
+
             let mut first = false;
             if target.plane && *provisioner == NodeProvisioner::Kubeadm {
-                let known = rollout.kube.object(KUBEADM).await?.unwrap_or_default();
-                let known = known["data"]["ClusterConfiguration"].as_str();
+                let config_map = rollout.kube.object(KUBEADM).await?.unwrap_or_default();
+                let config = config_map["data"]["ClusterConfiguration"].as_str();
                 let line = format!("kubernetesVersion: {}", self.version);
-                first = !known.is_some_and(|text| text.lines().any(|l| l.trim() == line));
+                first = !config.is_some_and(|text| text.lines().any(|l| l.trim() == line));
             }
+
             provisioner
                 .run(part, &target.host, self.software(rollout, first))
                 .await
@@ -294,8 +302,10 @@ impl NodeChange for KubernetesChange {
                 "kubespray can't roll back; if the node can't be repaired: kopsrun replace-node {host}"
             ));
         }
+
         let before = format!("v{}", first.before);
-        // An earlier try may have come so far that Kubernetes knows only the new version.
+        // After an earlier attempt the node may already report the new version. Then the old
+        // version is unknown.
         (!self.back && before != self.version).then(|| {
             format!(
                 "to roll back: kopsrun upgrade --back --to {before} --limit {}",

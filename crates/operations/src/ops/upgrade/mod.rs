@@ -1,8 +1,10 @@
-//! Kubernetes to another version, node by node, while what runs on it goes on.
+//! `upgrade`: changes the Kubernetes version node by node, while the workloads keep running.
 //!
-//! The order is that of the strictest tools: software to all machines first, control planes one at a time and the one with
-//! etcd's leader last, one worker to see how it goes, then the others as budgets allow. Each is looked at until it is fit for
-//! work before the next one goes out of service, and the first failure ends it. Over several minor versions, that is done for each.
+//! The order is that of the strictest tools. First the software is copied to all machines. Then
+//! come the control-plane nodes, one at a time and the one with the etcd leader last, then one
+//! worker as a canary, then the other workers as the budgets allow. Each node must be healthy
+//! before the next one is taken out of service, and the first failure ends the run. An upgrade
+//! across several minor versions repeats this for each of them.
 
 mod add_ons;
 mod collect_facts;
@@ -44,26 +46,27 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The verb, as runs record it.
+/// The name of the command in run records.
 pub const COMMAND: &str = "upgrade";
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `upgrade`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct UpgradeOptions {
     /// `1.21.0`, or `1.21` for its newest patch release, with or without a `v`.
     pub to: String,
-    /// A release of each minor version on the way.
+    /// One release of each intermediate minor version.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub via: Vec<String>,
-    /// Releases of etcd, as `etcd upgrade` takes them: etcd goes to the newest, before Kubernetes.
+    /// Directories with etcd releases, as for `etcd upgrade`. etcd is upgraded to the newest of
+    /// them, before Kubernetes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub etcd_programs: Vec<PathBuf>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub etcd_images: Vec<String>,
-    /// To programs that the nodes had before.
+    /// Roll back to the programs that the nodes had before.
     pub back: bool,
-    /// kubeadm may undo what was changed by hand on the nodes.
+    /// Allow kubeadm to undo changes that were made manually on the nodes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub discard_edits: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -85,14 +88,31 @@ impl UpgradeOptions {
 
 pub(crate) struct UpgradeFindings {
     notes: Vec<String>,
-    /// One for each version that the control plane gets.
+    /// One trial start for each version that the control plane gets.
     trials: PlanPart,
     etcd: Option<EtcdUpgradeFindings>,
-    /// One for each version on the way, and at least one.
+    /// One entry for each version on the upgrade path. Never empty.
     rolls: Vec<(Arc<KubernetesChange>, Arc<RollingContext>)>,
     to: ReleaseVersion,
-    /// "3 nodes"
+    /// The number of nodes as text, such as "3 nodes".
     nodes: String,
+}
+
+/// Returns the end of a run in which all selected nodes already have the version `to`.
+fn end_without_nodes(to: ReleaseVersion, etcd: Option<EtcdUpgradeFindings>) -> OperationStop {
+    let Some(etcd) = etcd.filter(EtcdUpgradeFindings::disturbs) else {
+        let text = "all selected nodes already run this version; nothing was changed";
+        return OperationReport::done(text).into();
+    };
+
+    let why = StepFailure::new(format!(
+        "all selected nodes already run v{to}; only etcd needs an upgrade"
+    ));
+    let hint = format!(
+        "pass the same releases as --programs or --image to: kopsrun etcd upgrade --to {}",
+        etcd.goal
+    );
+    why.hint(hint).into()
 }
 
 impl Operation for UpgradeOptions {
@@ -117,25 +137,18 @@ impl Operation for UpgradeOptions {
         let mut options =
             Box::pin(package_sources::complete_versions(&cx.site, &facts, self)).await?;
         let to = route::parse_version(&options.to)?;
-        // An earlier run may have come beyond etcd. The node that it has left half-way may have a member that is down.
-        let reached = facts.etcd.filter(|_| facts.is_begun);
+
+        // An interrupted run may have upgraded etcd already. Then etcd is not checked again: the
+        // node that the run left half-way may have a member that is down.
+        let reached = if facts.is_begun { facts.etcd } else { None };
         let etcd = etcd_upgrade::observe_newest(cx, &self.etcd_options(), reached).await?;
         facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
         let plan = plan(&facts, to, &options)?;
+
         if plan.nodes().is_empty() {
-            if let Some(etcd) = etcd.filter(EtcdUpgradeFindings::disturbs) {
-                let why = StepFailure::new(format!(
-                    "all selected nodes already run v{to}; only etcd needs an upgrade"
-                ));
-                let hint = format!(
-                    "pass the same releases as --programs or --image to: kopsrun etcd upgrade --to {}",
-                    etcd.goal
-                );
-                return Err(why.hint(hint).into());
-            }
-            let text = "all selected nodes already run this version; nothing was changed";
-            return Err(OperationReport::done(text).into());
+            return Err(end_without_nodes(to, etcd));
         }
+
         rotation::refuse_under_way(&cx.site).await?;
         concurrent_maintenance::refuse(&facts.others_at_work, self.rolling.despite_others)?;
         let drained: Vec<&str> = plan.nodes().iter().map(|node| node.name.as_str()).collect();
@@ -144,17 +157,20 @@ impl Operation for UpgradeOptions {
             .drain
             .ask_about_losses(cx, kube, &drained)
             .await?;
+
         let targets = collect_facts::targets(&cx.site, kube, &plan, &self.rolling.hosts).await?;
         let keeps_chain =
             inspect_machines::needs_cross_certificate(&cx.site, kube, &targets).await?;
+
         let progress = Arc::default();
-        let roll = |one: &VersionPlan| {
+        let roll = |version_plan: &VersionPlan| {
             let change = Arc::new(
-                KubernetesChange::new(one, &targets, self.back).keep_certificates(keeps_chain),
+                KubernetesChange::new(version_plan, &targets, self.back)
+                    .keep_certificates(keeps_chain),
             );
             let rollout = Arc::new(RollingContext {
                 command: COMMAND,
-                step_suffix: if one.version == to {
+                step_suffix: if version_plan.version == to {
                     String::new()
                 } else {
                     format!("-{}", change.version)
@@ -171,32 +187,40 @@ impl Operation for UpgradeOptions {
         let Some((goal, _)) = rolls.last() else {
             return Err(StepFailure::new("the plan has no version").into());
         };
-        let (mut notes, mut trials) = (plan.notes.clone(), PlanPart::default());
-        notes.extend(keeps_chain.then(|| inspect_machines::CHAIN_NOTE.to_owned()));
+
+        let mut notes = plan.notes.clone();
+        let mut trials = PlanPart::default();
+        if keeps_chain {
+            notes.push(inspect_machines::CHAIN_NOTE.to_owned());
+        }
         if !self.back {
             let nodes = kube.nodes().await.map_err(StepFailure::from)?;
             let mut kept = add_ons::KeptAddOns::default();
             if targets
                 .values()
-                .any(|one| one.node.plane && one.provisioner == NodeProvisioner::Kubeadm)
+                .any(|target| target.node.plane && target.provisioner == NodeProvisioner::Kubeadm)
             {
                 kept = add_ons::check(kube, plan.versions[0].version, self.discard_edits).await?;
             }
             notes.extend(kept.notes);
+
             for (change, rollout) in &rolls {
                 programs::check(&cx.site, &nodes, change, change.version == goal.version)?;
                 notes.extend(change.find_bundles(rollout, &nodes).await?);
                 notes.extend(Box::pin(change.find_packages(&cx.site, &kept.skipped_phases)).await?);
             }
+
             let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
             notes.extend(inspect_machines::check(&cx.site, kube, &nodes, &targets, &route).await?);
             let outlook = hand_edits::check(&cx.site, kube, &targets, self.discard_edits).await?;
             notes.extend(outlook.notes.iter().cloned());
-            // Nothing holds up a node that an earlier run has left half-way.
+
+            // A trial start must not delay a node that an interrupted run left half-way.
             if !self.without_trial && !facts.is_begun {
                 trials = plan_trials(cx, &plan, &facts, &outlook).await;
             }
         }
+
         notes.extend(check_cluster(cx, kube, &options, &targets, to).await?);
         for (change, rollout) in &rolls {
             change.check_step_files(rollout)?;
@@ -213,16 +237,19 @@ impl Operation for UpgradeOptions {
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let (goal, last) = &facts.rolls[facts.rolls.len() - 1];
-        // Whatever can't be had is found before the first change.
+
+        // All versions are staged first, so that missing software is found before any change.
         let mut part = PlanPart::from_notes(facts.notes.clone());
         for (change, roll) in &facts.rolls {
             part = part.ends_with(change.stage_step(roll));
         }
         part = part.followed_by(facts.trials.clone());
+
         if let Some(etcd) = &facts.etcd {
             let gate = etcd.disturbs().then(|| steps::gate::step(last));
             part = part.ends_with(gate).followed_by(etcd.plan_part()?);
         }
+
         for (change, roll) in &facts.rolls {
             part = part.followed_by(PlanPart::from_steps(change.steps(roll)));
         }
@@ -240,7 +267,8 @@ impl Operation for UpgradeOptions {
     }
 }
 
-/// A version that an API server of the cluster runs already needs none.
+/// Plans a trial start of the control plane for each version, unless an API server of the cluster
+/// already runs that version or a newer one.
 async fn plan_trials(
     cx: &RunContext,
     plan: &UpgradePlan,
@@ -250,7 +278,7 @@ async fn plan_trials(
     let mut part = PlanPart::default();
     for one in &plan.versions {
         let planes = one.waves.iter().flatten().filter(|node| node.plane);
-        let hosts = Vec::from_iter(planes.map(|node| node.host.clone()));
+        let hosts: Vec<_> = planes.map(|node| node.host.clone()).collect();
         if hosts.is_empty()
             || facts
                 .nodes
@@ -259,6 +287,7 @@ async fn plan_trials(
         {
             continue;
         }
+
         let change = |host: &str| TrialChange {
             version: Some(one.version),
             manifests: outlook.manifests.get(host).cloned().unwrap_or_default(),
@@ -266,13 +295,13 @@ async fn plan_trials(
         };
         let version = format!("v{}", one.version);
         part = part.followed_by(
-            trial::plan_trial(cx, &hosts, (&format!("trial-{version}"), &version), change).await,
+            trial::plan_trial(cx, &hosts, &format!("trial-{version}"), &version, change).await,
         );
     }
     part
 }
 
-/// Pods, removed APIs and the backup: notes for the plan, or a refusal.
+/// Checks the pods, removed APIs and the backup. Returns notes for the plan, or a refusal.
 async fn check_cluster(
     cx: &RunContext,
     kube: &KubeClient,
@@ -283,6 +312,7 @@ async fn check_cluster(
     let site = &cx.site;
     let nodes: Vec<_> = targets.values().map(|target| &target.node).collect();
     let mut notes = rolling::survey_pods(cx, kube, &nodes, &options.rolling.drain).await?;
+
     let by_kubespray = |t: &UpgradeTarget| matches!(t.provisioner, NodeProvisioner::Kubespray(_));
     if targets.values().any(|t| t.node.plane && by_kubespray(t)) {
         if !options.etcd_programs.is_empty() || !options.etcd_images.is_empty() {
@@ -293,10 +323,13 @@ async fn check_cluster(
         }
         notes.push("kubespray also upgrades etcd, to the version set in its checkout".to_owned());
     }
+
     if nodes.iter().any(|node| node.plane) {
         notes.extend(collect_facts::removed_api_usage(site, to).await);
-        // The way back is taken when something is broken already.
-        if let Some(limit) = options.rolling.backup_age.filter(|_| !options.back) {
+        // A rollback needs no recent backup: it is used when something is already broken.
+        if !options.back
+            && let Some(limit) = options.rolling.backup_age
+        {
             let set = recent_backup::require_recent_backup(site, limit).await?;
             notes.push(format!("the backup {set} is recent and verified"));
         }

@@ -1,5 +1,6 @@
-//! Where the nodes that have Kubernetes from packages get another version. Kubernetes has one repository for each minor version, so before
-//! a minor upgrade a machine's own sources seldom have it.
+//! Finds the package sources from which nodes get another Kubernetes version. Kubernetes has one
+//! repository for each minor version, so before a minor upgrade a machine's own sources seldom
+//! have the new version.
 
 use super::UpgradeOptions;
 use super::plan::{ObservedNode, UpgradeFacts};
@@ -16,11 +17,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The versions that a machine can get.
 struct PackageOffer {
     versions: BTreeSet<ReleaseVersion>,
-    /// The machine's repository of Kubernetes has them, in a directory that it may not list yet. Else its own sources have.
+    /// True if the versions come from the machine's Kubernetes repository, in a directory that may
+    /// not be among its sources yet. False if they come from its own sources.
     is_of_repository: bool,
 }
 
-/// The repository that the inventory names, or else the one from which the machine has its packages. `None`: only its own sources.
+/// Returns the repository that the inventory names, or else the one from which the machine has its
+/// packages. Returns `None` if only the machine's own sources are to be used.
 async fn find_repository(
     site: &ClusterSite,
     remote: &RemoteHost,
@@ -35,7 +38,8 @@ async fn find_repository(
     package_manager::find_listed_repository(remote).await
 }
 
-/// Asks the repository, and the machine's own sources if that has nothing that `is_wanted`. `None`: the repository's list can't be read.
+/// Lists the versions of the repository, or those of the machine's own sources if the repository
+/// has none that `is_wanted` accepts. Returns `None` if the repository's list can't be read.
 async fn find_offer(
     site: &ClusterSite,
     remote: &RemoteHost,
@@ -69,7 +73,8 @@ async fn find_offer(
     }))
 }
 
-/// Returns, by host, the repository whose directory for `version` is added to its sources. Of the hosts with one repository, one is asked.
+/// Returns, by host, the repository whose directory for `version` is added to the host's sources.
+/// Only one host is queried for each repository.
 ///
 /// # Errors
 /// No package source of a host has that version.
@@ -133,7 +138,7 @@ fn refuse_missing(
     failure.hint("add the package source of that version on the nodes, or name a mirror of pkgs.k8s.io in the inventory: `kube_package_repository`")
 }
 
-/// `1.35` or `v1.35`, with the patch number 0.
+/// Parses `1.35` or `v1.35` as a version with the patch number 0. Returns `None` for other text.
 fn parse_minor(text: &str) -> Option<ReleaseVersion> {
     if text.split('.').count() != 2 {
         return None;
@@ -141,7 +146,8 @@ fn parse_minor(text: &str) -> Option<ReleaseVersion> {
     ReleaseVersion::parse(&format!("{text}.0"))
 }
 
-/// The release of this minor version that an unfinished upgrade has begun with. A newer one may have come out since.
+/// Returns the release of this minor version with which an unfinished upgrade began, if any. A
+/// newer release may have been published since.
 fn find_begun_release(facts: &UpgradeFacts, minor: u32) -> Option<ReleaseVersion> {
     let servers = facts.nodes.iter().filter_map(|node| node.server);
     let newest = servers.filter(|server| server.minor == minor).max()?;
@@ -150,8 +156,8 @@ fn find_begun_release(facts: &UpgradeFacts, minor: u32) -> Option<ReleaseVersion
     (facts.is_begun || !has_control_plane || facts.nodes.iter().any(is_behind)).then_some(newest)
 }
 
-/// The newest release of a minor version that the first selected node can get. `None`: nothing lists its releases, or its packages
-/// have none.
+/// Returns the newest release of a minor version that a selected node can get. Returns `None` if
+/// nothing lists the releases for that node, or if its package sources have none.
 async fn find_newest(
     site: &ClusterSite,
     facts: &UpgradeFacts,
@@ -160,6 +166,7 @@ async fn find_newest(
     if let Some(begun) = find_begun_release(facts, minor.minor) {
         return Ok(Some(begun));
     }
+
     let Some(node) = facts
         .nodes
         .iter()
@@ -168,6 +175,7 @@ async fn find_newest(
     else {
         return Ok(None);
     };
+
     let remote = site.host(&node.host).await?;
     let is_wanted = |one: &ReleaseVersion| (one.major, one.minor) == (minor.major, minor.minor);
     match NodeProvisioner::for_upgrade(site, &remote).await? {
@@ -203,7 +211,7 @@ pub(super) async fn complete_versions(
     facts: &UpgradeFacts,
     typed: &UpgradeOptions,
 ) -> Result<UpgradeOptions, StepFailure> {
-    /// A host may say any version.
+    /// Limits the number of intermediate versions, because a host may report any version.
     const MOST_STOPS: usize = 20;
 
     let mut options = typed.clone();
@@ -233,6 +241,7 @@ pub(super) async fn complete_versions(
         .iter()
         .filter_map(|text| Some(ReleaseVersion::parse(text)?.minor))
         .collect();
+
     for minor in (first..to.minor)
         .take(MOST_STOPS)
         .filter(|minor| !named.contains(minor))
@@ -258,11 +267,15 @@ pub(super) async fn complete_versions(
 mod tests {
     use super::*;
 
-    /// A control-plane node and a worker, both selected.
+    /// Returns the facts of a control-plane node and a worker, both selected.
     fn cluster(server: &str, worker: &str) -> UpgradeFacts {
         let node = |version: &str, plane: bool| ObservedNode {
             kubelet: ReleaseVersion::parse(version).expect("a version"),
-            server: ReleaseVersion::parse(version).filter(|_| plane),
+            server: if plane {
+                ReleaseVersion::parse(version)
+            } else {
+                None
+            },
             plane,
             chosen: true,
             ..ObservedNode::default()

@@ -1,4 +1,4 @@
-//! From facts to waves of nodes: first what forbids it, then the order. Pure.
+//! Turns facts into waves of nodes: checks what forbids the upgrade, then orders the nodes. No I/O.
 
 use super::{UpgradeOptions, route, version_skew};
 use crate::engine::StepFailure;
@@ -8,67 +8,68 @@ use crate::wording::list_some;
 use kopsrun_cluster::ReleaseVersion;
 use std::collections::BTreeSet;
 
-/// A node as it was seen.
+/// The observed state of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ObservedNode {
-    /// Its name in Kubernetes.
+    /// The name of the node in Kubernetes.
     pub name: String,
-    /// Its name in the inventory; empty: it isn't there, and can't be upgraded.
+    /// The name in the inventory. Empty if the node is not listed there: it can't be upgraded.
     pub host: String,
     pub plane: bool,
-    /// The version of its API server; none where it has none, or none that answers.
+    /// The version of the node's API server, or `None` on a worker. If the API server doesn't
+    /// answer, this is the version of the kubelet.
     pub server: Option<ReleaseVersion>,
     pub kubelet: ReleaseVersion,
     pub zone: String,
-    /// It is ready and takes pods.
+    /// True if the node is Ready and accepts pods.
     pub serves: bool,
-    /// The leader of etcd is on it.
+    /// True if the etcd leader runs on the node.
     pub leads: bool,
-    /// Among those that the person means.
+    /// True if the operator selected the node.
     pub chosen: bool,
-    /// It is ready, no run holds it, and its API server answers if it has one.
+    /// True if the node is Ready, no run has cordoned it, and its API server, if any, answers.
     pub fit: bool,
 }
 
 impl ObservedNode {
-    /// It is meant, and something is left to do until it runs `version`.
+    /// Returns true if the node is selected and is not yet healthy with `version`.
     fn waits_for(&self, version: ReleaseVersion) -> bool {
         let has_it = self.kubelet == version && self.server.is_none_or(|own| own == version);
         self.chosen && !(has_it && self.fit)
     }
 }
 
-/// Everything that was seen, at one moment.
+/// The observed state of the cluster, from which the upgrade is planned.
 #[derive(Debug, Clone, Default)]
 pub struct UpgradeFacts {
     pub nodes: Vec<ObservedNode>,
-    /// The oldest version among the members of etcd; none where it can't be asked.
+    /// The oldest version among the etcd members, or `None` if etcd can't be queried.
     pub etcd: Option<ReleaseVersion>,
-    /// A run holds a node.
+    /// True if an earlier run has left a node half-way, still cordoned.
     pub is_begun: bool,
-    /// Who else works on the nodes, a sentence each.
+    /// Other maintenance that is under way on the nodes, one sentence each.
     pub others_at_work: Vec<String>,
 }
 
-/// One version on the way.
+/// The plan for one version on the upgrade path.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VersionPlan {
     pub version: ReleaseVersion,
-    /// Nodes that are worked on together, in their order, as they will be before.
+    /// Groups of nodes that are upgraded together, in order, each node in its state before that.
     pub waves: Vec<Vec<ObservedNode>>,
-    /// Workers that are meant, and leave this version out.
+    /// Selected workers that skip this version.
     pub skipping: Vec<ObservedNode>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct UpgradePlan {
     pub notes: Vec<String>,
-    /// The last one is the goal.
+    /// The versions on the upgrade path. The last one is the target.
     pub versions: Vec<VersionPlan>,
 }
 
 impl UpgradePlan {
-    /// Each that is worked on, once, as it is now.
+    /// Returns each node that the plan changes, once, in its current state.
     pub(super) fn nodes(&self) -> Vec<&ObservedNode> {
         let all = self
             .versions
@@ -79,16 +80,20 @@ impl UpgradePlan {
     }
 }
 
-/// Each version is judged by the cluster as the one before leaves it.
+/// Plans the upgrade to `to`. Each version is checked against the state in which the previous
+/// version leaves the cluster.
 pub fn plan(
     facts: &UpgradeFacts,
     to: ReleaseVersion,
     options: &UpgradeOptions,
 ) -> Result<UpgradePlan, StepFailure> {
     let route = route::route(&facts.nodes, to, &options.via)?;
-    let (mut nodes, mut versions) = (facts.nodes.clone(), Vec::new());
+
+    let mut nodes = facts.nodes.clone();
+    let mut versions = Vec::new();
     for (index, &version) in route.iter().enumerate() {
-        let (mut meant, mut skipping) = (nodes.clone(), Vec::new());
+        let mut meant = nodes.clone();
+        let mut skipping = Vec::new();
         let next = route.get(index + 1);
         for node in meant.iter_mut().filter(|node| node.chosen) {
             node.chosen = next.is_none_or(|next| route::stops_at(node, &nodes, version, *next));
@@ -96,15 +101,19 @@ pub fn plan(
                 skipping.push(node.clone());
             }
         }
+
         version_skew::check_skew(version, &meant, options.back)?;
         let waves = waves(&meant, version, options)?;
+
         for (node, _) in nodes
             .iter_mut()
             .zip(&meant)
             .filter(|(_, meant)| meant.waits_for(version))
         {
-            (node.kubelet, node.server) = (version, node.server.map(|_| version));
-            (node.fit, node.serves) = (true, true);
+            node.kubelet = version;
+            node.server = node.server.map(|_| version);
+            node.fit = true;
+            node.serves = true;
         }
         versions.push(VersionPlan {
             version,
@@ -112,6 +121,7 @@ pub fn plan(
             skipping,
         });
     }
+
     let mut notes = notes(facts, to, options);
     if !options.back
         && facts
@@ -138,11 +148,13 @@ fn waves(
         .into_iter()
         .filter(|node| node.waits_for(to))
         .collect();
-    // What is broken can't break more; whoever leads etcd is disturbed once, and last.
+    // Nodes that are out of service go first: they can't get worse. The etcd leader goes last, so
+    // that the leader changes only once.
     control_plane_hosts.sort_by_key(|node| (node.serves, node.leads));
     let control_plane_hosts = control_plane_hosts
         .into_iter()
         .map(|node| vec![node.clone()]);
+
     let is_tried = workers
         .iter()
         .any(|node| node.chosen && !node.waits_for(to));
@@ -157,8 +169,9 @@ fn waves(
         let wave = nodes.iter().filter(|node| wave.contains(&node.name));
         wave.cloned().collect()
     });
+
     Ok(if options.back {
-        // Kubelets are never newer than their API server.
+        // A kubelet must never be newer than its API server.
         workers.chain(control_plane_hosts).collect()
     } else {
         control_plane_hosts.chain(workers).collect()
@@ -177,6 +190,7 @@ fn notes(facts: &UpgradeFacts, to: ReleaseVersion, options: &UpgradeOptions) -> 
     if !stay.is_empty() && !options.back {
         notes.push(format!("not upgraded: {}", list_some(&stay)));
     }
+
     let control_plane_hosts = facts.nodes.iter().filter(|node| node.plane);
     if control_plane_hosts.clone().count() == 1
         && control_plane_hosts.clone().any(|node| node.waits_for(to))
@@ -186,6 +200,7 @@ fn notes(facts: &UpgradeFacts, to: ReleaseVersion, options: &UpgradeOptions) -> 
                 .to_owned(),
         );
     }
+
     let workers = facts.nodes.iter().filter(|node| !node.plane).count();
     notes.push(format!(
         "at most {} of {workers} worker nodes are unavailable at a time{}",

@@ -8,7 +8,7 @@ fn version(minor: u32) -> ReleaseVersion {
     }
 }
 
-/// Three control planes, of which the first has etcd's leader, and four workers.
+/// Returns three control-plane nodes, the first with the etcd leader, and four workers.
 fn cluster() -> UpgradeFacts {
     let node = |i: usize| ObservedNode {
         name: format!("node{i}"),
@@ -54,13 +54,16 @@ fn control_planes_one_by_one_then_a_canary_then_the_others() {
     let options = two_at_once();
     let all = ["node2", "node3", "node1", "node4", "node5+node6", "node7"];
     assert_eq!(waves(&facts, 21, &options), all);
-    // Broken ones first, and without a second canary when it goes on.
+
+    // Broken nodes go first, and a resumed upgrade has no second canary.
     facts.nodes[2].serves = false;
     facts.nodes[3].kubelet = version(21);
     let all = ["node3", "node2", "node1", "node5+node6", "node7"];
     assert_eq!(waves(&facts, 21, &options), all);
+
     for node in &mut facts.nodes {
-        (node.kubelet, node.server) = (version(21), node.server.map(|_| version(21)));
+        node.kubelet = version(21);
+        node.server = node.server.map(|_| version(21));
     }
     assert!(waves(&facts, 21, &options).is_empty());
 }
@@ -69,7 +72,8 @@ fn control_planes_one_by_one_then_a_canary_then_the_others() {
 fn back_goes_the_other_way_round() {
     let mut facts = cluster();
     for node in &mut facts.nodes {
-        (node.kubelet, node.chosen) = (version(20), false);
+        node.kubelet = version(20);
+        node.chosen = false;
     }
     for i in [0, 3] {
         facts.nodes[i].chosen = true;
@@ -92,19 +96,21 @@ fn a_limit_leaves_the_gates_of_the_whole_cluster() {
     let options = UpgradeOptions::default();
     let why = plan(&facts, version(21), &options).expect_err("planes first");
     assert!(why.message.contains("API server on node1"), "{why}");
-    // Another worker that is out uses up the budget, although nobody means it.
+
+    // A worker that is out of service uses up the budget, even if it is not selected.
     facts.nodes[5].serves = false;
     facts.nodes[3].fit = false;
     let why = plan(&facts, version(20), &options).expect_err("no budget");
     assert!(why.message.contains("node6"), "{why}");
 }
 
-/// A cluster of 1.`from`, and the wish for 1.`to` through all minor versions between.
+/// Returns a cluster of 1.`from`, and options for 1.`to` through all minor versions between.
 fn long_way(from: u32, to: u32) -> (UpgradeFacts, UpgradeOptions) {
     let mut facts = cluster();
     facts.etcd = None;
     for node in &mut facts.nodes {
-        (node.kubelet, node.server) = (version(from), node.server.map(|_| version(from)));
+        node.kubelet = version(from);
+        node.server = node.server.map(|_| version(from));
     }
     let via = (from + 1..to).rev().map(|minor| format!("v1.{minor}.0"));
     (
@@ -116,7 +122,7 @@ fn long_way(from: u32, to: u32) -> (UpgradeFacts, UpgradeOptions) {
     )
 }
 
-/// Minor version and node, in the order of the plan.
+/// Returns the minor version and the node of each upgrade, in the order of the plan.
 fn visits(facts: &UpgradeFacts, to: u32, options: &UpgradeOptions) -> Vec<(u32, String)> {
     let plan = plan(facts, version(to), options).expect("a plan");
     let visits = plan.versions.into_iter().flat_map(|one| {
@@ -145,12 +151,14 @@ fn workers_stop_only_where_they_would_get_too_old() {
                 .map(|visit| visit.0)
                 .collect()
         };
-        assert_eq!(minors_of("node1"), Vec::from_iter(from + 1..=to));
+        let every_minor: Vec<_> = (from + 1..=to).collect();
+        assert_eq!(minors_of("node1"), every_minor);
         assert_eq!(minors_of("node7"), stops, "{from} to {to}");
     }
 }
 
-/// At each node: cordoned, with the new API server, with the new kubelet, back in service.
+/// The run is interrupted at four moments for each node: cordoned, with the new API server, with
+/// the new kubelet, and back in service.
 #[test]
 fn wherever_a_long_way_is_interrupted_the_same_command_plans_the_rest() {
     let (mut facts, options) = long_way(33, 38);
@@ -169,9 +177,11 @@ fn wherever_a_long_way_is_interrupted_the_same_command_plans_the_rest() {
                 2 => node.kubelet = version(*minor),
                 _ => (node.fit, node.serves) = (true, true),
             }
+
             let now = facts.nodes[place].clone();
             let mut expected = whole[done + moment / 3..].to_vec();
-            // The last control plane of a version may be half-way to the next, with an API server that doesn't answer: it never goes back.
+            // The last control-plane node of a version may be half-way to the next version, with an
+            // API server that doesn't answer. It must never be downgraded.
             let all_have_it = facts
                 .nodes
                 .iter()
@@ -184,6 +194,7 @@ fn wherever_a_long_way_is_interrupted_the_same_command_plans_the_rest() {
                 let first = expected.iter().position(|visit| visit.0 == minor + 1);
                 expected[first.expect("a version")..=next.expect("a visit")].rotate_right(1);
             }
+
             let rest = visits(&facts, 38, &options);
             assert_eq!(rest, expected, "{name} to {minor}, moment {moment}");
         }
@@ -199,10 +210,13 @@ fn a_long_way_needs_a_release_of_each_minor_version_and_all_control_planes() {
             plan(facts, version(37), options).expect_err("a refusal")
         )
     };
+
     facts.nodes[1].chosen = false;
     assert!(refusal(&facts, &options).contains("API server on node2 runs v1.33.0"));
-    (facts.nodes[1].chosen, facts.nodes[6].chosen) = (true, false);
+    facts.nodes[1].chosen = true;
+    facts.nodes[6].chosen = false;
     assert!(refusal(&facts, &options).contains("kubelet on node7 runs v1.33.0, which is too old"));
+
     for (via, why) in [
         ("v1.35.2", ": --via v1.34.N --via v1.36.N"),
         ("v1.34.1 v1.34.2", "v1.34.1 is not on the upgrade path"),

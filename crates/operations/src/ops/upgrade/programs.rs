@@ -1,4 +1,4 @@
-//! Whether each node can get a version, as far as the controller can tell.
+//! Checks that each node can get a version, as far as the controller can tell.
 
 use super::kubernetes_change::KubernetesChange;
 use crate::engine::StepFailure;
@@ -15,7 +15,8 @@ use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-/// `is_goal`: it is no version on the way.
+/// Refuses a version that a node's kubespray checkout or directory of binaries doesn't provide.
+/// `is_goal` is false for an intermediate version.
 pub(super) fn check(
     site: &ClusterSite,
     nodes: &[Node],
@@ -36,7 +37,7 @@ pub(super) fn check(
                 )));
             }
             NodeProvisioner::Kubespray(ref checkout) => {
-                // Its list is long, so each checkout is read once.
+                // The list of checksums is long, so each checkout is read only once.
                 if checked.insert(checkout) {
                     check_checkout(site, host, checkout, version)?;
                 }
@@ -45,6 +46,7 @@ pub(super) fn check(
             NodeProvisioner::Binaries => {}
             _ => continue,
         }
+
         let dir = directory(site, host, version, is_goal)?;
         let info =
             node::find(site, nodes, host).and_then(|node| system_info(node).take_for_own_node());
@@ -60,7 +62,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// kubespray would fail at its download, when the node is drained already.
+/// Refuses a version for which the checkout has no checksums. kubespray would fail only at the
+/// download, when the node is already drained.
 fn check_checkout(
     site: &ClusterSite,
     host: &str,
@@ -71,7 +74,8 @@ fn check_checkout(
     else {
         return Ok(());
     };
-    // A value that can't be rendered here may need kubespray's defaults, and is set all the same.
+
+    // A value that can't be rendered here counts as set: it may need kubespray's defaults.
     let has_own_checksum = [
         variables::KUBELET_BINARY_CHECKSUM,
         variables::KUBELET_CHECKSUMS,
@@ -93,7 +97,8 @@ fn check_checkout(
     .hint("or set `kubespray_dir` to a release of kubespray that has this one"))
 }
 
-/// As `kubernetes_source` of the role kubernetes_programs chooses it.
+/// Returns the directory with the binaries of `version`, chosen like `kubernetes_source` in the
+/// role `kubernetes_programs`.
 fn directory(
     site: &ClusterSite,
     host: &str,
@@ -113,7 +118,8 @@ fn directory(
         .hint(format!("set kubernetes_programs to an absolute path on the controller that holds the new binaries (kubelet, kube-apiserver…), or one directory per version: {version}/kubelet")))
 }
 
-/// As Kubernetes calls it, by `e_machine` in the ELF header.
+/// Returns the architecture of a program as Kubernetes names it, from `e_machine` in the ELF
+/// header. Returns `None` if the file is unreadable, not ELF, or for another architecture.
 fn architecture(program: &Path) -> Option<&'static str> {
     let mut header = [0; 20];
     std::fs::File::open(program)

@@ -1,4 +1,4 @@
-//! Other software for a node: brought to it, put in place, taken back.
+//! Stages, installs and rolls back the Kubernetes software of a node, through its provisioner.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
@@ -20,15 +20,15 @@ const CHOICES: &str = "set the inventory variable provisioner to binaries (with 
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UpgradePart {
-    /// Everything is on the machine; nothing has changed for what runs.
+    /// Copies the new software to the machine, without changing what runs.
     Stage,
-    /// It is in place and runs.
+    /// Puts the new software in place and starts it.
     Swap,
-    /// What was there before can be had again; nothing has changed for what runs.
+    /// Makes the previous software available again, without changing what runs.
     StageBack,
-    /// What was there before is in place again and runs.
+    /// Puts the previous software back in place and starts it.
     Back,
-    /// Only of kubeadm: it has this version, and has written the settings of a kubelet that stays as it is.
+    /// Upgrades only kubeadm, which rewrites the kubelet's settings. The kubelet keeps its version.
     Follow,
 }
 
@@ -44,29 +44,29 @@ impl UpgradePart {
     }
 }
 
-/// What is to be installed where.
+/// The version to install, and the settings for installing it.
 #[derive(Clone, Copy)]
 pub(super) struct SoftwareTarget<'a> {
     pub(super) cx: &'a RunContext,
-    /// `v1.21.0`
+    /// The version to install, such as `v1.21.0`.
     pub(super) version: &'a str,
-    /// kubeadm changes what the cluster knows of itself; after the first control plane that is done.
+    /// True for the first control-plane node, on which kubeadm updates the cluster's configuration.
     pub(super) first: bool,
-    /// kubeadm must not renew them.
+    /// True if kubeadm must not renew the certificates.
     pub(super) keeps_certificates: bool,
     pub(super) packages: Option<&'a PackageChoices>,
 }
 
-/// What the plan has decided for the nodes that have kubeadm's packages.
+/// The plan's decisions for the nodes that have kubeadm's packages.
 #[derive(Default)]
 pub(super) struct PackageChoices {
     /// By host, the repository whose directory for the new version is added to its sources.
     pub(super) repositories: BTreeMap<String, String>,
-    /// Phases of `kubeadm upgrade`, such as `addon/kube-proxy`.
+    /// The phases of `kubeadm upgrade` to skip, such as `addon/kube-proxy`.
     pub(super) skipped_phases: Vec<String>,
 }
 
-/// kubeadm has set up the kubelet, and both are packages.
+/// Returns true if kubeadm set up the kubelet, and both were installed as packages.
 async fn is_from_packages(remote: &RemoteHost) -> Result<bool, StepFailure> {
     let (has_flags, packages) = tokio::try_join!(
         has_path(remote, KUBEADM_FLAGS),
@@ -81,7 +81,7 @@ pub(super) fn kubespray_rollback_refusal() -> StepFailure {
 }
 
 impl NodeProvisioner {
-    /// The one that the inventory names, or else the one that has installed the node.
+    /// Returns the provisioner that the inventory names, or else the one that installed the node.
     pub(super) async fn for_upgrade(
         site: &ClusterSite,
         remote: &RemoteHost,
@@ -108,7 +108,7 @@ impl NodeProvisioner {
             .hint("otherwise set `kubernetes_programs` to a directory with the new programs, or `provisioner` to your own playbook"))
     }
 
-    /// Run a part on these hosts (`node1,node2`).
+    /// Runs one part of the upgrade on `hosts`, a list such as `node1,node2`.
     pub(super) async fn run(
         &self,
         part: UpgradePart,
@@ -120,7 +120,7 @@ impl NodeProvisioner {
             return parts.run(hosts, part.tag(), software.vars(hosts)?).await;
         };
         let (names, limit) = match part {
-            // It wants to know all machines, whichever is upgraded.
+            // kubespray needs the facts of all hosts, whichever host is upgraded.
             UpgradePart::Stage => (kubespray::FACTS, None),
             UpgradePart::Swap => (kubespray::UPGRADE, Some(hosts)),
             UpgradePart::StageBack | UpgradePart::Back | UpgradePart::Follow => {
@@ -128,11 +128,10 @@ impl NodeProvisioner {
             }
         };
         let vars = software.for_kubespray(hosts)?;
-        let of = software.cx;
-        kubespray.run(names, limit, vars, of).await
+        kubespray.run(names, limit, vars, software.cx).await
     }
 
-    /// Find what is wrong with the step file while nothing has been changed yet.
+    /// Checks the step file, so that a mistake is found before anything is changed.
     pub(super) fn check(
         &self,
         host: &str,
@@ -179,7 +178,8 @@ impl SoftwareTarget<'_> {
         ]))
     }
 
-    /// It writes the version as the inventory does, and leaves the pods to us.
+    /// Returns the variables for kubespray. The version has a `v` only if the inventory's has one,
+    /// and draining is left to kopsrun.
     fn for_kubespray(self, host: &str) -> Result<IndexMap<String, Value>, StepFailure> {
         let known = self
             .cx

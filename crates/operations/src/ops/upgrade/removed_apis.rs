@@ -1,11 +1,13 @@
-//! What programs still ask the API servers for although the next version doesn't serve it any more. API servers count it themselves.
+//! Finds APIs that clients still request although the target version no longer serves them. The API
+//! servers record such requests in their metrics.
 
 use kopsrun_cluster::ReleaseVersion;
 use std::collections::BTreeSet;
 
 const COUNTED: &str = "apiserver_requested_deprecated_apis{";
 
-/// `policy/v1beta1 poddisruptionbudgets` for each, from the metrics of an API server (since 1.19).
+/// Returns the requested APIs that `to` no longer serves, such as
+/// `policy/v1beta1 poddisruptionbudgets`, from the metrics of an API server (1.19 or newer).
 pub(super) fn parse_removed_apis(metrics: &str, to: ReleaseVersion) -> BTreeSet<String> {
     let counted = metrics
         .lines()

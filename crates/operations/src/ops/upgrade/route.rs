@@ -1,4 +1,4 @@
-//! The versions that a cluster goes through, and which nodes stop at each. Pure.
+//! The upgrade path of a cluster, and which nodes get each version on it. No I/O.
 
 use super::plan::ObservedNode;
 use super::version_skew;
@@ -10,7 +10,8 @@ pub(super) fn parse_version(text: &str) -> Result<ReleaseVersion, StepFailure> {
         .ok_or_else(|| StepFailure::new(format!("'{text}' is not a version like v1.34.2")))
 }
 
-/// Those of `via` that aren't passed yet, then `to`. One is passed as soon as an API server has the next: so the same command goes on.
+/// Returns the versions of `via` that are not passed yet, then `to`. A version is passed as soon as
+/// an API server has a later minor version, so repeating the command resumes the upgrade.
 pub(super) fn route(
     nodes: &[ObservedNode],
     to: ReleaseVersion,
@@ -22,6 +23,7 @@ pub(super) fn route(
         .collect::<Result<_, _>>()?;
     route.sort();
     route.push(to);
+
     let is_next =
         |pair: &&[ReleaseVersion]| pair[0].major == to.major && pair[0].minor < pair[1].minor;
     if let Some(pair) = route.windows(2).find(|pair| !is_next(pair)) {
@@ -31,6 +33,7 @@ pub(super) fn route(
         ))
         .hint("give --via one release of each minor version below that of --to"));
     }
+
     let servers = nodes.iter().filter_map(|node| Some(node.server?.minor));
     let newest = servers.max().unwrap_or(to.minor);
     route.retain(|version| version.minor >= newest || *version == to);
@@ -42,12 +45,13 @@ pub(super) fn route(
     else {
         return Ok(route);
     };
-    // A host may say any version: a few are enough for the hint.
+    // A host may report any version, so the list is limited: a few entries suffice for the hint.
     let missing: Vec<String> = (now.minor.saturating_add(1)..to.minor)
         .filter(|minor| !route.iter().any(|version| version.minor == *minor))
         .take(10)
         .map(|minor| format!("--via v{}.{minor}.N", to.major))
         .collect();
+
     if missing.is_empty() {
         return Ok(route);
     }
@@ -60,10 +64,12 @@ pub(super) fn route(
     )))
 }
 
-/// Whether a node gets `version` on the way to `next`. A worker does only where it would be too old for `next`.
+/// Returns true if the node gets `version` on the way to `next`. A worker gets it only if the
+/// worker would otherwise be too old for `next`.
 ///
-/// One that has `version` counts, because a run may have been killed before it was back in service. Not so once all control planes have it:
-/// one of them may be half-way to `next` and not say so, and mustn't go back.
+/// A node that already has `version` is included, because a run may have been killed before the
+/// node was back in service. This ends for control-plane nodes once they all have `version`: one of
+/// them may be half-way to `next` without reporting it, and must not be downgraded.
 pub(super) fn stops_at(
     node: &ObservedNode,
     all: &[ObservedNode],

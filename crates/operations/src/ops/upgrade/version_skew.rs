@@ -1,19 +1,21 @@
-//! Which versions go together: rules as data with their sources, and the judgement that follows from them. Pure.
+//! The version skew rules, as tables with their sources, and the checks that apply them. No I/O.
 
 use super::plan::ObservedNode;
 use crate::engine::StepFailure;
 use crate::ops::upgrade_etcd::releases::LEAVES;
 use kopsrun_cluster::ReleaseVersion;
 
-/// Kubernetes' policy, for all that is said about minor versions here.
+/// Kubernetes' version skew policy, the source of all rules about its minor versions in this file.
 const POLICY: &str = "https://kubernetes.io/releases/version-skew-policy/";
-/// How many minor versions a kubelet may be behind its API servers, from which minor version of the kubelet on.
+/// Rows of (the kubelet's minor version from which the row applies, the number of minor versions
+/// that the kubelet may be behind its API servers).
 const BEHIND: [(u32, u32); 2] = [(0, 2), (25, 3)];
-/// How far API servers may be apart, and how far one may go at once.
+/// The number of minor versions by which API servers may differ, or one may change at once.
 const APART: u32 = 1;
 
-/// What Kubernetes wants of etcd, from which of its minor versions on: the least that will do, and the minor version of etcd that it
-/// comes with (MinExternalEtcdVersion and DefaultEtcdVersion in kubeadm's constants; 1.31 needs etcd's /livez of 3.5.11).
+/// Rows of (the Kubernetes minor version from which the row applies, the oldest etcd that works,
+/// the minor version of etcd that Kubernetes comes with). From MinExternalEtcdVersion and
+/// DefaultEtcdVersion in kubeadm's constants; 1.31 needs the /livez of etcd 3.5.11.
 const ETCD: [(u32, [u32; 3], u32); 6] = [
     (0, [3, 2, 18], 4),
     (22, [3, 2, 18], 5),
@@ -32,7 +34,7 @@ pub(super) fn is_too_old(kubelet: ReleaseVersion, server: ReleaseVersion) -> boo
     kubelet.minor + rule_for_minor(&BEHIND, kubelet.minor) < server.minor
 }
 
-/// Whether a kubelet may speak to an API server: it is never newer, and not much older.
+/// Returns true if the kubelet may use the API server: it is not newer, and not too much older.
 pub(crate) fn is_supported_skew(kubelet: ReleaseVersion, server: ReleaseVersion) -> bool {
     kubelet.minor <= server.minor && !is_too_old(kubelet, server)
 }
@@ -41,7 +43,8 @@ fn skew_refusal(why: String) -> StepFailure {
     StepFailure::new(why).hint(format!("Kubernetes version skew policy: {POLICY}"))
 }
 
-/// Whether the chosen nodes may go to this version while the others stay as they are. `back`: to programs that they had before.
+/// Checks that the selected nodes may change to `to` while the others keep their versions. `back`
+/// is true for a rollback to the programs that the nodes had before.
 pub(super) fn check_skew(
     to: ReleaseVersion,
     nodes: &[ObservedNode],
@@ -74,13 +77,14 @@ pub(super) fn check_skew(
             }
         }
     }
+
     if chosen().any(|node| node.plane) {
         servers(to, nodes)?;
     }
     workers(to, nodes)
 }
 
-/// API servers go to `to`, one after the other.
+/// Checks that the API servers may change to `to`, one after the other.
 fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     for (node, now) in nodes.iter().filter_map(|n| Some((n, n.server?))) {
         if now.minor.abs_diff(to.minor) > APART {
@@ -95,12 +99,13 @@ fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure
             )));
         }
     }
+
     let oldest = nodes
         .iter()
         .filter_map(|node| node.server)
         .min()
         .unwrap_or(to);
-    // They go first, so all kubelets meet them as they are now.
+    // The API servers are upgraded first, so they must work with all kubelets as these are now.
     for node in nodes {
         if is_too_old(node.kubelet, to) {
             return Err(skew_refusal(format!(
@@ -122,7 +127,7 @@ fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure
     Ok(())
 }
 
-/// Kubelets are never newer than the API server that they may meet.
+/// Checks that a kubelet of version `to` is neither too new nor too old for unselected API servers.
 fn workers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     let Some(worker) = nodes.iter().find(|node| node.chosen && !node.plane) else {
         return Ok(());
@@ -135,6 +140,7 @@ fn workers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure
             plane.name
         )));
     }
+
     match servers.find(|(_, server)| server.minor < to.minor) {
         None => Ok(()),
         Some((plane, server)) => Err(skew_refusal(format!(
@@ -145,7 +151,8 @@ fn workers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure
     }
 }
 
-/// What is to be said of the etcd that they will meet. An error: the new API servers can't work with it.
+/// Checks the running etcd version `now` against Kubernetes `to`. Returns a note if Kubernetes
+/// comes with a newer etcd, and an error if the new API servers can't work with `now`.
 pub(super) fn etcd(to: ReleaseVersion, now: ReleaseVersion) -> Result<Option<String>, StepFailure> {
     let (_, least, comes_with) = ETCD
         .iter()
@@ -158,6 +165,7 @@ pub(super) fn etcd(to: ReleaseVersion, now: ReleaseVersion) -> Result<Option<Str
         minor,
         patch,
     };
+
     if now < least {
         return Err(StepFailure::new(format!(
             "Kubernetes v{to} needs etcd {least} or newer, but the cluster runs {now}"
@@ -165,6 +173,7 @@ pub(super) fn etcd(to: ReleaseVersion, now: ReleaseVersion) -> Result<Option<Str
         .hint(format!("upgrade etcd to {}", etcd_upgrade_path(now, least)))
         .hint("to upgrade etcd first in this run, give each release: --etcd-programs DIR (with etcd, etcdctl and etcdutl), or for static pods --etcd-image registry.k8s.io/etcd:VERSION-0"));
     }
+
     if now.minor >= *comes_with {
         return Ok(None);
     }
@@ -179,7 +188,7 @@ pub(super) fn etcd(to: ReleaseVersion, now: ReleaseVersion) -> Result<Option<Str
     )))
 }
 
-/// The versions that etcd goes through.
+/// Returns the etcd versions from `now` to `wanted`, as text: "3.5.32, then 3.6.0 or newer".
 fn etcd_upgrade_path(now: ReleaseVersion, wanted: ReleaseVersion) -> String {
     let mut stations = Vec::new();
     for minor in now.minor..=wanted.minor {
@@ -189,8 +198,8 @@ fn etcd_upgrade_path(now: ReleaseVersion, wanted: ReleaseVersion) -> String {
         } else {
             leaves
         };
-        let there = minor == now.minor && now.patch >= least;
-        if !there {
+        let is_reached = minor == now.minor && now.patch >= least;
+        if !is_reached {
             stations.push(format!("3.{minor}.{least}"));
         }
     }

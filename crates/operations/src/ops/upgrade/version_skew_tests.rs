@@ -19,15 +19,16 @@ fn seen(name: &str, server: Option<u32>, kubelet: u32, chosen: bool) -> Observed
     }
 }
 
-/// The policy in its own words, for one moment: what API servers and workers' kubelets run.
+/// Returns true if the policy allows these minor versions of two API servers and a kubelet.
 fn allowed(servers: [u32; 2], kubelet: u32) -> bool {
-    let (old, new) = (servers[0].min(servers[1]), servers[0].max(servers[1]));
+    let old = servers[0].min(servers[1]);
+    let new = servers[0].max(servers[1]);
     let behind = if kubelet < 25 { 2 } else { 3 };
     new - old <= 1 && kubelet <= old && new - kubelet <= behind
 }
 
-/// Every cluster of two control planes and a worker, every target and every choice of nodes: it is refused exactly when the policy
-/// would be broken on the way.
+/// Tries every cluster of two control-plane nodes and a worker, every target version and every
+/// selection of nodes. The upgrade must be refused exactly when it would break the policy.
 #[test]
 fn no_state_on_the_way_breaks_the_policy() {
     let minors = 20..=29;
@@ -43,6 +44,7 @@ fn no_state_on_the_way_breaks_the_policy() {
             if !allowed([a, b], kubelet) {
                 continue;
             }
+
             for choice in 1..8 {
                 let chosen = [choice & 1 > 0, choice & 2 > 0, choice & 4 > 0];
                 let nodes = [
@@ -50,7 +52,9 @@ fn no_state_on_the_way_breaks_the_policy() {
                     seen("b", Some(b), b, chosen[1]),
                     seen("w", None, kubelet, chosen[2]),
                 ];
-                let (mut servers, mut worker) = ([a, b], kubelet);
+
+                let mut servers = [a, b];
+                let mut worker = kubelet;
                 let mut fine = true;
                 for plane in [0, 1] {
                     if chosen[plane] {
@@ -64,16 +68,18 @@ fn no_state_on_the_way_breaks_the_policy() {
                     worker = to;
                     fine &= allowed(servers, worker);
                 }
-                let judged = check_skew(version(to), &nodes, false);
+
+                let result = check_skew(version(to), &nodes, false);
                 assert_eq!(
-                    judged.is_ok(),
+                    result.is_ok(),
                     fine,
-                    "{a} {b} {kubelet} to {to}, {chosen:?}: {judged:?}"
+                    "{a} {b} {kubelet} to {to}, {chosen:?}: {result:?}"
                 );
                 accepted += usize::from(fine);
             }
         }
     }
+
     assert!(accepted > 100, "{accepted}");
 }
 
@@ -106,6 +112,7 @@ fn etcd_version_is_checked_and_its_upgrade_path_named() {
         minor,
         patch,
     };
+
     let check_etcd = |to, minor, patch| etcd(version(to), etcd_of(minor, patch));
     assert_eq!(check_etcd(21, 4, 23), Ok(None));
     assert!(check_etcd(22, 4, 23).is_ok_and(|note| note.is_some_and(|n| n.contains("3.5"))));
@@ -115,6 +122,7 @@ fn etcd_version_is_checked_and_its_upgrade_path_named() {
         why.hints[0].ends_with("upgrade etcd to 3.5.11 or newer"),
         "{why:?}"
     );
+
     for (now, wanted, expected) in [
         (etcd_of(4, 23), etcd_of(6, 0), "3.5.32, then 3.6.0 or newer"),
         (etcd_of(5, 16), etcd_of(6, 0), "3.5.32, then 3.6.0 or newer"),

@@ -5,10 +5,12 @@ use crate::test_cluster::{TestCluster, assert_plan};
 fn both_versions_are_staged_before_the_first_node_is_drained() {
     let cluster = TestCluster::new();
     let version = |text| ReleaseVersion::parse(text).expect("a version");
-    let (before, to) = (version("1.33.4"), version("1.35.2"));
+    let before = version("1.33.4");
+    let to = version("1.35.2");
     let mut options = UpgradeOptions::default();
     options.via.push("1.34.3".to_owned());
-    let targets = BTreeMap::from_iter((1..=6).map(|number| {
+
+    let targets = (1..=6).map(|number| {
         let node = cluster.target(&format!("node{number}"));
         let provisioner = NodeProvisioner::Kubeadm;
         (
@@ -19,7 +21,8 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
                 provisioner,
             },
         )
-    }));
+    });
+    let targets: BTreeMap<_, _> = targets.collect();
     let nodes = targets.values().map(|target| ObservedNode {
         name: target.node.name.clone(),
         host: target.node.host.clone(),
@@ -36,6 +39,7 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
         nodes: nodes.collect(),
         ..UpgradeFacts::default()
     };
+
     let plan = plan(&facts, to, &options).expect("a plan");
     let rolls = plan
         .versions
@@ -56,6 +60,7 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
         to,
         nodes: count_of(targets.len(), "node"),
     };
+
     assert_plan(
         "upgrade-two-minors",
         &cluster.draw_plan(&options, &findings),

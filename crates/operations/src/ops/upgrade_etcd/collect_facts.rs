@@ -1,4 +1,4 @@
-//! Members, releases, and what stands in the way. Changes nothing.
+//! Reads the etcd members and the given releases, and finds what blocks the upgrade. Read-only.
 
 use super::v2_data::{self, V2Data};
 use super::{
@@ -25,6 +25,8 @@ use std::collections::BTreeSet;
 pub(super) const ROLLBACK_NOTE: &str =
     "until the last member runs a new version, you can roll back: kopsrun etcd upgrade --back";
 
+/// Returns the members in the order of the upgrade. Refuses a cluster with an alarm, a learner, or
+/// more than one member down.
 pub(super) async fn members(
     site: &ClusterSite,
     etcd: &EtcdCluster,
@@ -41,6 +43,7 @@ pub(super) async fn members(
                 .hint("see what to do: kopsrun doctor"),
         );
     }
+
     let mut members = Vec::new();
     for remote in status::remotes(site).await {
         if let Some((host, identity)) = stored_data::member_with_data(&remote).await?
@@ -54,6 +57,7 @@ pub(super) async fn members(
             });
         }
     }
+
     if let Some(seen) = view
         .members
         .iter()
@@ -65,7 +69,9 @@ pub(super) async fn members(
         ))
         .hint("see why: kopsrun doctor"));
     }
-    // One whose manifest a killed run has changed may stop at any moment: no other goes before it.
+
+    // A member whose manifest a killed run has changed may stop at any moment, so no running member
+    // may be upgraded before it.
     members.sort_by_key(|member| {
         (
             member.running.is_some(),
@@ -76,11 +82,13 @@ pub(super) async fn members(
     Ok(members)
 }
 
-/// Why the host's etcd program can't be replaced.
+/// Returns the reasons why the host's etcd program can't be replaced. Empty if it can be.
 async fn check_program(host: &RestoreHost) -> Result<Vec<String>, StepFailure> {
-    let (remote, program) = (&host.remote, host.program.as_str());
+    let remote = &host.remote;
+    let program = host.program.as_str();
     let mut reasons = Vec::new();
-    // A script may start etcd, whatever its arguments are.
+
+    // Only an ELF binary is asked for its version: a script may start etcd, whatever its arguments.
     let is_binary = remote
         .query(&["od", "-An", "-tx1", "-N4", "--", program])
         .await?
@@ -97,6 +105,7 @@ async fn check_program(host: &RestoreHost) -> Result<Vec<String>, StepFailure> {
     {
         reasons.push(format!("{program} isn't etcd itself"));
     }
+
     if !find_owning_packages(remote, &[program]).await?.is_empty() {
         reasons.push(format!(
             "{program} belongs to a package, whose next update would bring the old version back"
@@ -105,54 +114,64 @@ async fn check_program(host: &RestoreHost) -> Result<Vec<String>, StepFailure> {
     Ok(reasons)
 }
 
-/// None unless it is healthy.
+/// Returns the version that the member runs, or `None` unless the member is healthy.
 pub(super) fn running_version(seen: &ObservedMember) -> Option<ReleaseVersion> {
-    ReleaseVersion::parse(&seen.status.as_ref()?.version).filter(|_| seen.healthy())
+    if !seen.healthy() {
+        return None;
+    }
+    ReleaseVersion::parse(&seen.status.as_ref()?.version)
 }
 
-/// Those that `options` name.
+/// Returns the releases that `options` name, by version.
 pub(super) async fn releases(
     options: &EtcdUpgradeOptions,
 ) -> Result<BTreeMap<ReleaseVersion, EtcdRelease>, StepFailure> {
     let mut all = BTreeMap::<_, EtcdRelease>::new();
     for dir in &options.programs {
-        let found = EtcdBinaries::find(dir)
-            .await
-            .filter(|_| dir.join("etcdutl").is_file() && dir.join("etcdctl").is_file());
-        let found = found.ok_or_else(|| {
-            StepFailure::new(format!(
-                "{} must contain etcd, etcdctl and etcdutl binaries for Linux that run on the controller",
-                dir.display()
-            ))
-        })?;
-        all.entry(found.version).or_default().programs = Some(dir.clone());
+        let has_tools = || dir.join("etcdutl").is_file() && dir.join("etcdctl").is_file();
+        let version = match EtcdBinaries::find(dir).await {
+            Some(binaries) if has_tools() => binaries.version,
+            _ => {
+                return Err(StepFailure::new(format!(
+                    "{} must contain etcd, etcdctl and etcdutl binaries for Linux that run on the controller",
+                    dir.display()
+                )));
+            }
+        };
+        all.entry(version).or_default().programs = Some(dir.clone());
     }
+
     for image in &options.images {
-        let version = image
+        let tag_version = image
             .rsplit_once(':')
-            .and_then(|(_, tag)| ReleaseVersion::parse(tag))
-            .filter(|_| !image.contains(char::is_whitespace));
-        let version = version.ok_or_else(|| {
-            StepFailure::new(format!(
-                "image '{image}' has no version tag (example: registry.k8s.io/etcd:3.6.5-0)"
-            ))
-        })?;
+            .and_then(|(_, tag)| ReleaseVersion::parse(tag));
+        let version = match tag_version {
+            Some(version) if !image.contains(char::is_whitespace) => version,
+            _ => {
+                return Err(StepFailure::new(format!(
+                    "image '{image}' has no version tag (example: registry.k8s.io/etcd:3.6.5-0)"
+                )));
+            }
+        };
         all.entry(version).or_default().image = Some(image.clone());
     }
     Ok(all)
 }
 
-/// A member may be down only because a run was killed while it restarted.
+/// Returns the releases to install, in order. A member that is down is accepted only if a run may
+/// have been killed while that member restarted.
 pub(super) fn route(
     etcd_upgrade: &EtcdUpgrade,
     oldest: ReleaseVersion,
     to: &str,
     prefix: &str,
 ) -> Result<Vec<ReleaseVersion>, StepFailure> {
-    let there = Vec::from_iter(etcd_upgrade.releases.keys().copied());
-    let mut route = releases::route(oldest, to, &there, prefix)?;
+    let available: Vec<_> = etcd_upgrade.releases.keys().copied().collect();
+    let mut route = releases::route(oldest, to, &available, prefix)?;
+
     for member in &etcd_upgrade.members {
-        let (name, installed) = (&member.host.remote.name, member.host.version);
+        let name = &member.host.remote.name;
+        let installed = member.host.version;
         if let Some(newer) = member
             .running
             .filter(|own| own > route.last().unwrap_or(&oldest))
@@ -162,6 +181,7 @@ pub(super) fn route(
                     .hint("upgrade to that version, or roll back: kopsrun etcd upgrade --back"),
             );
         }
+
         if member.running.is_some() || installed.is_some() && installed.as_ref() == route.first() {
             continue;
         }
@@ -176,7 +196,8 @@ pub(super) fn route(
     Ok(route)
 }
 
-/// Notes for the plan. The error names all that is in the way, on all members.
+/// Checks that all members can take the releases of `route`, and returns notes for the plan. The
+/// error lists every obstacle, on all members.
 pub(super) async fn check_hosts(
     etcd_upgrade: &EtcdUpgrade,
     route: &[ReleaseVersion],
@@ -184,10 +205,14 @@ pub(super) async fn check_hosts(
     let Some(goal) = route.last() else {
         return Ok(Vec::new());
     };
-    let (mut changes, mut problems) = (BTreeSet::new(), Vec::new());
+
+    let mut changes = BTreeSet::new();
+    let mut problems = Vec::new();
     for member @ UpgradedMember { host, running, .. } in &etcd_upgrade.members {
-        let (name, file) = (&host.remote.name, &host.settings.file);
+        let name = &host.remote.name;
+        let file = &host.settings.file;
         host.service.check_restart(name)?;
+
         if goal.minor >= 6
             && running.is_some_and(|now| now.minor < 6)
             && !member.is_restarting_with(route[0])
@@ -195,12 +220,12 @@ pub(super) async fn check_hosts(
             let stored = stored_members::read(etcd_upgrade, member)
                 .await?
                 .differences;
-            changes.extend((!stored.is_empty()).then(|| {
-                format!(
+            if !stored.is_empty() {
+                changes.insert(format!(
                     "in the database of {name}, {}: this will be repaired and checked before the upgrade to 3.6",
                     stored.join(", ")
-                )
-            }));
+                ));
+            }
             match v2_data::find(host).await? {
                 V2Data::Absent => {}
                 V2Data::Present => problems.push(format!("{name} has v2 data; {}", v2_data::ADVICE)),
@@ -209,6 +234,7 @@ pub(super) async fn check_hosts(
                 ))),
             }
         }
+
         let (text, _) = read_settings(host).await?;
         let mut untranslated = String::new();
         match settings::translate(&text, goal.minor) {
@@ -220,16 +246,16 @@ pub(super) async fn check_hosts(
                 "{name}: {why}: move the clients to the v3 API, then remove the setting from {file}"
             )),
         }
+
         let state = &host.service.instance.state;
         let others = state.files.iter().filter(|(path, _)| path != file);
         untranslated.extend(others.map(|(_, text)| format!("\n{text}")));
-        // Nothing translates a configuration file, whose keys are the flags.
-        let keys = host
-            .settings
-            .values
-            .keys()
-            .filter(|_| state.config_file.is_some());
-        untranslated.extend(keys.map(|name| format!("\nETCD_{name}")));
+        if state.config_file.is_some() {
+            // A configuration file is not translated. Its keys are the names of the flags.
+            let keys = host.settings.values.keys();
+            untranslated.extend(keys.map(|name| format!("\nETCD_{name}")));
+        }
+
         if host.service.is_in_docker() && state.script.as_ref().is_none_or(|script| script == file)
         {
             problems.push(format!(
@@ -246,6 +272,7 @@ pub(super) async fn check_hosts(
                 .map(|flag| format!("{name}: the new etcd no longer supports {flag}, and kopsrun can't convert it where it is set: move it to its own line in {file}")),
         );
     }
+
     problems.extend(check_kubeadm(etcd_upgrade, *goal).await?);
     if !problems.is_empty() {
         return Err(StepFailure {
@@ -253,15 +280,19 @@ pub(super) async fn check_hosts(
             hints: problems,
         });
     }
-    let mut notes = Vec::from_iter(changes);
-    notes.extend((etcd_upgrade.members.len() < 3).then(|| {
-        "with fewer than three members, etcd is unavailable while a member restarts".to_owned()
-    }));
+
+    let mut notes: Vec<_> = changes.into_iter().collect();
+    if etcd_upgrade.members.len() < 3 {
+        notes.push(
+            "with fewer than three members, etcd is unavailable while a member restarts".to_owned(),
+        );
+    }
     notes.push(ROLLBACK_NOTE.to_owned());
     Ok(notes)
 }
 
-/// The next manifest that kubeadm writes has to start too.
+/// Returns the reason why etcd `goal` would not start with the next manifest that kubeadm writes,
+/// or `None` if there is no such reason.
 async fn check_kubeadm(
     etcd_upgrade: &EtcdUpgrade,
     goal: ReleaseVersion,
@@ -276,10 +307,12 @@ async fn check_kubeadm(
     let Some(kube) = node::open_if_there(&etcd_upgrade.cx.site).await? else {
         return Ok(None);
     };
+
     let map = kube.config_map("kube-system", "kubeadm-config").await?;
     let text = map
         .and_then(|map| map.data?.remove("ClusterConfiguration"))
         .unwrap_or_default();
+
     let kubernetes = text
         .lines()
         .find_map(|line| ReleaseVersion::parse(line.strip_prefix("kubernetesVersion:")?));
@@ -289,6 +322,7 @@ async fn check_kubeadm(
                 .to_owned(),
         ));
     }
+
     let section = text
         .lines()
         .skip_while(|line| *line != "etcd:")
@@ -302,7 +336,7 @@ async fn check_kubeadm(
     }))
 }
 
-/// The environment file or the manifest as it is now, with mode, owner and group.
+/// Reads the current environment file or manifest of etcd, with its mode, owner and group.
 pub(super) async fn read_settings(host: &RestoreHost) -> Result<(String, FileRights), StepFailure> {
     let path = &host.settings.file;
     let file = host_files::files(&host.remote, &[path])

@@ -1,4 +1,4 @@
-//! etcd to a newer version, one member at a time, through the releases that etcd asks for.
+//! `etcd upgrade`: upgrades one member at a time, through the releases that etcd requires.
 
 mod collect_facts;
 pub(crate) mod releases;
@@ -24,24 +24,24 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The verb, as runs record it.
+/// The name of the command in run records.
 pub const COMMAND: &str = "etcd upgrade";
 
-/// What the person asked for. Kept in the run, so that it can be resumed.
+/// Options of `etcd upgrade`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct EtcdUpgradeOptions {
-    /// `3.6` or `3.6.17`. None: members that are newer than the others go back.
+    /// The target, `3.6` or `3.6.17`. `None` rolls back the members that are newer than the others.
     pub to: Option<String>,
-    /// Directories of this machine, each with the programs of one release.
+    /// Directories on the controller, each with the programs of one release.
     pub programs: Vec<PathBuf>,
-    /// The same for static pods and Docker; the tag says the release.
+    /// Images for static pods and Docker, each with its release in the tag.
     pub images: Vec<String>,
-    /// How long a member may take until it is healthy again.
+    /// The time that a member may take to become healthy again.
     pub ready_timeout: readiness::ReadyTimeout,
 }
 
-/// Where a version comes from.
+/// The sources of one etcd version: a directory with programs, an image, or both.
 #[derive(Clone, Default)]
 struct EtcdRelease {
     programs: Option<PathBuf>,
@@ -51,14 +51,16 @@ struct EtcdRelease {
 struct UpgradedMember {
     id: u64,
     host: RestoreHost,
-    /// What it ran when the plan was made; none: it was down.
+    /// The version that the member ran when the plan was made, or `None` if it was down.
     running: Option<ReleaseVersion>,
-    /// An API server was ready beside it then. It may know no other member.
+    /// True if an API server was ready on the same host when the plan was made. That API server may
+    /// know no other member.
     serves_api: bool,
 }
 
 impl UpgradedMember {
-    /// A killed run has given it this version, which doesn't run yet. A pod that still answers is stopped by its kubelet at any moment.
+    /// Returns true if a killed run has installed `version`, but the member doesn't run it yet. A
+    /// static pod that still answers counts too: its kubelet may stop it at any moment.
     fn is_restarting_with(&self, version: ReleaseVersion) -> bool {
         self.host.version >= Some(version)
             && self
@@ -70,16 +72,16 @@ impl UpgradedMember {
 struct EtcdUpgrade {
     cx: RunContext,
     etcd: EtcdCluster,
-    /// In their order: one that is down first, the leader last.
+    /// The members in the order of the upgrade: one that is down first, the leader last.
     members: Vec<UpgradedMember>,
     releases: BTreeMap<ReleaseVersion, EtcdRelease>,
     limit: Duration,
-    /// The same for the etcd for events, which shares the programs.
+    /// The upgrade of the etcd cluster for events, if any. It shares the programs of the main one.
     events: Option<Arc<Self>>,
 }
 
 impl EtcdUpgrade {
-    /// Keeps those of the `releases` that every member can get.
+    /// Reads the members, and keeps only the `releases` that every member can get.
     async fn read(
         cx: &RunContext,
         options: &EtcdUpgradeOptions,
@@ -96,6 +98,7 @@ impl EtcdUpgrade {
                 }
             })
         });
+
         let new = |site, etcd, members, events| {
             Arc::new(Self {
                 cx: cx.with_site(site),
@@ -106,7 +109,11 @@ impl EtcdUpgrade {
                 events,
             })
         };
-        let remotes = Vec::from_iter(members.iter().map(|member| member.host.remote.clone()));
+
+        let remotes: Vec<_> = members
+            .iter()
+            .map(|member| member.host.remote.clone())
+            .collect();
         let mut for_events = None;
         if let Some(etcd) = events::open_through(&remotes).await? {
             let site = events::select_site(&cx.site);
@@ -122,7 +129,8 @@ impl EtcdUpgrade {
         running.min().unwrap_or_default()
     }
 
-    /// The command's options for releases begin with `prefix`.
+    /// Checks an upgrade to `to` and chooses its releases. `prefix` is the start of the command's
+    /// options for releases, for hints: `--` or `--etcd-`.
     async fn check_forward(
         self: Arc<Self>,
         to: &str,
@@ -142,7 +150,8 @@ impl EtcdUpgrade {
         })
     }
 
-    /// The releases and the notes for the etcd for events, beside a main one of the version `main`.
+    /// Returns the releases and notes for the etcd cluster for events. `main` is the oldest version
+    /// in the main cluster.
     async fn check_events(
         &self,
         to: &str,
@@ -153,6 +162,7 @@ impl EtcdUpgrade {
             why.message = format!("{}: {}", events::NAME, why.message);
             why
         };
+
         let route = collect_facts::route(self, self.oldest_version(), to, prefix).map_err(label)?;
         if let Some(first) = route.first().filter(|first| **first < main) {
             return Err(label(StepFailure::new(format!(
@@ -160,10 +170,11 @@ impl EtcdUpgrade {
             ))
             .hint("upgrade it by hand with a program of its own, until it has the version of the main members")));
         }
+
         let mut notes = collect_facts::check_hosts(self, &route)
             .await
             .map_err(label)?;
-        // Its turn comes when the main members can't go back any more.
+        // This cluster is upgraded after the main one, which can no longer be rolled back by then.
         notes.retain(|note| note != collect_facts::ROLLBACK_NOTE);
         Ok(ReleaseRoute {
             versions: route,
@@ -172,29 +183,31 @@ impl EtcdUpgrade {
     }
 }
 
-/// The releases that one etcd cluster takes, in their order.
+/// The releases that one etcd cluster gets, in order, with notes for the plan.
 #[derive(Default)]
 struct ReleaseRoute {
     versions: Vec<ReleaseVersion>,
     notes: Vec<String>,
 }
 
-/// An upgrade that nothing forbids, alone or as a part of another operation's plan.
+/// An upgrade that passed all checks. It runs alone or as a part of another operation's plan.
 pub(crate) struct EtcdUpgradeFindings {
     upgrade: Arc<EtcdUpgrade>,
     /// The release that all members have in the end.
     pub(crate) goal: ReleaseVersion,
-    /// Of the main etcd, and of the one for events. None: members go back.
+    /// The routes of the main cluster and of the cluster for events, or `None` for a rollback.
     routes: Option<(ReleaseRoute, ReleaseRoute)>,
 }
 
 impl EtcdUpgradeFindings {
-    /// All members are healthy, and some will be restarted.
+    /// Returns true if all members are healthy and some of them will be restarted.
     pub(crate) fn disturbs(&self) -> bool {
         let mut members = self.upgrade.members.iter();
         members.all(|member| member.running.is_some()) && self.upgrade.oldest_version() < self.goal
     }
 
+    /// Returns the steps and notes of the upgrade, or of the rollback.
+    ///
     /// # Errors
     /// There is nothing to roll back.
     pub(crate) fn plan_part(&self) -> Result<PlanPart, StepFailure> {
@@ -202,6 +215,7 @@ impl EtcdUpgradeFindings {
         let Some((route, events_route)) = &self.routes else {
             return steps::rollback_steps(main, self.goal).map(PlanPart::from_steps);
         };
+
         let for_events = |make: &dyn Fn(&Arc<EtcdUpgrade>) -> PlanPart| {
             events::label_part(main.events.as_ref().map(make).unwrap_or_default())
         };
@@ -222,10 +236,17 @@ impl EtcdUpgradeFindings {
             let goal = route.versions.last().copied();
             PlanPart::from_steps(steps::finish(etcd, goal.unwrap_or(etcd.oldest_version())))
         };
+
         let mut part =
             stage(main, route).followed_by(for_events(&|etcd| stage(etcd, events_route)));
-        // Both take each release before either takes the next: a restart would give the one behind the other's program.
-        for &version in BTreeSet::from_iter(route.versions.iter().chain(&events_route.versions)) {
+        // Both clusters get each release before either gets the next. They share the programs, so a
+        // restart would give the cluster that is behind the program of the other.
+        let versions: BTreeSet<_> = route
+            .versions
+            .iter()
+            .chain(&events_route.versions)
+            .collect();
+        for &version in versions {
             part = part
                 .followed_by(upgrade(main, route, version))
                 .followed_by(for_events(&|etcd| upgrade(etcd, events_route, version)));
@@ -236,7 +257,8 @@ impl EtcdUpgradeFindings {
     }
 }
 
-/// To the newest of the releases that `options` name, for `kopsrun upgrade`. None: they name none, or `reached` is as new.
+/// Checks an upgrade to the newest release that `options` name, for `kopsrun upgrade`. Returns
+/// `None` if they name no release, or none that is newer than `reached`.
 pub(crate) async fn observe_newest(
     cx: &RunContext,
     options: &EtcdUpgradeOptions,
@@ -287,7 +309,8 @@ impl Operation for EtcdUpgradeOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let (goal, members) = (facts.goal, count_of(facts.upgrade.members.len(), "member"));
+        let goal = facts.goal;
+        let members = count_of(facts.upgrade.members.len(), "member");
         let done = OperationReport::done(format!(
             "etcd {goal} runs on {members}, all healthy, with equal data"
         ))

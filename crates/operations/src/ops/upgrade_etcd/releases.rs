@@ -1,18 +1,21 @@
-//! Which releases a cluster goes through. Pure.
+//! The upgrade path of an etcd cluster. No I/O.
 
 use crate::engine::StepFailure;
 use kopsrun_cluster::ReleaseVersion;
 
-/// etcd goes one minor version at a time, and leaves each only from this patch version on. Before 3.5.32 the stored member list
-/// may be wrong (<https://etcd.io/docs/v3.6/upgrades/upgrade_3_6/>, <https://etcd.io/docs/v3.7/upgrades/upgrade_3_7/>).
+/// Rows of (minor version, the oldest patch version from which it may be left). etcd is upgraded
+/// one minor version at a time. Before 3.5.32 the stored member list may be wrong
+/// (<https://etcd.io/docs/v3.6/upgrades/upgrade_3_6/>,
+/// <https://etcd.io/docs/v3.7/upgrades/upgrade_3_7/>).
 pub(crate) const LEAVES: [(u32, u32); 3] = [(4, 0), (5, 32), (6, 11)];
 
-/// From the oldest member's version to `to` (`3.6` or `3.6.17`), by the newest of each minor version that there is.
-/// The command's options for releases begin with `prefix`.
+/// Returns the releases that lead from the oldest member's version to `to` (`3.6` or `3.6.17`),
+/// using the newest available release of each minor version. `prefix` is the start of the command's
+/// options for releases, for the hint.
 pub(super) fn route(
     from: ReleaseVersion,
     to: &str,
-    there: &[ReleaseVersion],
+    available: &[ReleaseVersion],
     prefix: &str,
 ) -> Result<Vec<ReleaseVersion>, StepFailure> {
     let exact = ReleaseVersion::parse(to);
@@ -29,7 +32,9 @@ pub(super) fn route(
             "all members run {from} or newer, and kopsrun doesn't downgrade etcd"
         )));
     }
-    let (mut route, mut missing) = (Vec::new(), Vec::new());
+
+    let mut route = Vec::new();
+    let mut missing = Vec::new();
     for minor in from.minor..=goal.minor {
         let is_last = minor == goal.minor;
         let patch = match LEAVES.iter().find(|(of, _)| *of == minor) {
@@ -46,15 +51,16 @@ pub(super) fn route(
             patch,
             ..from
         };
-        let only = exact.filter(|_| is_last);
-        let best = there
+
+        let only = if is_last { exact } else { None };
+        let best = available
             .iter()
             .copied()
-            .filter(|one| {
-                one.minor == minor
-                    && *one >= least
-                    && *one > from
-                    && only.is_none_or(|only| only == *one)
+            .filter(|release| {
+                release.minor == minor
+                    && *release >= least
+                    && *release > from
+                    && only.is_none_or(|only| only == *release)
             })
             .max();
         match best {
@@ -66,15 +72,15 @@ pub(super) fn route(
             _ => {}
         }
     }
+
     if missing.is_empty() {
-        Ok(route)
-    } else {
-        Err(StepFailure::new(format!(
+        return Ok(route);
+    }
+    Err(StepFailure::new(format!(
         "the upgrade from {from} to {to} needs etcd {}",
         missing.join(", then ")
     ))
     .hint(format!("give each release with {prefix}programs DIR (containing etcd, etcdctl and etcdutl), or for static pods with {prefix}image registry.k8s.io/etcd:VERSION-0")))
-    }
 }
 
 #[cfg(test)]
@@ -86,7 +92,7 @@ mod tests {
         let parse =
             |text: &str| -> Vec<_> { text.split(' ').filter_map(ReleaseVersion::parse).collect() };
         let all = "3.5.37 3.6.5 3.6.17 3.7.4";
-        for (from, to, there, way) in [
+        for (from, to, available, expected) in [
             ("3.5.16", "3.7", all, Some("3.5.37 3.6.17 3.7.4")),
             ("3.5.32", "3.6.5", all, Some("3.6.5")),
             ("3.6.5", "3.6", all, Some("3.6.17")),
@@ -97,8 +103,8 @@ mod tests {
             ("3.7.4", "3.8", "3.8.0", None),
         ] {
             assert_eq!(
-                route(parse(from)[0], to, &parse(there), "--").ok(),
-                way.map(parse),
+                route(parse(from)[0], to, &parse(available), "--").ok(),
+                expected.map(parse),
                 "{from} to {to}"
             );
         }

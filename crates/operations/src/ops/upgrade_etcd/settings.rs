@@ -1,5 +1,6 @@
-//! Settings that a version of etcd doesn't know any more. As flags they keep it from starting; as variables they are ignored in
-//! silence. Pure. From `embed/config.go` and `features/` of etcd 3.5, 3.6 and 3.7.
+//! Finds and translates settings that a newer etcd no longer supports. As flags they keep etcd from
+//! starting; as environment variables they are silently ignored. No I/O. The rules come from
+//! `embed/config.go` and `features/` of etcd 3.5, 3.6 and 3.7.
 
 /// `--experimental-…` flags that became feature gates. The others lose that prefix.
 const GATES: [(&str, &str); 6] = [
@@ -22,7 +23,7 @@ pub(super) fn is_removed(flag: &str, minor: u32) -> bool {
     minor >= 6 && in_3_6 || minor >= 7 && in_3_7
 }
 
-/// The flag and its value, of `--name=value` or `ETCD_NAME=value`.
+/// Parses `--name=value` or `ETCD_NAME=value` into flag and value. Returns `None` for other text.
 fn read_setting(text: &str) -> Option<(String, &str)> {
     let text = text
         .trim()
@@ -38,7 +39,7 @@ fn read_setting(text: &str) -> Option<(String, &str)> {
     ))
 }
 
-/// A removed setting in a text that isn't translated, like a unit.
+/// Returns the first removed setting in a text that is not translated, such as a systemd unit.
 pub(super) fn find_removed(text: &str, minor: u32) -> Option<String> {
     let words = text
         .lines()
@@ -50,13 +51,16 @@ pub(super) fn find_removed(text: &str, minor: u32) -> Option<String> {
         .find(|flag| is_removed(flag, minor))
 }
 
-/// An environment file or a manifest for etcd 3.`minor`, and a sentence for each change. The version before it starts with the result too.
+/// Translates an environment file or a manifest for etcd 3.`minor`. Returns the new text and a
+/// sentence for each change. The previous minor version also starts with the new text.
 ///
 /// # Errors
-/// Something is in use that has no successor.
+/// A setting that has no successor is in use.
 pub(super) fn translate(text: &str, minor: u32) -> Result<(String, Vec<String>), String> {
-    let (mut lines, mut changes, mut gates, mut gates_line) =
-        (Vec::new(), Vec::new(), Vec::new(), None);
+    let mut lines = Vec::new();
+    let mut changes = Vec::new();
+    let mut gates = Vec::new();
+    let mut gates_line = None;
     let like = |line: &str, flag: &str, value: &str| match line
         .split_once("- ")
         .filter(|(indent, _)| indent.trim().is_empty())
@@ -67,8 +71,9 @@ pub(super) fn translate(text: &str, minor: u32) -> Result<(String, Vec<String>),
             flag.to_ascii_uppercase().replace('-', "_")
         ),
     };
+
     for line in text.lines() {
-        // The flag stays, and 3.6 refuses this value of it, which is the default of 3.5.
+        // 3.6 keeps this flag but refuses this value, which is the default of 3.5.
         if minor >= 6 && read_setting(line) == Some(("v2-deprecation".to_owned(), "not-yet")) {
             changes.push("v2-deprecation=not-yet is removed".to_owned());
             continue;
@@ -79,12 +84,15 @@ pub(super) fn translate(text: &str, minor: u32) -> Result<(String, Vec<String>),
             lines.push(line.to_owned());
             continue;
         };
+
         let is_off = ["", "off", "false", "f", "0"].contains(&value.to_ascii_lowercase().as_str());
         let successor = flag
             .strip_prefix("experimental-")
             .filter(|rest| *rest != "enable-v2v3");
         if flag == "feature-gates" {
-            gates.extend((!is_off).then(|| value.to_owned()));
+            if !is_off {
+                gates.push(value.to_owned());
+            }
             gates_line = Some((lines.len(), line));
         } else if let Some((_, gate)) = GATES.iter().find(|(name, _)| Some(*name) == successor) {
             gates.push(format!("{gate}={}", !is_off));
@@ -101,13 +109,14 @@ pub(super) fn translate(text: &str, minor: u32) -> Result<(String, Vec<String>),
             ));
         }
     }
+
     if let Some((at, line)) = gates_line {
         lines.insert(at, like(line, "feature-gates", &gates.join(",")));
     }
     Ok((lines.join("\n") + "\n", changes))
 }
 
-/// The image of the first container.
+/// Returns the image of the first container in a manifest, if any.
 pub(super) fn image_of(manifest: &str) -> Option<&str> {
     let image = manifest
         .lines()

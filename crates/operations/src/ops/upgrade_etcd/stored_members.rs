@@ -1,4 +1,5 @@
-//! The member list in a member's database. etcd 3.5 serves that of its v2 store; from 3.6 on it believes this one.
+//! The member list in a member's database. etcd 3.5 serves the list of its v2 store; from 3.6 on,
+//! etcd uses the list in the database.
 
 use super::{EtcdUpgrade, UpgradedMember};
 use crate::engine::StepFailure;
@@ -8,16 +9,17 @@ use std::collections::BTreeMap;
 pub(super) struct StoredMemberList {
     /// The cluster's version, like `3.5.0`.
     pub(super) version: String,
-    /// How it differs from the list that is served; empty where it doesn't.
+    /// The differences from the list that etcd serves, one sentence each. Empty if they are equal.
     pub(super) differences: Vec<String>,
 }
 
-/// From a snapshot of that member.
+/// Reads the stored list from a snapshot of the member, and compares it with the served list.
 pub(super) async fn read(
     etcd_upgrade: &EtcdUpgrade,
     member: &UpgradedMember,
 ) -> Result<StoredMemberList, StepFailure> {
-    let (etcd, host) = (&etcd_upgrade.etcd, &member.host.remote.name);
+    let etcd = &etcd_upgrade.etcd;
+    let host = &member.host.remote.name;
     let failed = |why: &dyn std::fmt::Display| {
         StepFailure::new(format!("the database of {host} can't be read: {why}"))
     };
@@ -26,6 +28,7 @@ pub(super) async fn read(
         .iter()
         .find(|one| one.id == member.id)
         .ok_or_else(|| failed(&"the host is no longer an etcd member"))?;
+
     let (copy, file) = PlainFile::create(&etcd_upgrade.cx.site.backups)?;
     let mut file = tokio::fs::File::from_std(file);
     etcd.snapshot(own, &mut file, &|_, _| ())
@@ -37,18 +40,19 @@ pub(super) async fn read(
         .map_err(|why| failed(&why))?
         .map_err(|why| failed(&why))?
         .cluster;
+
     let mut listed: BTreeMap<_, _> = stored
         .members
         .iter()
         .map(|one| (one.id, one.learner))
         .collect();
     let mut differences = Vec::new();
-    for one in &live {
-        match listed.remove(&one.id) {
-            None => differences.push(format!("{} exists only in the v2 store", one.label())),
-            Some(learner) if learner != one.learner => {
+    for served in &live {
+        match listed.remove(&served.id) {
+            None => differences.push(format!("{} exists only in the v2 store", served.label())),
+            Some(learner) if learner != served.learner => {
                 let role = if learner { "learner" } else { "voter" };
-                differences.push(format!("{} is stored as a {role}", one.label()));
+                differences.push(format!("{} is stored as a {role}", served.label()));
             }
             Some(_) => {}
         }
@@ -58,6 +62,7 @@ pub(super) async fn read(
             .keys()
             .map(|id| format!("the removed member {id:x} is still stored")),
     );
+
     Ok(StoredMemberList {
         version: stored.version,
         differences,

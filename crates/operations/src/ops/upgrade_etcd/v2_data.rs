@@ -1,4 +1,4 @@
-//! Keys that were written through etcd's v2 API: 3.6 doesn't start with them.
+//! Finds keys that were written through etcd's v2 API. etcd 3.6 doesn't start with them.
 
 use crate::engine::StepFailure;
 use crate::facts::etcd::member_host::RestoreHost;
@@ -12,18 +12,21 @@ pub(super) const ADVICE: &str =
 pub(super) enum V2Data {
     Absent,
     Present,
-    /// There were such writes. Only `etcdutl check v2store` can tell whether they still count, and the host has none.
+    /// The log has v2 writes. Only `etcdutl check v2store` can tell whether they still matter, and
+    /// the host has no such `etcdutl`.
     InLog,
 }
 
-/// By the host's `etcdutl`. Old ones can't, so then the files are searched: v2 keys lie below `/1/`, in raft's snapshot as JSON, in
-/// its log behind the method of their request and a length, which may look like the end of a line.
+/// Checks for v2 data with the host's `etcdutl`. If that is too old, searches the files for keys
+/// below `/1/`. The raft snapshot has them as JSON. In the log they follow the request's method and
+/// a length, whose byte may look like the end of a line.
 pub(super) async fn find(host: &RestoreHost) -> Result<V2Data, StepFailure> {
     let data = quote(&host.data_dir);
     let (wal, wal_flag) = match host.settings.get("WAL_DIR").map(quote) {
         Some(dir) => (dir.to_string(), format!("--wal-dir {dir}")),
         None => (format!("{data}/member/wal"), String::new()),
     };
+
     let find = find_programs_script(&host.remote, "", None).await?;
     let script = format!(
         r#"export LC_ALL=C; tool=$(
@@ -34,6 +37,7 @@ if "$tool" check v2store --help 2>&1 | grep -q wal-dir; then
 elif grep -aqs '"Path":"/1/' "$(ls {data}/member/snap/*.snap 2>/dev/null | tail -n 1)"; then echo present
 elif grep -zqsE "(PUT|POST)$(printf '\032')..?/1/" {wal}/*.wal; then echo in-log; fi"#
     );
+
     Ok(match host.remote.script(&script).await?.trim() {
         "" => V2Data::Absent,
         "in-log" => V2Data::InLog,

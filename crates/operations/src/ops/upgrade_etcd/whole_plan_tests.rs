@@ -9,7 +9,7 @@ fn version(text: &str) -> ReleaseVersion {
     ReleaseVersion::parse(text).expect("a version")
 }
 
-/// On `nodeID`, with etcd 3.5.21.
+/// Returns a member on the host `node<id>`, with etcd 3.5.21.
 fn make_member(cluster: &TestCluster, id: u64) -> UpgradedMember {
     let mut machine = MachineModel::default();
     machine.components.push(ComponentState {
@@ -27,7 +27,9 @@ fn make_member(cluster: &TestCluster, id: u64) -> UpgradedMember {
         unresolved: None,
     });
     let instance = EtcdInstances::from_machine(machine, EtcdClusterKind::Main).member;
-    let (host, running) = (format!("node{id}"), Some(version("3.5.21")));
+
+    let host = format!("node{id}");
+    let running = Some(version("3.5.21"));
     let host = RestoreHost {
         remote: cluster.remote(&host),
         settings: Default::default(),
@@ -53,6 +55,7 @@ fn make_member(cluster: &TestCluster, id: u64) -> UpgradedMember {
             data: None,
         },
     };
+
     UpgradedMember {
         id,
         host,
@@ -63,7 +66,8 @@ fn make_member(cluster: &TestCluster, id: u64) -> UpgradedMember {
 
 #[test]
 fn no_drill_waits_for_a_pod_whose_manifest_has_the_release_already() {
-    let (cluster, goal) = (TestCluster::new(), version("3.6.5"));
+    let cluster = TestCluster::new();
+    let goal = version("3.6.5");
     for (is_pod, first) in [(true, "node1-3.6.5"), (false, "drill-3.6.5")] {
         let mut members = [1, 2, 3].map(|id| make_member(&cluster, id));
         members[0].host.version = Some(goal);
@@ -103,6 +107,7 @@ fn both_clusters_take_a_release_before_either_takes_the_next() {
         goal: version("3.6.5"),
         routes: Some((route(), route())),
     };
+
     let options = EtcdUpgradeOptions::default();
     assert_plan(
         "upgrade-etcd-with-events",

@@ -1,4 +1,4 @@
-//! What is wrong with the cluster as a whole: etcd, Kubernetes, certificates, backups, and what was left undone.
+//! Checks of the cluster as a whole: etcd, Kubernetes, certificates, backups and unfinished runs.
 
 use super::{CLUSTER, DoctorFinding, FindingState, without_host};
 use crate::engine::cluster_site::ClusterSite;
@@ -28,7 +28,8 @@ fn of_all(what: &'static str, state: FindingState, message: impl Into<String>) -
     DoctorFinding::new(CLUSTER, what, state, message)
 }
 
-/// `entered`: whether a host lets us in; what is wrong with the others is reported already.
+/// Turns the overview into findings. `entered` returns true for hosts on which tasks run as root;
+/// the problems of the other hosts are reported already.
 pub(super) fn check_cluster(
     site: &ClusterSite,
     overview: &ClusterOverview,
@@ -58,6 +59,7 @@ pub(super) fn check_cluster(
             .advise("add the etcd hosts to that group, as in kubespray: otherwise kopsrun can't check etcd"),
         ),
     }
+
     match &overview.kubernetes {
         Some(kubernetes) => findings.extend(nodes_of(site, kubernetes, certificates)),
         None if is_cut_off(api_hosts(site)) => unchecked.push("Kubernetes"),
@@ -78,6 +80,7 @@ pub(super) fn check_cluster(
             .advise("add the control-plane nodes to that group, as in kubespray, or specify a kubeconfig: --kubeconfig FILE"),
         ),
     }
+
     if overview.is_unidentified {
         findings.push(
             of_all(
@@ -95,6 +98,7 @@ pub(super) fn check_cluster(
         );
         findings.push(of_all("access", FindingState::Warning, message));
     }
+
     findings.extend(expiry_findings(certificates));
     for (host, why) in certificates.unread.iter().filter(|(host, _)| entered(host)) {
         findings.push(
@@ -110,8 +114,10 @@ pub(super) fn check_cluster(
             .advise("see the details: kopsrun certs list"),
         );
     }
+
     findings.extend(find_unreadable_backups(overview).or_else(|| {
-        let (newest, job) = (overview.backup.as_ref(), overview.jobs.first());
+        let newest = overview.backup.as_ref();
+        let job = overview.jobs.first();
         (!overview.is_unidentified).then(|| backup(newest, job, Timestamp::now()))
     }));
     findings.extend(overview.jobs.iter().map(|job| {
@@ -124,6 +130,7 @@ pub(super) fn check_cluster(
             Some(_) => of_all("schedule", FindingState::Bad, job.describe()).advise(run_job(job)),
         }
     }));
+
     findings.extend(overview.runs.iter().filter(|run| run.waits).map(|run| {
         let message = format!("kopsrun {} was started and has not finished", run.command);
         of_all("runs", FindingState::Warning, message)
@@ -132,7 +139,8 @@ pub(super) fn check_cluster(
     findings
 }
 
-/// Sets and scheduled jobs lie on the controller, so they count without a cluster too.
+/// Returns a finding if the backup sets or scheduled jobs can't be read. They are stored on the
+/// controller, so they matter even without a cluster.
 pub(super) fn find_unreadable_backups(overview: &ClusterOverview) -> Option<DoctorFinding> {
     let finding = of_all("backup", FindingState::Bad, problem(overview, "backups")?);
     Some(finding.advise(
@@ -140,7 +148,8 @@ pub(super) fn find_unreadable_backups(overview: &ClusterOverview) -> Option<Doct
     ))
 }
 
-/// Only a warning: nobody can tell which cluster such a set is of.
+/// Returns a finding if the controller has damaged backup sets. It is only a warning, because the
+/// cluster of such a set is unknown.
 pub(super) fn find_damaged_sets(site: &ClusterSite) -> Option<DoctorFinding> {
     let damaged = kopsrun_backup::list(&site.backups).ok()?.damaged;
     let (first, _) = damaged.first()?;
@@ -151,12 +160,13 @@ pub(super) fn find_damaged_sets(site: &ClusterSite) -> Option<DoctorFinding> {
     Some(of_all("backup", FindingState::Warning, message).advise("see why: kopsrun backup list"))
 }
 
+/// Returns the text of the first problem that begins with `what` and a colon, without that prefix.
 fn problem<'a>(overview: &'a ClusterOverview, what: &str) -> Option<&'a str> {
     let mut problems = overview.problems.iter();
     problems.find_map(|problem| problem.strip_prefix(what)?.strip_prefix(": "))
 }
 
-/// Why this couldn't be looked at.
+/// Returns the reason why the part `what` of the cluster couldn't be checked.
 fn unavailable_reason(overview: &ClusterOverview, what: &str) -> String {
     if overview.has_no_cluster {
         return NO_CLUSTER.to_owned();
@@ -170,11 +180,13 @@ fn members(
     etcd: &EtcdStatus,
     entered: impl Fn(&str) -> bool,
 ) -> Vec<DoctorFinding> {
-    let (view, voters) = (&etcd.view, etcd.view.voters());
-    // Advice for one side would harm the other.
+    let view = &etcd.view;
+    let voters = view.voters();
+    // If the cluster is split, advice for one side would harm the other.
     if let Some(split) = &etcd.split {
         return vec![of_all("etcd", FindingState::Bad, split.clone()).advise(SPLIT_ADVICE)];
     }
+
     let mut findings = Vec::new();
     for seen in view.failed_members() {
         let label = seen.member.label();
@@ -199,11 +211,12 @@ fn members(
             ),
         };
         let message = format!("etcd member {label} {message}");
-        // Without a quorum, or under an alarm, nothing that is done to one member leads out.
+        // Without quorum or with an alarm, repairing one member doesn't help.
         let is_alone = voters.has_quorum() && view.alarms.is_empty();
         let advice = if is_alone { &advice } else { RECOVER };
         findings.push(of_all("etcd", FindingState::Bad, message).advise(advice));
     }
+
     if !voters.has_quorum() {
         let message = format!(
             "QUORUM IS LOST: {} of {} voters are healthy, {} are needed",
@@ -222,13 +235,15 @@ fn members(
                 .advise("3 voters tolerate one failure: kopsrun add-node NODE"),
         );
     } else if voters.total.is_multiple_of(2) {
-        let (all, fewer) = (voters.total, voters.total - 1);
+        let all = voters.total;
+        let fewer = all - 1;
         let message = format!("{all} voters tolerate no more failures than {fewer}");
         findings.push(
             of_all("etcd", FindingState::Warning, message)
                 .advise("add or remove a member to get an odd number"),
         );
     }
+
     let reclaim = if view.members.iter().all(ObservedMember::healthy) {
         "free up space: kopsrun etcd reclaim"
     } else {
@@ -245,6 +260,7 @@ fn members(
             ),
         );
     }
+
     let largest = view.largest_database();
     if let Some(size) = largest.filter(|size| *size > etcd.quota / 4 * 3) {
         let message = format!(
@@ -254,6 +270,7 @@ fn members(
         );
         findings.push(of_all("etcd", FindingState::Warning, message).advise(reclaim));
     }
+
     for (host, why) in etcd.closed.iter().filter(|(host, _)| entered(host)) {
         let message = format!("no access to etcd: {}", without_host(host, why));
         let advice = if why.contains("certificate") {
@@ -263,6 +280,7 @@ fn members(
         };
         findings.push(DoctorFinding::new(host, "etcd", FindingState::Bad, message).advise(advice));
     }
+
     if findings.is_empty() {
         let message = format!("{} voters, all healthy", voters.total);
         findings.push(of_all("etcd", FindingState::Fine, message));
@@ -278,19 +296,21 @@ fn nodes_of(
     let mut findings = Vec::new();
     let server = ReleaseVersion::parse(&kubernetes.version);
     let hosts = site.inventory.hosts();
-    let addresses = BTreeMap::from_iter(
-        hosts
-            .iter()
-            .map(|host| (&**host, node::address(site, host))),
-    );
-    let by_address = addresses.iter().rev();
-    let by_address =
-        BTreeMap::from_iter(by_address.filter_map(|(host, at)| Some((at.as_ref()?, *host))));
+    let addresses: BTreeMap<_, _> = hosts
+        .iter()
+        .map(|host| (&**host, node::address(site, host)))
+        .collect();
+    let by_address: BTreeMap<_, _> = addresses
+        .iter()
+        .rev()
+        .filter_map(|(host, at)| Some((at.as_ref()?, *host)))
+        .collect();
     let lines = certificates.certificates.iter();
     let locked_out = lines.filter(|line| line.locks_kubelet_out());
-    let locked_out = BTreeSet::from_iter(locked_out.map(|line| line.node.as_str()));
+    let locked_out: BTreeSet<_> = locked_out.map(|line| line.node.as_str()).collect();
+
     for node in &kubernetes.nodes {
-        // Other verbs want the name that the inventory has for it.
+        // The commands in the advice need the node's name in the inventory.
         let name = match by_address.get(&node.address) {
             Some(host) if !addresses.contains_key(node.name.as_str()) => *host,
             _ => node.name.as_str(),
@@ -312,6 +332,7 @@ fn nodes_of(
                 )),
             ),
         }
+
         if let Some(cordon) = &node.cordoned {
             findings.push(
                 finding(
@@ -323,6 +344,7 @@ fn nodes_of(
                 )),
             );
         }
+
         let kubelet = ReleaseVersion::parse(&node.version);
         if let (Some(kubelet), Some(server)) = (kubelet, server)
             && !is_supported_skew(kubelet, server)
@@ -337,8 +359,9 @@ fn nodes_of(
             findings.push(finding(FindingState::Bad, message).advise(to));
         }
     }
-    let node_names = BTreeSet::from_iter(kubernetes.nodes.iter().map(|node| &node.name));
-    let node_addresses = BTreeSet::from_iter(kubernetes.nodes.iter().map(|node| &node.address));
+
+    let node_names: BTreeSet<_> = kubernetes.nodes.iter().map(|node| &node.name).collect();
+    let node_addresses: BTreeSet<_> = kubernetes.nodes.iter().map(|node| &node.address).collect();
     for host in groups::workers(site) {
         let address = addresses.get(host.as_str()).and_then(Option::as_ref);
         if !node_names.contains(&host) && !address.is_some_and(|at| node_addresses.contains(at)) {
@@ -355,6 +378,7 @@ fn nodes_of(
             );
         }
     }
+
     if findings.is_empty() {
         let message = format!("{}, all Ready", count_of(kubernetes.nodes.len(), "node"));
         findings.push(of_all("kubernetes", FindingState::Fine, message));
@@ -362,7 +386,7 @@ fn nodes_of(
     findings
 }
 
-/// A line for each host: one renewal mends all of it.
+/// Returns at most one finding for each host, because one renewal fixes all of its certificates.
 fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let mut hosts: Vec<&str> = Vec::new();
@@ -374,6 +398,7 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
             continue;
         }
         hosts.push(&line.node);
+
         let place = &line.found.place;
         let (state, message) = match (line.state, line.problems.first()) {
             (Ending::Expired, _) => (FindingState::Bad, format!("{place} has expired")),
@@ -389,6 +414,7 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
             ),
         );
     }
+
     if findings.is_empty() && !certificates.certificates.is_empty() {
         let message = format!("none expires within {} days", SOON.as_hours() / 24);
         findings.push(of_all("certificates", FindingState::Fine, message));
@@ -413,6 +439,7 @@ fn backup(
         return of_all("backup", FindingState::Bad, "no backup on this controller")
             .advise(advice("take one: kopsrun backup create; every night: kopsrun backup schedule add etcd-backup --every 1d --drill"));
     };
+
     let days = now.duration_since(backup.taken).as_hours() / 24;
     if backup.is_old(now) {
         return of_all(
@@ -424,6 +451,7 @@ fn backup(
             "take one every night: kopsrun backup schedule add etcd-backup --every 1d --drill",
         ));
     }
+
     match &backup.verified {
         Some(_) => of_all(
             "backup",

@@ -1,4 +1,4 @@
-//! Whether each fence device answers, and leads to its host's machine.
+//! Checks that each fence device answers, and that it controls the machine of its host.
 
 use super::{DoctorFinding, FindingState};
 use crate::engine::StepFailure;
@@ -11,14 +11,15 @@ use kopsrun_power::PowerState;
 
 const WHAT: &str = "fence";
 
-/// `nodes`: none where Kubernetes is down. `running`: the hosts that answer over SSH.
+/// Checks all fence devices. `nodes` is empty if Kubernetes is down. `running` has the hosts that
+/// answer over SSH.
 pub(super) async fn check_devices(
     site: &ClusterSite,
     nodes: &[Node],
     running: &[&str],
 ) -> Vec<DoctorFinding> {
     let hosts = site.inventory.hosts();
-    let each = hosts
+    let checks = hosts
         .iter()
         .filter(|host| fence::has_device(site, host))
         .map(async |host| {
@@ -31,13 +32,19 @@ pub(super) async fn check_devices(
             .await;
             checked.unwrap_or_else(|why| Some(DoctorFinding::from_failure(host, WHAT, why)))
         });
-    let mut findings = Vec::from_iter(join_hosts(each.collect()).await.into_iter().flatten());
+    let mut findings: Vec<_> = join_hosts(checks.collect())
+        .await
+        .into_iter()
+        .flatten()
+        .collect();
+
     findings.extend(fence::list_shared_devices(site).iter().map(|hosts| {
         DoctorFinding::from_failure(super::CLUSTER, WHAT, fence::describe_shared_device(hosts))
     }));
+
     for name in nodes
         .iter()
-        .filter(|one| fence::is_out_of_service(one))
+        .filter(|node| fence::is_out_of_service(node))
         .map(node::name)
     {
         let host = node::host(site, nodes, name).unwrap_or_else(|| name.to_owned());
@@ -68,20 +75,22 @@ async fn check_device(
     } else {
         "no UUID was compared"
     };
+
     let state = power.read_state().await?;
-    let said = format!(
+    let report = format!(
         "{} reports that the machine is {}",
         power.device_name(),
         fence::describe_state(&state)
     );
     if is_running && state != PowerState::Running {
-        return Err(StepFailure::new(format!("{said}, but the host answers"))
+        return Err(StepFailure::new(format!("{report}, but the host answers"))
             .hint("`fence` probably leads to another machine: correct it in the inventory"));
     }
+
     Ok(Some(DoctorFinding::new(
         host,
         WHAT,
         FindingState::Fine,
-        format!("{said}; {identity}"),
+        format!("{report}; {identity}"),
     )))
 }

@@ -1,4 +1,4 @@
-//! What kopsrun recognises on a host, and what it would refuse there.
+//! Reports the components that kopsrun recognises on a host, and the operations it would refuse.
 
 use super::{CLUSTER, DoctorFinding, FindingState};
 use crate::engine::StepFailure;
@@ -7,10 +7,10 @@ use crate::facts::etcd::events;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ComponentKind;
 
-/// The kind of these findings.
+/// The value of [`DoctorFinding::what`] for these findings.
 pub const LAYOUT: &str = "layout";
 
-/// What [`check_layout`] has found on one host.
+/// The result of [`check_layout`] for one host.
 pub(super) struct LayoutFindings {
     pub(super) findings: Vec<DoctorFinding>,
     pub(super) has_events_member: bool,
@@ -28,6 +28,7 @@ pub(super) async fn check_layout(remote: &RemoteHost) -> LayoutFindings {
             };
         }
     };
+
     let others = describe_other_instances(&instances).into_iter();
     let mut findings: Vec<_> = others
         .map(|text| finding(FindingState::Warning, text))
@@ -39,40 +40,38 @@ pub(super) async fn check_layout(remote: &RemoteHost) -> LayoutFindings {
         (&[ComponentKind::Kubelet][..], ""),
         (&ComponentKind::CONTROL_PLANE, "restore etcd, recover, "),
     ] {
-        findings.extend(
-            instances
-                .machine
-                .obstacles(kinds)
-                .into_iter()
-                .map(|obstacle| {
-let renewal = if unsupervised.iter().any(|one| one.reason == obstacle.reason) { "certs renew, " } else { "" };
-let text = format!("{}; refused because of it: {renewal}{more}to upgrade, remove or copy this node",
-                        obstacle.reason
-                    );
-                    finding(FindingState::Bad, text).advise(obstacle.hint)
-                }),
-        );
+        for obstacle in instances.machine.obstacles(kinds) {
+            let is_unsupervised = unsupervised
+                .iter()
+                .any(|other| other.reason == obstacle.reason);
+            let renewal = if is_unsupervised { "certs renew, " } else { "" };
+            let text = format!(
+                "{}; refused because of it: {renewal}{more}to upgrade, remove or copy this node",
+                obstacle.reason
+            );
+            findings.push(finding(FindingState::Bad, text).advise(obstacle.hint));
+        }
     }
+
     let components = instances
         .machine
         .components
         .iter()
-        .filter(|one| one.kind != ComponentKind::Etcd);
+        .filter(|component| component.kind != ComponentKind::Etcd);
     let mut parts: Vec<String> = components
-        .map(|one| format!("{} by {}", one.kind.program(), one.supervisor))
+        .map(|component| format!("{} by {}", component.kind.program(), component.supervisor))
         .collect();
     let for_events = events::find_member(&instances)
-        .map(|one| format!("etcd for events by {}", one.state.supervisor));
+        .map(|member| format!("etcd for events by {}", member.state.supervisor));
     let has_events_member = for_events.is_some();
     parts.splice(..0, for_events);
+
     match instances.into_member() {
         Ok(Some(member)) => {
             let settings = &member.settings;
             let log = settings.wal_dir().map(|path| format!(", log in {path}"));
-            let (data, log) = (
-                settings.data_dir().unwrap_or_default(),
-                log.unwrap_or_default(),
-            );
+            let log = log.unwrap_or_default();
+            let data = settings.data_dir().unwrap_or_default();
             parts.insert(
                 0,
                 format!(
@@ -104,14 +103,18 @@ let text = format!("{}; refused because of it: {renewal}{more}to upgrade, remove
             "write a systemd unit with its command line, end the process, then start the unit",
         )),
     }
-    findings.extend((!parts.is_empty()).then(|| finding(FindingState::Fine, parts.join(", "))));
+
+    if !parts.is_empty() {
+        findings.push(finding(FindingState::Fine, parts.join(", ")));
+    }
     LayoutFindings {
         findings,
         has_events_member,
     }
 }
 
-/// Kubernetes works without events, so nothing here is worse than a warning.
+/// Checks the etcd cluster for events. Kubernetes works without events, so every finding is only a
+/// warning.
 pub(super) async fn check_events(remotes: &[RemoteHost]) -> Vec<DoctorFinding> {
     let warning = |text: String| DoctorFinding::new(CLUSTER, "etcd", FindingState::Warning, text);
     let read = async {
@@ -121,9 +124,8 @@ pub(super) async fn check_events(remotes: &[RemoteHost]) -> Vec<DoctorFinding> {
         let view = etcd.cluster_view().await;
         let view = view.map_err(|error| events::label_failure(error.into()))?;
         let failed = view.members.iter().filter(|seen| !seen.healthy());
-        Ok::<_, StepFailure>(Vec::from_iter(
-            failed.map(|seen| seen.member.label().to_owned()),
-        ))
+        let labels: Vec<_> = failed.map(|seen| seen.member.label().to_owned()).collect();
+        Ok::<_, StepFailure>(labels)
     };
     let failed = match read.await {
         Ok(failed) => failed,
@@ -135,6 +137,7 @@ pub(super) async fn check_events(remotes: &[RemoteHost]) -> Vec<DoctorFinding> {
             ];
         }
     };
+
     let describe = |member| {
         warning(format!(
             "{member}, a member of {}, is not healthy; refused because of it: etcd upgrade",

@@ -1,4 +1,4 @@
-//! A machine, as one script sees it, and what is wrong with it.
+//! Reads the state of a machine with one script, and checks it.
 
 use super::{DoctorFinding, FindingState};
 use crate::engine::StepFailure;
@@ -9,7 +9,7 @@ use kopsrun_health::disk::{self, DiskUse, FULL, INODES, SPACE};
 use kopsrun_health::{clock, memory};
 use std::collections::BTreeMap;
 
-/// Prints a line for everything: a word, then what it is.
+/// A script that prints one line for each reading: a keyword, then the value.
 const SCRIPT: &str = r#"
 echo "user $(id -u)"
 echo "id $(cat /etc/machine-id 2>/dev/null)"
@@ -27,13 +27,13 @@ exit 0
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct MachineReadings {
-    /// By how much its clock is ahead of ours, as far as the way there lets us know.
+    /// The time by which the machine's clock is ahead of the controller's, as far as measurable.
     ahead: SignedDuration,
     pub(super) root: bool,
     id: String,
     name: String,
     container: bool,
-    /// None: nothing there says so.
+    /// True if time synchronisation is on, or `None` if the machine doesn't report it.
     synchronized: Option<bool>,
     memory: Option<memory::MemoryUse>,
     failed: Vec<String>,
@@ -75,7 +75,7 @@ impl MachineReadings {
     }
 }
 
-/// Each thing that was looked at, fine or not.
+/// Returns a finding for each check of the machine, also for those that are fine.
 pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
     let fine = |what, message: &str| DoctorFinding::new(host, what, FindingState::Fine, message);
     let mut findings = vec![fine("ssh", "login works")];
@@ -86,8 +86,10 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
             "enable privilege escalation: ansible_become: true in the inventory, or --become",
         )
     });
+
     findings.push(clock(host, machine));
     findings.extend(disks(host, machine));
+
     findings.push(match machine.memory {
         Some(left) if left.free_mib < memory::LIMIT_MIB => {
             let message = format!("only {} MiB of memory is available", left.free_mib);
@@ -96,6 +98,7 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
         }
         _ => fine("memory", "enough memory is available"),
     });
+
     findings.push(match machine.failed.as_slice() {
         [] => fine("services", "no failed systemd units"),
         failed => {
@@ -132,7 +135,8 @@ fn clock(host: &str, machine: &MachineReadings) -> DoctorFinding {
         let message = format!("the clock is {seconds:.1} s {direction} the controller's");
         return DoctorFinding::new(host, "clock", state, message).advise(set);
     }
-    // The clock of a container is its host's business.
+
+    // A container has the clock of its host, so it needs no synchronisation of its own.
     if machine.synchronized == Some(false) && !machine.container {
         let message = "time synchronisation is off (the clock happens to be correct)";
         return DoctorFinding::new(host, "clock", FindingState::Warning, message).advise(set);
@@ -142,25 +146,30 @@ fn clock(host: &str, machine: &MachineReadings) -> DoctorFinding {
 
 fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
-    // Others than root may write next to nothing.
-    for place in machine.read_only.iter().filter(|_| machine.root) {
-        let message = format!("{place} is not writable");
-        findings.push(
-            DoctorFinding::new(host, "disk", FindingState::Bad, message)
-                .advise("check whether a failing disk was remounted read-only: dmesg -T | grep -i -e remount -e 'I/O error'"),
-        );
+    // Only root can tell: other users may write to almost none of these directories.
+    if machine.root {
+        for place in &machine.read_only {
+            let message = format!("{place} is not writable");
+            findings.push(
+                DoctorFinding::new(host, "disk", FindingState::Bad, message)
+                    .advise("check whether a failing disk was remounted read-only: dmesg -T | grep -i -e remount -e 'I/O error'"),
+            );
+        }
     }
-    // Most directories lie on one disk: it is reported once.
+
+    // Most directories are on the same disk, so each disk is reported only once.
     let mut known: Vec<u64> = Vec::new();
     for (place, disk) in &machine.disks {
         if known.contains(&disk.device) {
             continue;
         }
         known.push(disk.device);
-        let (space, inodes) = (disk.space, disk.inodes);
+        let space = disk.space;
+        let inodes = disk.inodes;
         if space >= SPACE && inodes >= INODES {
             continue;
         }
+
         let state = if space < FULL || inodes < FULL {
             FindingState::Bad
         } else {
@@ -175,11 +184,12 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
         } else {
             format!("{:.0} % of inodes free on {place}", inodes * 100.0)
         };
-        let look = format!(
+        let advice = format!(
             "see what uses the space: du -xh {place} | sort -h | tail; delete old logs: journalctl --vacuum-size=200M"
         );
-        findings.push(DoctorFinding::new(host, "disk", state, message).advise(look));
+        findings.push(DoctorFinding::new(host, "disk", state, message).advise(advice));
     }
+
     if findings.is_empty() {
         findings.push(DoctorFinding::new(
             host,
@@ -191,7 +201,7 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
     findings
 }
 
-/// What no machine can know alone.
+/// Finds machines that share a machine ID or a hostname.
 pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let same = |of: fn(&MachineReadings) -> &str| {
@@ -209,6 +219,7 @@ pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<Do
             })
             .collect::<Vec<_>>()
     };
+
     for (_, hosts) in same(|machine| &machine.id) {
         let message = format!("{hosts} have the same /etc/machine-id: one is a clone of the other");
         findings.push(
@@ -219,6 +230,7 @@ pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<Do
                 .advise("if they are the same machine, keep only one of them in the inventory"),
         );
     }
+
     for (name, hosts) in same(|machine| &machine.name) {
         let message =
             format!("{hosts} have the same hostname {name}: they would register as one node");
@@ -241,7 +253,7 @@ mod tests {
         Timestamp::from_second(seconds).expect("a time")
     }
 
-    /// What isn't fine of a machine that tells this.
+    /// Returns the findings that are not fine for a machine whose script prints `message`.
     fn wrong(message: &str) -> Vec<String> {
         wrong_with_memory(message, 512_000)
     }

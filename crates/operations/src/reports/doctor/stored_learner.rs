@@ -8,7 +8,9 @@ use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_settings;
 
-/// Searched on the host: the database may be too large to bring. These versions never store a promotion, so a free page says the same.
+/// Returns a warning if a voter is stored as a learner. The database is searched on the host,
+/// because it may be too large to download. These versions never store a promotion, so a match in a
+/// free page is just as valid.
 pub(super) async fn check(
     site: &ClusterSite,
     view: &ClusterView,
@@ -27,6 +29,7 @@ pub(super) async fn check(
         .host(hosts.iter().find(|host| is_affected(host) == Some(true))?)
         .await
         .ok()?;
+
     let settings = etcd_settings::settings(&remote).await.ok()??;
     let database = format!("{}/member/snap/db", settings.data_dir()?);
     let learner = r#""id":[0-9]+,"peerURLs":[^]]*],"isLearner":true"#;
@@ -34,6 +37,7 @@ pub(super) async fn check(
         "env", "LC_ALL=C", "timeout", "20", "grep", "-zoE", learner, "--", &database,
     ];
     let found = remote.query(&argv).await.ok()?.output;
+
     let voter = view
         .members
         .iter()

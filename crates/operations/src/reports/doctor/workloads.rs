@@ -1,4 +1,4 @@
-//! What keeps applications from running, or from coming back after a drain.
+//! Finds problems that keep applications from running, or from coming back after a drain.
 
 use super::{CLUSTER, DoctorFinding, FindingState};
 use crate::engine::cluster_site::ClusterSite;
@@ -20,12 +20,13 @@ use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A process that is younger may be one of a crash loop. It allows for a host's clock that is somewhat behind.
+/// The age below which a process may be part of a crash loop. The value allows for a host's clock
+/// that is somewhat behind.
 const YOUNG_SECONDS: i64 = 30;
-/// How long a young process may take to show that it stays up. A slow host needs seconds for each look.
+/// The time for which a young process is watched. A slow host needs seconds for each probe.
 const WATCH: Duration = Duration::from_secs(12);
 
-/// `hosts`: those that let us in as root.
+/// Checks workloads, webhooks, volumes and each of `hosts`, the hosts on which tasks run as root.
 pub(super) async fn check(
     site: &ClusterSite,
     hosts: &[&str],
@@ -52,10 +53,11 @@ pub(super) async fn check(
         let devices = Box::pin(super::fence::check_devices(site, &nodes, hosts));
         let (machines, cluster, drift, devices) =
             tokio::join!(machines, cluster, likeness, devices);
+
         findings.extend(devices);
         findings.extend(drift);
         let (pods, webhooks, apis, volumes) = cluster?;
-        let unlisted = Vec::from_iter(check_inventory(site, &nodes));
+        let unlisted: Vec<_> = check_inventory(site, &nodes).into_iter().collect();
         Ok::<_, StepFailure>([machines.concat(), pods, webhooks, apis, volumes, unlisted].concat())
     };
     let all = all.await.unwrap_or_else(|why| {
@@ -67,6 +69,7 @@ pub(super) async fn check(
         )]
     });
     findings.extend(all);
+
     if let Some(view) = etcd.filter(|view| !view.stale) {
         let mut planes = groups::control_plane_hosts(site);
         planes.retain(|host| hosts.contains(&host.as_str()));
@@ -91,10 +94,11 @@ async fn check_host(
         return Vec::new();
     };
     if let Some(own) = node::find(site, nodes, host)
-        && let Err(why) = own_machine::check_machine(kube, (own, nodes), &remote).await
+        && let Err(why) = own_machine::check_machine(kube, own, nodes, &remote).await
     {
         return vec![DoctorFinding::from_failure(host, "inventory", why)];
     }
+
     let machine = read_machine(&remote).await.unwrap_or_default();
     let at_boot = check_start_at_boot(host, &machine).err().map(|why| {
         DoctorFinding::new(host, "services", FindingState::Warning, why.message)
@@ -104,8 +108,9 @@ async fn check_host(
         .iter()
         .any(|plane| plane == host)
     {
-        return Vec::from_iter(at_boot);
+        return at_boot.into_iter().collect();
     }
+
     // The API server has a check of its own.
     let stopped = control_plane::list_stopped(&machine)
         .into_iter()
@@ -127,14 +132,16 @@ async fn check_host(
     findings.chain(at_boot).collect()
 }
 
-/// One look may catch a crashing process alive. A host is watched only if a process is young, because that takes seconds.
+/// Returns a finding if a control-plane process keeps crashing, which a single probe may miss. The
+/// host is watched only if a process is young, because watching takes seconds.
 async fn check_crash_loop(
     site: &ClusterSite,
     host: &str,
     machine: &MachineModel,
 ) -> Option<DoctorFinding> {
     let since = Timestamp::now().as_second() - YOUNG_SECONDS;
-    let has_young = (ComponentKind::CONTROL_PLANE.into_iter())
+    let has_young = ComponentKind::CONTROL_PLANE
+        .into_iter()
         .filter_map(|kind| machine.component(kind)?.process.as_ref())
         .any(|process| process.started > since);
     if !has_young || control_plane::find_stopped(machine).is_some() {
@@ -151,13 +158,15 @@ async fn check_pods(kube: &KubeClient, nodes: &[Node]) -> Result<Vec<DoctorFindi
         WorkloadSet::read(kube, nodes, None)
     )?;
     let stalled = stalled.into_iter().map(controllers::describe_stalled);
-    let mut findings =
-        Vec::from_iter(stalled.map(|why| DoctorFinding::from_failure(CLUSTER, "controller", why)));
+    let mut findings: Vec<_> = stalled
+        .map(|why| DoctorFinding::from_failure(CLUSTER, "controller", why))
+        .collect();
     let short = shorten_list(workloads.find_short().into_values().collect());
     findings.extend(short.map(|line| {
         DoctorFinding::new(CLUSTER, "workloads", FindingState::Warning, line)
             .advise("see why: kubectl get events -A --field-selector type=Warning")
     }));
+
     if findings.is_empty() {
         findings.push(DoctorFinding::new(
             CLUSTER,
@@ -173,7 +182,7 @@ fn list_items(value: &Json) -> impl Iterator<Item = &Json> {
     value.as_array().into_iter().flatten()
 }
 
-/// Those that reject every request which they can't be asked about.
+/// Finds unavailable webhooks whose failure policy rejects all requests that they cover.
 async fn check_webhooks(kube: &KubeClient) -> Result<Vec<DoctorFinding>, StepFailure> {
     let mut findings = Vec::new();
     for kind in ["mutating", "validating"] {
@@ -184,13 +193,15 @@ async fn check_webhooks(kube: &KubeClient) -> Result<Vec<DoctorFinding>, StepFai
             .take_to_show()
             .unwrap_or_default()
         {
-            let strict =
-                list_items(&object["webhooks"]).filter(|one| one["failurePolicy"] != "Ignore");
-            let services = strict.filter_map(|one| {
-                let service = &one["clientConfig"]["service"];
-                service["namespace"].as_str().zip(service["name"].as_str())
-            });
-            for (namespace, service) in BTreeSet::from_iter(services) {
+            let strict = list_items(&object["webhooks"])
+                .filter(|webhook| webhook["failurePolicy"] != "Ignore");
+            let services: BTreeSet<_> = strict
+                .filter_map(|webhook| {
+                    let service = &webhook["clientConfig"]["service"];
+                    service["namespace"].as_str().zip(service["name"].as_str())
+                })
+                .collect();
+            for (namespace, service) in services {
                 if !has_backend(kube, namespace, service).await? {
                     let name = object["metadata"]["name"].as_str().unwrap_or_default();
                     let message = format!(
@@ -219,7 +230,8 @@ async fn check_webhooks(kube: &KubeClient) -> Result<Vec<DoctorFinding>, StepFai
     Ok(findings)
 }
 
-/// While an aggregated API doesn't answer, no namespace can be deleted, and Helm and the garbage collector fail.
+/// Finds unavailable aggregated APIs. While one doesn't answer, no namespace can be deleted, and
+/// Helm and the garbage collector fail.
 async fn check_api_services(kube: &KubeClient) -> Result<Vec<DoctorFinding>, StepFailure> {
     let services = kube
         .objects("/apis/apiregistration.k8s.io/v1/apiservices")
@@ -242,14 +254,17 @@ async fn check_api_services(kube: &KubeClient) -> Result<Vec<DoctorFinding>, Ste
     Ok(services.iter().flatten().filter_map(describe).collect())
 }
 
+/// Returns true if the Service has a Ready endpoint or is an ExternalName, or if the cluster is too
+/// old to tell.
 async fn has_backend(kube: &KubeClient, namespace: &str, name: &str) -> Result<bool, StepFailure> {
-    // They become a part of a URL, and a webhook's configuration may have any text there.
+    // Both names become part of a URL, and a webhook's configuration may have any text there.
     if ![namespace, name]
         .iter()
         .all(|word| word.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'))
     {
         return Ok(false);
     }
+
     let Some(service) = kube
         .object(&format!("/api/v1/namespaces/{namespace}/services/{name}"))
         .await?
@@ -259,10 +274,11 @@ async fn has_backend(kube: &KubeClient, namespace: &str, name: &str) -> Result<b
     let path = format!(
         "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io/service-name={name}"
     );
-    // Kubernetes 1.20 doesn't have this version.
+    // Kubernetes 1.20 doesn't serve this API version.
     let Some(slices) = kube.objects(&path).await?.take_to_show() else {
         return Ok(true);
     };
+
     let mut endpoints = slices
         .iter()
         .flat_map(|slice| list_items(&slice["endpoints"]));
@@ -283,11 +299,12 @@ async fn check_volumes(
             .iter()
             .map(|(name, claim)| format!("{name} (claim {claim})")),
     );
+
     let attachments = kube
         .objects("/apis/storage.k8s.io/v1/volumeattachments")
         .await?
         .take_to_show();
-    // One that is older than its node was made for an earlier machine.
+    // An attachment that is older than its node was made for an earlier machine.
     let is_stale = |attachment: &&Json| {
         let made = attachment["metadata"]["creationTimestamp"]
             .as_str()
@@ -299,6 +316,7 @@ async fn check_volumes(
     };
     let stale = attachments.iter().flatten().filter(is_stale);
     let stale = list_some(stale.filter_map(|one| one["metadata"]["name"].as_str()));
+
     let findings = [
         (!orphans.is_empty()).then(|| {
             warning(format!("no node can mount these PersistentVolumes: {orphans}"))
@@ -314,12 +332,11 @@ async fn check_volumes(
 
 fn check_inventory(site: &ClusterSite, nodes: &[Node]) -> Option<DoctorFinding> {
     let hosts = site.inventory.hosts();
-    let listed = BTreeSet::from_iter(
-        hosts
-            .iter()
-            .filter_map(|host| node::find(site, nodes, host))
-            .map(node::name),
-    );
+    let listed: BTreeSet<_> = hosts
+        .iter()
+        .filter_map(|host| node::find(site, nodes, host))
+        .map(node::name)
+        .collect();
     let unlisted = list_some(
         nodes
             .iter()

@@ -1,4 +1,5 @@
-//! New files on a node that puts the old ones back by itself, unless the controller confirms them (`roles/node_settings`).
+//! Installs new files on a node, which restores the old ones by itself unless the controller
+//! confirms the change (`roles/node_settings`).
 //!
 //! OpenShift has such a fallback: <https://github.com/openshift/enhancements/pull/833>.
 
@@ -16,7 +17,7 @@ use std::time::Duration;
 
 pub(crate) const STEP_FILE: &str = "change-settings.yml";
 const DIR: &str = "/var/lib/kopsrun/change";
-/// The node looks each half minute.
+/// The interval of the controller's heartbeat. The node checks for one every 30 seconds.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(1);
 const REVERTS_WITHIN: Duration = Duration::from_secs(120);
@@ -25,7 +26,7 @@ const REVERTS_WITHIN: Duration = Duration::from_secs(120);
 pub(super) struct PendingChange<'a> {
     cx: &'a RunContext,
     remote: &'a RemoteHost,
-    /// How many files it has.
+    /// The number of files in the change so far.
     count: AtomicUsize,
 }
 
@@ -33,23 +34,26 @@ pub(super) async fn is_pending(remote: &RemoteHost) -> Result<bool, StepFailure>
     Ok(remote.stat(&format!("{DIR}/run")).await?.is_some())
 }
 
-/// Returns when none of the hosts has a change of a killed run left. What they have before that says nothing.
+/// Waits until no host has an unconfirmed change of a killed run. Until then, the files on a host
+/// may still be reverted.
 ///
 /// # Errors
-/// A node keeps it: another run is at work there.
+/// A change doesn't end in time, for example because another run is working on that host.
 pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Result<(), StepFailure> {
     if cx.mode.plan_only {
         return Ok(());
     }
-    let each = hosts.iter().map(async |host| {
-        // Whoever needs an unreachable host says so.
+
+    let waits = hosts.iter().map(async |host| {
+        // An unreachable host is reported by the code that needs it.
         let Ok(remote) = cx.site.host(host).await else {
             return Ok(());
         };
         if !is_pending(&remote).await.unwrap_or(false) {
             return Ok(());
         }
-        let look = async || {
+
+        let probe = async || {
             Ok((!is_pending(&remote).await?)
                 .then_some(())
                 .ok_or_else(String::new))
@@ -63,15 +67,18 @@ pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Resul
         };
         let what = format!("{host} to put back the files of an interrupted change");
         cx.wait()
-            .until(&what, (PAUSE, REVERTS_WITHIN), look, late)
+            .until(&what, (PAUSE, REVERTS_WITHIN), probe, late)
             .await?;
+
         if groups::control_plane_hosts(&cx.site).contains(host) {
             let _maybe_broken_before =
                 super::verify::wait_for_control_plane(cx, &remote, REVERTS_WITHIN).await;
         }
         Ok(())
     });
-    join_all(Vec::from_iter(each)).await.into_iter().collect()
+
+    let waits: Vec<_> = waits.collect();
+    join_all(waits).await.into_iter().collect()
 }
 
 impl<'a> PendingChange<'a> {
@@ -100,6 +107,7 @@ impl<'a> PendingChange<'a> {
             .await
     }
 
+    /// Sends heartbeats for ever, so that the node doesn't revert the change.
     pub(super) async fn keep_alive(&self) -> Infallible {
         loop {
             tokio::time::sleep(HEARTBEAT).await;
@@ -107,7 +115,7 @@ impl<'a> PendingChange<'a> {
         }
     }
 
-    /// `units` are restarted, without their `state_files`.
+    /// Installs `files`, and restarts `units` without their `state_files`.
     pub(super) async fn install(
         &self,
         files: &[FileUpdate],
@@ -126,6 +134,7 @@ impl<'a> PendingChange<'a> {
             }
             lines.push(format!("{number} {}", file.path));
         }
+
         let variables = vars([
             ("settings_files", json!(lines.join("\n"))),
             ("settings_units", json!(units)),

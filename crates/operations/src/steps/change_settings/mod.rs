@@ -1,4 +1,5 @@
-//! Gives the components of one node new files, and keeps them only if all work. It is a change for [`rolling`](super::rolling).
+//! Installs new files for the components of one node, and keeps them only if all components work.
+//! This is a change for [`rolling`](super::rolling).
 
 mod fallback;
 mod verify;
@@ -32,23 +33,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use verify::{ChangedNode, ComponentWatch};
 
-/// kubeadm's startup probes give up after four minutes.
+/// The longest wait for a component to start. kubeadm's startup probes give up after four minutes.
 const LONGEST_START: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct SettingsChange {
-    /// By host.
+    /// The updates of each host, by host name.
     updates: BTreeMap<String, Vec<ComponentUpdate>>,
     soak: Duration,
     rolled_back: Mutex<BTreeSet<String>>,
-    /// A test pod has worked under a kubelet with the new settings.
+    /// True once the check with a test pod has begun, on the first kubelet with the new settings.
     has_canary: AtomicBool,
 }
 
-/// The context of one pass over the nodes. `suffix` ends the ids of its steps.
+/// Returns the context of one pass over the nodes. `suffix` is appended to the IDs of its steps.
 pub(crate) fn prepare_rollout(
-    (cx, kube): (&RunContext, &KubeClient),
-    (command, suffix): (&'static str, &str),
+    cx: &RunContext,
+    kube: &KubeClient,
+    command: &'static str,
+    suffix: &str,
     options: &RollingOptions,
     updates: BTreeMap<String, Vec<ComponentUpdate>>,
 ) -> Arc<RollingContext> {
@@ -63,7 +66,7 @@ pub(crate) fn prepare_rollout(
         step_suffix: suffix.to_owned(),
         cx: cx.clone(),
         kube: kube.clone(),
-        // A node is watched while it can still fall back.
+        // The change does the soak itself, while the node can still restore its old files.
         options: RollingOptions {
             soak: Duration::ZERO,
             ..options.clone()
@@ -73,18 +76,20 @@ pub(crate) fn prepare_rollout(
     })
 }
 
+/// Checks that restarting the components will apply `updates`.
+///
 /// # Errors
 /// A restart would not reach the component, or would not give it these files.
 pub(crate) async fn check_components(
     remote: &RemoteHost,
     updates: &[ComponentUpdate],
 ) -> Result<(), StepFailure> {
-    let (host, machine) = (&remote.name, read_machine(remote).await?);
-    let restarted = || updates.iter().filter(|one| one.restarts);
-    refuse_obstacles(
-        host,
-        machine.obstacles(&Vec::from_iter(restarted().map(|one| one.kind))),
-    )?;
+    let host = &remote.name;
+    let machine = read_machine(remote).await?;
+    let restarted = || updates.iter().filter(|update| update.restarts);
+    let kinds: Vec<_> = restarted().map(|update| update.kind).collect();
+    refuse_obstacles(host, machine.obstacles(&kinds))?;
+
     for update in restarted() {
         let program = update.kind.program();
         let state = machine.component(update.kind);
@@ -99,6 +104,7 @@ pub(crate) async fn check_components(
                 "{host}: the kubelet doesn't read {KUBEADM_KUBELET_CONFIG}"
             )));
         }
+
         let mut changes = update.changes.iter();
         if let Some(flag) = changes.find_map(|one| rules::find_overriding_flag(one, &state.config))
         {
@@ -113,7 +119,8 @@ pub(crate) async fn check_components(
     Ok(())
 }
 
-/// etcd is in no trial start, but it parses its flags before it prints its version.
+/// Checks etcd's new flags with `--version`. A trial start doesn't cover etcd, but etcd parses its
+/// flags before it prints its version.
 async fn check_etcd_flags(
     remote: &RemoteHost,
     state: &ComponentState,
@@ -122,15 +129,24 @@ async fn check_etcd_flags(
     let Some(program) = state.program_on_host() else {
         return Ok(());
     };
-    let flags = update
-        .changes
-        .iter()
-        .filter_map(|one| Some(format!("--{}={}", one.flag()?, one.setting.to[0].as_str()?)));
-    let words =
-        Vec::from_iter([program].into_iter().chain(flags).map(|word| quote(&word))).join(" ");
+
+    let flags = update.changes.iter().filter_map(|change| {
+        Some(format!(
+            "--{}={}",
+            change.flag()?,
+            change.setting.to[0].as_str()?
+        ))
+    });
+    let words: Vec<_> = [program]
+        .into_iter()
+        .chain(flags)
+        .map(|word| quote(&word))
+        .collect();
+    let words = words.join(" ");
     let answer = remote
         .script(&format!("{words} --version 2>&1 | head -n 1"))
         .await?;
+
     if answer.starts_with("invalid ") || answer.starts_with("flag provided") {
         return Err(StepFailure::new(format!(
             "{}: etcd would not start: {}",
@@ -151,7 +167,7 @@ async fn has_content(
     Ok(now.as_ref().map(Secret::expose) == content.map(Secret::expose))
 }
 
-/// The manifest with a new revision, which makes the kubelet restart the pod.
+/// Returns an update that gives the manifest a new revision, so that the kubelet restarts the pod.
 async fn touch_manifest(remote: &RemoteHost, path: &str) -> Result<FileUpdate, StepFailure> {
     let files = host_files::files(remote, &[path]).await?;
     let before = files.get(path).map_or(&[][..], |file| file.bytes.expose());
@@ -167,10 +183,12 @@ async fn touch_manifest(remote: &RemoteHost, path: &str) -> Result<FileUpdate, S
     ))
 }
 
-/// A controller manager and a scheduler end while their API server is away, and the kubelet waits twice as long each time, up to five
+/// Restarts the stopped static pods of the control plane. The controller manager and the scheduler
+/// exit while their API server is down, and the kubelet doubles its back-off each time, up to five
 /// minutes. A new pod starts at once.
 async fn end_backoff(cx: &RunContext, remote: &RemoteHost) -> Result<(), StepFailure> {
-    let (machine, mut files) = (read_machine(remote).await?, Vec::new());
+    let machine = read_machine(remote).await?;
+    let mut files = Vec::new();
     for state in control_plane::list_stopped(&machine) {
         if let ComponentSupervisor::StaticPod(path) = &state.supervisor {
             files.push(touch_manifest(remote, path).await?);
@@ -179,20 +197,24 @@ async fn end_backoff(cx: &RunContext, remote: &RemoteHost) -> Result<(), StepFai
     if files.is_empty() {
         return Ok(());
     }
+
     let pending = PendingChange::begin(cx, remote).await?;
     pending.install(&files, &[], &[]).await?;
     pending.commit().await
 }
 
+/// Returns the state files of the kubelet's CPU and memory managers if the update resets them, and
+/// otherwise an empty list.
 fn list_state_files(update: &ComponentUpdate, state: &ComponentState) -> Vec<String> {
     let resets = update.kind == ComponentKind::Kubelet
         && update.changes.iter().any(rules::resets_resource_managers);
+    if !resets {
+        return Vec::new();
+    }
+
     let dir = state.config.flag("root-dir").unwrap_or("/var/lib/kubelet");
     let names = ["cpu_manager_state", "memory_manager_state"].into_iter();
-    names
-        .filter(|_| resets)
-        .map(|name| format!("{dir}/{name}"))
-        .collect()
+    names.map(|name| format!("{dir}/{name}")).collect()
 }
 
 impl SettingsChange {
@@ -205,7 +227,8 @@ impl SettingsChange {
         rollout: &RollingContext,
         target: &RollingTarget,
     ) -> Result<(), StepFailure> {
-        let (cx, host) = (&rollout.cx, &target.host);
+        let cx = &rollout.cx;
+        let host = &target.host;
         let note_rolled_back = || {
             self.rolled_back
                 .lock()
@@ -219,6 +242,7 @@ impl SettingsChange {
             remote: &remote,
             name: &target.name,
         };
+
         let prepare = async {
             let watches = self.begin_watches(node).await?;
             Ok((watches, PendingChange::begin(cx, &remote).await?))
@@ -226,6 +250,7 @@ impl SettingsChange {
         let (watches, pending) = prepare
             .await
             .inspect_err(|_: &StepFailure| note_rolled_back())?;
+
         let result = tokio::select! {
             result = Box::pin(self.install_and_verify(rollout, node, &pending, &watches)) => result,
             never = pending.keep_alive() => match never {},
@@ -243,6 +268,7 @@ impl SettingsChange {
                 Ok(())
             };
         };
+
         let mut failed = Vec::new();
         for (watch, _) in watches
             .iter()
@@ -253,6 +279,7 @@ impl SettingsChange {
         if let Err(second) = pending.revert().await {
             return Err(why.hint(format!("{host} puts its old files back by itself within a minute; kopsrun couldn't: {second}")));
         }
+
         for (watch, _) in watches.iter().filter(|(_, worked)| *worked) {
             let late = |second| {
                 why.clone().hint(format!(
@@ -261,7 +288,7 @@ impl SettingsChange {
                 ))
             };
             let what = format!("{}, with its old settings", watch.describe());
-            let look = async || {
+            let probe = async || {
                 Ok(match watch.probe().await {
                     Ok(pid) if failed.contains(&pid) => Err("it has not restarted yet".to_owned()),
                     other => other,
@@ -269,27 +296,31 @@ impl SettingsChange {
             };
             cx.wait()
                 .uninterruptible()
-                .until(&what, (PAUSE, LONGEST_START), look, late)
+                .until(&what, (PAUSE, LONGEST_START), probe, late)
                 .await?;
         }
+
         note_rolled_back();
         if has_restarted_api() && end_backoff(cx, &remote).await.is_ok() {
             let wait = cx.wait().uninterruptible();
             let _seen_by_the_driver =
                 supervise::wait_until_stable(&cx.site, host, PAUSE * 60, wait).await;
-            // The kubelet may have ended an API server that had no etcd.
+            // The kubelet may have killed an API server while etcd was down.
             let _seen_by_the_driver =
                 node::api::wait_for_apiserver(&cx.site, host, PAUSE * 60, wait).await;
         }
         Err(why.hint(format!("{host} has its old settings back")))
     }
 
-    /// Each with whether it works now.
+    /// Returns a watch for each component that will be restarted, with true if it works now.
+    /// Refuses if a file has changed since the plan was made.
     async fn begin_watches<'a>(
         &self,
         node: ChangedNode<'a>,
     ) -> Result<Vec<(ComponentWatch<'a>, bool)>, StepFailure> {
-        let (host, machine) = (&node.remote.name, read_machine(node.remote).await?);
+        let host = &node.remote.name;
+        let machine = read_machine(node.remote).await?;
+
         let mut watches = Vec::new();
         for update in self.updates_of(host) {
             for file in &update.files {
@@ -300,7 +331,10 @@ impl SettingsChange {
                     )));
                 }
             }
-            if let Some(state) = machine.component(update.kind).filter(|_| update.restarts) {
+
+            if update.restarts
+                && let Some(state) = machine.component(update.kind)
+            {
                 let watch = ComponentWatch::begin(node, state.clone()).await?;
                 let works = watch.probe().await.is_ok();
                 watches.push((watch, works));
@@ -309,7 +343,8 @@ impl SettingsChange {
         Ok(watches)
     }
 
-    /// One component after the other: a controller manager ends when its API server restarts, which says nothing about its own settings.
+    /// Installs and verifies one component after the other. A controller manager exits when its API
+    /// server restarts, which says nothing about its own settings.
     async fn install_and_verify(
         &self,
         rollout: &RollingContext,
@@ -318,7 +353,8 @@ impl SettingsChange {
         watches: &[(ComponentWatch<'_>, bool)],
     ) -> Result<(), StepFailure> {
         let limit = rollout.options.ready_timeout.0.min(LONGEST_START);
-        // Where the controllers don't work now, this change may be their repair, and another node may have the leader.
+        // The controllers are tested afterwards only if they work now. Otherwise this change may be
+        // their repair, and the leader may be on another node.
         let changes_controllers = watches
             .iter()
             .any(|(watch, _)| watch.before.kind == ComponentKind::ControllerManager);
@@ -350,6 +386,7 @@ impl SettingsChange {
             {
                 files.push(touch_manifest(node.remote, path).await?);
             }
+
             watch.has_new_files.store(true, Ordering::Relaxed);
             let unit = watch.before.supervisor.unit();
             pending
@@ -365,6 +402,7 @@ impl SettingsChange {
             }
             started.push((watch, watch.wait_until_working(limit).await?));
         }
+
         if !started.is_empty() {
             let what = format!("the soak time of {} to end", node.remote.name);
             node.cx.wait().begin(&what).pause(self.soak, "").await?;
@@ -374,8 +412,10 @@ impl SettingsChange {
                 return Err(watch.fail("has restarted within the soak time"));
             }
         }
+
         if needs_proof {
-            // The proof is of the leader, and a node that was changed before this one may have become that only now.
+            // This tests the leader, and a node that was changed earlier may have become the leader
+            // only now.
             prove_controllers(controllers::PROOF_LIMIT).await.map_err(|why| {
                 why.hint("nodes that were changed before keep the new settings: correct the inventory, then run this command again")
             })?;
@@ -397,7 +437,8 @@ impl SettingsChange {
             remote,
             name,
         } = node;
-        // The old kubelet has ended, so the next heartbeat is the new one's.
+
+        // The old kubelet has exited, so the next heartbeat comes from the new one.
         let wanted = ReadinessConditions {
             heartbeat: kube.heartbeat(name).await?,
             ..ReadinessConditions::default()
@@ -406,6 +447,7 @@ impl SettingsChange {
             ready = readiness::wait(kube, name, &wanted, limit, cx.wait()) => ready?,
             crash = watch.wait_for_crash() => return Err(crash),
         }
+
         if update
             .changes
             .iter()
@@ -413,13 +455,14 @@ impl SettingsChange {
         {
             let address =
                 node::address(&cx.site, &remote.name).unwrap_or_else(|| "127.0.0.1".to_owned());
-            serving_certificate::approve(cx, kube, remote, (name, &address))
+            serving_certificate::approve(cx, kube, remote, name, &address)
                 .await
                 .map_err(|why| watch.fail(&format!("has no serving certificate: {why}")))?;
         }
+
         let settings = update.changes.iter().map(|change| &change.setting);
         let wanted = settings
-            .map(|one| (one.path.clone(), one.to.clone()))
+            .map(|setting| (setting.path.clone(), setting.to.clone()))
             .collect();
         match running_kubelet::find_overridden(kube, name, &wanted).await {
             Some(settings) if settings.is_empty() => {}
@@ -429,12 +472,12 @@ impl SettingsChange {
                     .hint("a flag or a drop-in file wins over its configuration file; look at: systemctl cat kubelet"));
             }
             None if watch.was_reachable => {
-                let look = async || Ok(api_requests::reach_kubelet(kube, name).await);
+                let probe = async || Ok(api_requests::reach_kubelet(kube, name).await);
                 cx.wait()
                     .until(
                         &watch.describe(),
                         (PAUSE, PAUSE * 10),
-                        look,
+                        probe,
                         StepFailure::new,
                     )
                     .await?;
@@ -444,6 +487,7 @@ impl SettingsChange {
                 "the API server can't ask the kubelet which settings it has".to_owned(),
             ),
         }
+
         if !self.has_canary.swap(true, Ordering::Relaxed) {
             rollout.verify_pods(&remote.name, limit).await?;
         }
@@ -466,7 +510,7 @@ impl NodeChange for SettingsChange {
             for file in self
                 .updates_of(&target.host)
                 .iter()
-                .flat_map(|one| &one.files)
+                .flat_map(|update| &update.files)
             {
                 if !has_content(&remote, &file.path, file.after.as_ref()).await? {
                     return Ok(false);
@@ -485,8 +529,11 @@ impl NodeChange for SettingsChange {
     }
 
     fn list_restarts(&self, host: &str) -> Option<Vec<ComponentKind>> {
-        let restarted = self.updates_of(host).iter().filter(|one| one.restarts);
-        Some(restarted.map(|one| one.kind).collect())
+        let restarted = self
+            .updates_of(host)
+            .iter()
+            .filter(|update| update.restarts);
+        Some(restarted.map(|update| update.kind).collect())
     }
 
     fn has_rolled_back(&self, host: &str) -> bool {

@@ -1,4 +1,4 @@
-//! Whether a component works with its new settings, and why not.
+//! Checks that a component works with its new settings, and finds the reason if it doesn't.
 
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::api_requests::{self, ClientCredentials};
@@ -20,7 +20,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(500);
-/// A pod whose container has been started so often is not going to stay up. Once may be a port that the old process still had.
+/// The number of container starts after which a pod counts as crashing. A single failed start may
+/// be due to a port that the old process still held.
 const MOST_STARTS: usize = 3;
 
 /// The host whose components are watched.
@@ -29,23 +30,23 @@ pub(super) struct ChangedNode<'a> {
     pub(super) cx: &'a RunContext,
     pub(super) kube: &'a KubeClient,
     pub(super) remote: &'a RemoteHost,
-    /// The name of its node.
+    /// The name of the host's node in Kubernetes.
     pub(super) name: &'a str,
 }
 
-/// One component, as it was before its restart.
+/// A watch on one component, with its state from before the restart.
 pub(super) struct ComponentWatch<'a> {
     node: ChangedNode<'a>,
     pub(super) before: ComponentState,
     pub(super) has_new_files: AtomicBool,
     logs: BTreeSet<String>,
-    /// An API server reached the node's kubelet.
+    /// True if an API server could reach the node's kubelet before the change.
     pub(super) was_reachable: bool,
-    /// For an API server: credentials, and whether pods were admitted.
+    /// Only for an API server: client credentials, and true if it admitted pods before the change.
     clients: Option<(ClientCredentials, bool)>,
 }
 
-/// The logs of a static pod's containers, the newest first.
+/// Returns the paths of the logs of a static pod's containers, the newest first.
 async fn list_logs(remote: &RemoteHost, kind: ComponentKind) -> Result<Vec<String>, StepFailure> {
     let script = format!(
         "ls -t /var/log/pods/kube-system_{0}-*/{0}/*.log 2>/dev/null; :",
@@ -59,7 +60,8 @@ async fn list_logs(remote: &RemoteHost, kind: ComponentKind) -> Result<Vec<Strin
         .collect())
 }
 
-/// Returns its process id if the component runs with the settings of its files, and otherwise why not.
+/// Returns the process ID and the state of the component if it runs with the settings of its files.
+/// The error is the reason why it doesn't.
 async fn find_process(
     remote: &RemoteHost,
     kind: ComponentKind,
@@ -74,7 +76,7 @@ async fn find_process(
     Ok((pid, state.clone()))
 }
 
-/// After the node has put its files back.
+/// Waits until the node's API server is ready again, after the node has restored its old files.
 pub(super) async fn wait_for_control_plane(
     cx: &RunContext,
     remote: &RemoteHost,
@@ -111,6 +113,7 @@ impl<'a> ComponentWatch<'a> {
             was_reachable,
             clients: None,
         };
+
         if watch.before.kind == ComponentKind::ApiServer {
             let credentials =
                 ClientCredentials::read(node.kube, node.remote, Some(node.name)).await?;
@@ -127,7 +130,7 @@ impl<'a> ComponentWatch<'a> {
         Ok(watch)
     }
 
-    /// Returns the id of its process if it works, and otherwise why not.
+    /// Returns the process ID if the component works. The error is the reason why it doesn't.
     pub(super) async fn probe(&self) -> Result<u32, String> {
         let ChangedNode {
             cx,
@@ -136,6 +139,7 @@ impl<'a> ComponentWatch<'a> {
             name,
         } = self.node;
         let (pid, state) = find_process(remote, self.before.kind).await?;
+
         let mut kube = kube.clone();
         match state.kind {
             ComponentKind::ApiServer => {
@@ -162,6 +166,7 @@ impl<'a> ComponentWatch<'a> {
             }
             _ => {}
         }
+
         if state.is_pod() {
             repeat_probes(remote, &state).await?;
         }
@@ -177,7 +182,7 @@ impl<'a> ComponentWatch<'a> {
         Ok(pid)
     }
 
-    /// The id of a process that has the new settings, if there is one.
+    /// Returns the ID of a process that has the new settings, or `None` if there is none.
     pub(super) async fn find_new_process(&self) -> Option<u32> {
         let (pid, _) = find_process(self.node.remote, self.before.kind)
             .await
@@ -190,13 +195,13 @@ impl<'a> ComponentWatch<'a> {
         })
     }
 
-    /// Returns the id of its new process when that works.
+    /// Waits until a new process of the component works, and returns its ID.
     ///
     /// # Errors
-    /// It crashes, or doesn't work within the limit.
+    /// The component crashes, or doesn't work within the limit.
     pub(super) async fn wait_until_working(&self, limit: Duration) -> Result<u32, StepFailure> {
         let old = self.before.process.as_ref().map(|process| process.pid);
-        let look = async || {
+        let probe = async || {
             self.require_no_crash().await?;
             let pid = self.probe().await;
             Ok(pid.and_then(|pid| {
@@ -206,11 +211,13 @@ impl<'a> ComponentWatch<'a> {
             }))
         };
         let late = |why| self.fail(&format!("doesn't work after {} s: {why}", limit.as_secs()));
+
         let wait = self.node.cx.wait();
         let mut waited = wait
-            .until(&self.describe(), (PAUSE, limit), look, late)
+            .until(&self.describe(), (PAUSE, limit), probe, late)
             .await;
-        // On a slow machine the limit comes before the last start, and the kubelet removes the log after the rollback.
+        // On a slow machine the limit is reached before the last start. Read the log now, because
+        // the kubelet removes it after the rollback.
         if let Err(why) = &mut waited
             && let Ok(Some(log)) = self.read_crash(1).await
         {
@@ -253,17 +260,19 @@ impl<'a> ComponentWatch<'a> {
         StepFailure::new(format!("with the new settings, {} {why}", self.describe()))
     }
 
-    /// The end of its log, if its unit has crashed, or its pod was started so many times.
+    /// Returns the end of the component's log if its unit has crashed, or if its pod was started at
+    /// least `starts` times. Returns `None` otherwise.
     async fn read_crash(&self, starts: usize) -> Result<Option<String>, StepFailure> {
         let remote = self.node.remote;
         if let Some(unit) = self.before.supervisor.unit() {
-            // A restart by hand sets the counter back.
+            // A manual restart resets `NRestarts`, so only crashes since the change count.
             let script = format!(
                 "systemctl show -p NRestarts -p ActiveState {0} | grep -qE 'NRestarts=[1-9]|=failed' || exit 0; journalctl -u {0} -n 400 -o cat -q; echo .",
                 quote(unit)
             );
             return Ok(Some(remote.script(&script).await?).filter(|log| !log.is_empty()));
         }
+
         let mut logs = list_logs(remote, self.before.kind).await?;
         logs.retain(|path| !self.logs.contains(path));
         // A kubelet numbers the starts, and keeps only the last two logs.
@@ -274,6 +283,7 @@ impl<'a> ComponentWatch<'a> {
                 .parse::<usize>()
                 .ok()
         };
+
         let first = self.logs.iter().filter(|old| {
             logs.iter().any(|new| {
                 old.rsplit_once('/').map(|parts| parts.0)
@@ -289,8 +299,10 @@ impl<'a> ComponentWatch<'a> {
         {
             return Ok(None);
         }
-        // The newest one may have no word yet. Each line begins with the time and the stream.
-        let paths = Vec::from_iter(logs.iter().take(2).rev().map(|path| quote(path))).join(" ");
+
+        // The newest log may still be empty. Each line begins with the time and the stream.
+        let paths: Vec<_> = logs.iter().take(2).rev().map(|path| quote(path)).collect();
+        let paths = paths.join(" ");
         Ok(Some(
             remote
                 .script(&format!("tail -qn 1000 -- {paths} | cut -d' ' -f4-"))
@@ -299,8 +311,9 @@ impl<'a> ComponentWatch<'a> {
     }
 }
 
-/// Asks as the kubelet does, which kills a pod minutes after its probes have begun to fail: with `--anonymous-auth=false`, for example.
-/// The mirror pod would say the same, but more than a minute late where the kubelet has just lost its API server.
+/// Repeats the kubelet's probes of a static pod. The kubelet kills a pod only minutes after its
+/// probes have begun to fail, for example with `--anonymous-auth=false`. The mirror pod would show
+/// the same, but more than a minute late if the kubelet has just lost its API server.
 async fn repeat_probes(remote: &RemoteHost, state: &ComponentState) -> Result<(), String> {
     let manifest = state
         .files

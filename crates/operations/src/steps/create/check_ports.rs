@@ -1,4 +1,4 @@
-//! Whether firewalls stand between the machines of a new cluster.
+//! Checks that the ports of a new cluster are free, and that no firewall closes them.
 
 use super::create_context::{CreateContext, PlannedNode};
 use crate::engine::StepFailure;
@@ -9,17 +9,20 @@ use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::kube::PORT;
 
 fn list_ports(node: &PlannedNode) -> Vec<u16> {
-    let own = [PORT]
-        .into_iter()
-        .chain(ETCD_PORTS)
-        .filter(|_| node.registration.is_plane);
-    own.chain([KUBELET_PORT]).collect()
+    let mut ports = Vec::new();
+    if node.registration.is_plane {
+        ports.push(PORT);
+        ports.extend(ETCD_PORTS);
+    }
+    ports.push(KUBELET_PORT);
+    ports
 }
 
-/// Prints the ports that listen, in hexadecimal. An empty machine may lack `ss`.
+/// A script that prints the listening ports in hexadecimal. An empty machine may lack `ss`.
 const LIST_LISTENERS: &str = r#"cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | awk '$4 == "0A" {sub(/.*:/, "", $2); print $2}'"#;
 
-/// kubeadm finds that too, but only after the packages are installed.
+/// Refuses a machine on which a needed port is in use. kubeadm checks that too, but only after the
+/// packages are installed.
 async fn refuse_used_ports(node: &PlannedNode) -> Result<(), StepFailure> {
     let text = node.remote.script(LIST_LISTENERS).await?;
     let ignored = node.registration.ignored_errors.join(",");
@@ -40,12 +43,15 @@ async fn refuse_used_ports(node: &PlannedNode) -> Result<(), StepFailure> {
         })
 }
 
-/// Returns notes for the plan. Only for machines on which nothing has begun: a listener would be in the way of a server that starts.
+/// Checks the ports between the machines, and returns notes for the plan. Call it only for machines
+/// on which nothing has begun: a test listener would block the port of a server that starts.
 ///
 /// # Errors
 /// A port is in use, a control-plane machine can't reach a port of another machine, or a worker can't reach an API server's.
 pub(super) async fn check_ports(creation: &CreateContext) -> Result<Vec<String>, StepFailure> {
-    try_join_all(Vec::from_iter(creation.nodes.iter().map(refuse_used_ports))).await?;
+    let checks: Vec<_> = creation.nodes.iter().map(refuse_used_ports).collect();
+    try_join_all(checks).await?;
+
     let mut probes = Vec::new();
     for plane in creation.control_plane_hosts() {
         for other in creation
@@ -67,22 +73,25 @@ pub(super) async fn check_ports(creation: &CreateContext) -> Result<Vec<String>,
             }));
         }
     }
-    let machines = Vec::from_iter(
-        creation
-            .nodes
-            .iter()
-            .map(|node| (&node.remote, list_ports(node))),
-    );
+
+    let machines: Vec<_> = creation
+        .nodes
+        .iter()
+        .map(|node| (&node.remote, list_ports(node)))
+        .collect();
     let probe = async { tokio::join!(join_all(probes), warn_of_silent_endpoint(creation)) };
     let (closed, endpoint) = closed_ports::while_listening(&machines, probe).await?;
-    closed_ports::refuse_closed(&Vec::from_iter(closed.into_iter().flatten())).await?;
-    let remotes = Vec::from_iter(machines.iter().map(|(remote, _)| *remote));
+    let closed: Vec<_> = closed.into_iter().flatten().collect();
+    closed_ports::refuse_closed(&closed).await?;
+
+    let remotes: Vec<_> = machines.iter().map(|(remote, _)| *remote).collect();
     let mut notes = closed_ports::warn_of_firewalls(&remotes, creation.networking()[0]).await;
     notes.extend(endpoint);
     Ok(notes)
 }
 
-/// No refusal: a load balancer may take no connection until it has seen a healthy API server.
+/// Returns a note if the external API endpoint is unreachable. This is not a refusal: a load
+/// balancer may accept no connection until it has seen a healthy API server.
 async fn warn_of_silent_endpoint(creation: &CreateContext) -> Option<String> {
     let ApiEndpoint::External { host, port, .. } = &creation.spec.endpoint else {
         return None;

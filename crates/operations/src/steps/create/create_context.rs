@@ -1,4 +1,4 @@
-//! What all steps of a creation share.
+//! The context that all steps of a cluster's creation share.
 
 use super::STEP_FILE;
 use super::kubeadm_config::{KubeadmDocuments, NodeRegistration};
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A machine on its way to be a node of the new cluster.
+/// A machine that will become a node of the new cluster.
 pub(super) struct PlannedNode {
     pub(super) remote: RemoteHost,
     pub(super) registration: NodeRegistration,
@@ -33,13 +33,13 @@ pub(super) struct PlannedNode {
 pub(super) struct CreateContext {
     pub(super) cx: RunContext,
     pub(super) spec: ClusterSpec,
-    /// For anything that has to start: its image may be pulled first.
+    /// The time limit for anything that has to start, including the time to pull its image.
     pub(super) patience: Duration,
     pub(super) version: ReleaseVersion,
     pub(super) mark: CreationMark,
     pub(super) documents: KubeadmDocuments,
     pub(super) seed_files: Vec<SeedFile>,
-    /// The machine of `kubeadm init` comes first.
+    /// All machines, beginning with the one on which `kubeadm init` runs.
     pub(super) nodes: Vec<PlannedNode>,
 }
 
@@ -49,8 +49,9 @@ impl PlannedNode {
             StepFailure::new(format!("the IP address of {host} is unknown"))
                 .hint("set `ip` for it in the inventory")
         })?;
+
         let mut marks = NodeMarks::default();
-        // As kubespray does it: what isn't in kube_node takes no pods.
+        // As in kubespray, a host that is not in `kube_node` takes no pods.
         if !spec.workers.iter().any(|worker| worker == host) {
             marks.taints.push(NodeTaint {
                 key: "node-role.kubernetes.io/control-plane".to_owned(),
@@ -59,6 +60,7 @@ impl PlannedNode {
             });
         }
         let marks = marks.with_inventory(site, host)?;
+
         let ignored = site.variable(host, variables::KUBEADM_IGNORE_PREFLIGHT_ERRORS)?;
         let ignored = ignored
             .map(serde_json::from_value)
@@ -93,9 +95,11 @@ impl PlannedNode {
         CreationState::read(&self.remote).await
     }
 
-    /// Into the directory of the mark, with which it goes. Returns the path.
+    /// Writes a file into the directory of the mark, so that it is deleted with the mark. Returns
+    /// the path.
     pub(super) async fn write_file(&self, name: &str, text: &str) -> Result<String, StepFailure> {
-        let (path, rights) = (format!("{DIR}/{name}"), ["0600", "root", "root"]);
+        let path = format!("{DIR}/{name}");
+        let rights = ["0600", "root", "root"];
         self.remote
             .write(&path, text.as_bytes(), rights, false)
             .await?;
@@ -108,7 +112,8 @@ impl CreateContext {
         cx: &RunContext,
         spec: &ClusterSpec,
         seed: Option<ClusterSeed>,
-        (init_host, states): (&str, &[CreationState]),
+        init_host: &str,
+        states: &[CreationState],
         patience: Duration,
     ) -> Result<Self, StepFailure> {
         let version = spec.require_version()?;
@@ -120,6 +125,7 @@ impl CreateContext {
                 "{init_host} is not a control-plane host of the inventory"
             ))
         })?;
+
         let mut hosts = spec.hosts();
         hosts.sort_by_key(|host| host != init_host);
         let nodes = hosts
@@ -155,7 +161,8 @@ impl CreateContext {
         self.nodes.iter().filter(|node| node.registration.is_plane)
     }
 
-    /// Nodes join through it: the endpoint may lead to an API server that isn't there yet.
+    /// Returns the URL of the first API server. Nodes join through it, because the endpoint may
+    /// lead to an API server that doesn't exist yet.
     pub(super) fn init_server(&self) -> String {
         format!(
             "https://{}:{PORT}",
@@ -167,7 +174,8 @@ impl CreateContext {
         format!("https://{}", self.spec.endpoint.host_and_port())
     }
 
-    /// For `admin.conf`. kopsrun takes the port of the API servers from that file, and a load balancer may have another.
+    /// Returns the server URL for `admin.conf`. kopsrun takes the port of the API servers from that
+    /// file, so a load balancer with another port is not used.
     pub(super) fn admin_server(&self) -> String {
         match self.spec.endpoint {
             ApiEndpoint::External { port: PORT, .. } => self.endpoint_url(),
@@ -182,14 +190,15 @@ impl CreateContext {
         }
     }
 
-    /// The pods' range, the services' range and the DNS domain, as kubeadm gets them.
+    /// Returns the pods' range, the services' range and the DNS domain, as kubeadm gets them.
     pub(super) fn networking(&self) -> [&str; 3] {
         let networking = &self.documents.cluster["networking"];
         ["podSubnet", "serviceSubnet", "dnsDomain"]
             .map(|key| networking[key].as_str().unwrap_or_default())
     }
 
-    /// What can't change once `kubeadm init` has ended. The stage `joined` records it.
+    /// Describes the settings that can't change once `kubeadm init` has finished. The stage
+    /// `joined` records this text.
     pub(super) fn describe_fixed_settings(&self) -> String {
         let [pods, services, domain] = self.networking().map(str::escape_debug);
         format!(
@@ -200,21 +209,21 @@ impl CreateContext {
     }
 
     pub(super) async fn open_kube(&self) -> Result<KubeClient, StepFailure> {
-        let look = async || {
+        let probe = async || {
             Ok(api::plane(&self.cx.site, self.init_node().host())
                 .await
                 .map_err(|why| why.message))
         };
-        self.wait_until("the API server", look).await
+        self.wait_until("the API server", probe).await
     }
 
     pub(super) async fn run_tag(&self, node: &PlannedNode, tag: &str) -> Result<(), StepFailure> {
-        self.run_stage(node, tag, ("", "")).await
+        self.run_stage(node, tag, "", "").await
     }
 
-    /// Notes on the machine of `kubeadm init` that a stage is done.
+    /// Records on the machine of `kubeadm init` that a stage is done.
     pub(super) async fn record_stage(&self, stage: &str, note: &str) -> Result<(), StepFailure> {
-        self.run_stage(self.init_node(), "record", (stage, note))
+        self.run_stage(self.init_node(), "record", stage, note)
             .await
     }
 
@@ -222,7 +231,8 @@ impl CreateContext {
         &self,
         node: &PlannedNode,
         tag: &str,
-        (stage, note): (&str, &str),
+        stage: &str,
+        note: &str,
     ) -> Result<(), StepFailure> {
         let variables = vars([
             (
@@ -246,11 +256,11 @@ impl CreateContext {
             .await
     }
 
-    /// `look` says why not yet.
+    /// Waits until `probe` returns a value. Its inner error says why `what` is not ready yet.
     pub(super) async fn wait_until<T, F>(
         &self,
         what: &str,
-        look: impl Fn() -> F,
+        probe: impl Fn() -> F,
     ) -> Result<T, StepFailure>
     where
         F: Future<Output = Result<Result<T, String>, StepFailure>>,
@@ -264,17 +274,17 @@ impl CreateContext {
         };
         self.cx
             .wait()
-            .until(what, (PAUSE, self.patience), look, late)
+            .until(what, (PAUSE, self.patience), probe, late)
             .await
     }
 }
 
-/// All at once. One that fails doesn't stop the others in the middle.
-pub(super) async fn finish_all<F>(each: impl IntoIterator<Item = F>) -> Result<(), StepFailure>
+/// Runs all futures concurrently and returns the first error. A failure doesn't cancel the others.
+pub(super) async fn finish_all<F>(futures: impl IntoIterator<Item = F>) -> Result<(), StepFailure>
 where
     F: Future<Output = Result<(), StepFailure>>,
 {
-    join_all(each).await.into_iter().collect()
+    join_all(futures).await.into_iter().collect()
 }
 
 pub(super) async fn read_states(

@@ -1,4 +1,5 @@
-//! The documents that kubeadm reads. Pure. <https://kubernetes.io/docs/reference/config-api/kubeadm-config.v1beta4/>
+//! Builds the documents that kubeadm reads. No I/O.
+//! <https://kubernetes.io/docs/reference/config-api/kubeadm-config.v1beta4/>
 
 use super::ClusterSeed;
 use crate::facts::configuration::documents::merge_settings;
@@ -11,20 +12,20 @@ use kopsrun_cluster::machine::layout::{KUBEADM_PATCHES, KUBEADM_PKI};
 use serde_json::{Value as Json, json};
 
 const API: &str = "kubeadm.k8s.io/v1beta4";
-/// The first minor version of Kubernetes whose kubeadm reads that.
+/// The first minor version of Kubernetes whose kubeadm reads [`API`].
 pub(super) const OLDEST_MINOR: u32 = 31;
 
-/// What holds for all nodes.
+/// The configuration that applies to all nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct KubeadmDocuments {
     pub(super) cluster: Json,
     pub(super) kubelet: Json,
     pub(super) proxy: Json,
-    /// The API servers need a file with a key that nobody has made yet.
+    /// True if the API servers need an encryption configuration with a key that doesn't exist yet.
     pub(super) has_new_key: bool,
 }
 
-/// How one machine becomes a node.
+/// The settings with which one machine becomes a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct NodeRegistration {
     pub(super) name: String,
@@ -42,6 +43,7 @@ impl KubeadmDocuments {
             merge_over(&mut document, overrides);
             document
         };
+
         let own = json!({
             "apiVersion": API,
             "kind": "ClusterConfiguration",
@@ -54,7 +56,7 @@ impl KubeadmDocuments {
             },
         });
         let mut cluster = build(&seed.cluster_configuration, own, &spec.cluster_overrides);
-        // Other steps rely on these.
+        // These settings can't be overridden, because other steps rely on them.
         let fixed = json!({
             "kubernetesVersion": format!("v{version}"),
             "controlPlaneEndpoint": spec.endpoint.host_and_port(),
@@ -62,6 +64,7 @@ impl KubeadmDocuments {
             "apiServer": { "certSANs": list_certificate_names(spec, &cluster) },
         });
         merge_over(&mut cluster, &fixed);
+
         // Restored data keep the encryption that they had.
         let has_new_key = spec.encrypts_secrets != Some(false)
             && seed.cluster_configuration.is_none()
@@ -71,10 +74,12 @@ impl KubeadmDocuments {
         if has_new_key {
             cluster = merge_settings(&cluster, &Json::Null, &encryption::cluster_settings());
         }
+
         let own = json!({ "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration" });
         let mut kubelet = build(&seed.kubelet_configuration, own, &spec.kubelet_overrides);
-        // containerd gets the same.
+        // containerd gets the same cgroup driver.
         merge_over(&mut kubelet, &json!({ "cgroupDriver": spec.cgroup_driver }));
+
         let own = json!({ "apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration" });
         Self {
             cluster,
@@ -84,12 +89,12 @@ impl KubeadmDocuments {
         }
     }
 
-    /// For `kubeadm init`. YAML takes JSON's text.
+    /// Returns the configuration for `kubeadm init`. Its documents are JSON, which is valid YAML.
     pub(super) fn init_text(&self, node: &NodeRegistration) -> String {
         let init = json!({
             "apiVersion": API,
             "kind": "InitConfiguration",
-            // kubeadm always makes one, by default for a day. Each node gets its own instead.
+            // kubeadm always creates a token, by default for a day. Each node gets its own instead.
             "bootstrapTokens": [{ "ttl": "1s" }],
             "localAPIEndpoint": { "advertiseAddress": node.address },
             "nodeRegistration": node.to_json(),
@@ -128,7 +133,8 @@ impl NodeRegistration {
         let taints = self.taints.iter();
         let taints = taints.map(|t| json!({ "key": t.key, "value": t.value, "effect": t.effect }));
         let mut ignored = self.ignored_errors.clone();
-        // The local load balancer's manifest is there already. kubeadm takes `all` only alone.
+        // The manifest of the local load balancer is already in that directory. kubeadm refuses
+        // `all` together with other names.
         if !self.is_plane && !ignored.iter().any(|name| name == "all") {
             ignored.push("DirAvailable--etc-kubernetes-manifests".to_owned());
         }
@@ -142,7 +148,8 @@ impl NodeRegistration {
         })
     }
 
-    /// For `kubeadm join`. `access`: the path of a kubeconfig with a token.
+    /// Returns the configuration for `kubeadm join`. `access` is the path of a kubeconfig with a
+    /// token.
     pub(super) fn join_text(&self, access: &str) -> String {
         let mut join = json!({
             "apiVersion": API,

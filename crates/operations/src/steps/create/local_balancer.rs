@@ -13,7 +13,7 @@ use serde_json::json;
 const SETTINGS: &str = "/etc/nginx/nginx.conf";
 const MANIFEST: &str = concat!(MANIFESTS, "/nginx-proxy.yml");
 
-/// The machine has an nginx for something else.
+/// Returns true if the machine has an nginx configuration for another purpose.
 pub(super) async fn has_other_nginx(remote: &RemoteHost) -> Result<bool, StepFailure> {
     Ok(has_path(remote, SETTINGS).await?
         && !remote
@@ -84,7 +84,8 @@ fn format_manifest(image: &str) -> String {
     format!("{pod:#}\n")
 }
 
-/// It starts with the kubelet. `addresses`: those of the control-plane nodes.
+/// Writes the configuration and the static pod of the load balancer, which starts with the kubelet.
+/// `addresses` are those of the control-plane nodes.
 pub(crate) async fn write_files(
     remote: &RemoteHost,
     image: &str,

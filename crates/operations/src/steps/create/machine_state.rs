@@ -1,11 +1,11 @@
-//! What a machine holds of any cluster, and how far its part in a creation has come.
+//! Reads a machine's traces of any cluster, and its progress in the creation of a cluster.
 
 use crate::engine::StepFailure;
 use kopsrun_cluster::RemoteHost;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Has the mark, and a file for each stage that is done. Only root can enter it.
+/// The directory with the mark and a file for each finished stage. Only root can enter it.
 pub(super) const DIR: &str = "/var/lib/kopsrun/create";
 const FUNCTIONS: &str = include_str!("../../../../../roles/kubeadm_cluster/files/functions.sh");
 
@@ -17,11 +17,11 @@ for f in mark checked joined uploaded network addons pending verified; do [ ! -e
 [ ! -e $kube/manifests/nginx-proxy.yml ] || echo balancer
 exit 0"#;
 
-/// On every machine of a cluster that is being made.
+/// The mark that every machine of a cluster has while the cluster is being created.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CreationMark {
     pub(super) init_host: String,
-    /// Its machine ID: hosts of two inventories may have the same name.
+    /// The machine ID of `init_host`, because hosts of two inventories may have the same name.
     pub(super) init_machine: String,
     pub(super) origin: Option<String>,
 }
@@ -29,7 +29,7 @@ pub(super) struct CreationMark {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct CreationState {
     pub(super) host: String,
-    /// The inventory has it among the control-plane nodes or the etcd members.
+    /// True if the inventory lists the host as a control-plane node or an etcd member.
     pub(super) is_plane: bool,
     /// Files and directories that only a node or an etcd member has.
     pub(super) traces: Vec<String>,
@@ -56,7 +56,7 @@ impl CreationState {
         state
     }
 
-    /// What the file of a stage says.
+    /// Returns the first line of a stage's file, or `None` if the stage is not recorded.
     pub(super) fn stage(&self, name: &str) -> Option<&str> {
         self.lines.get(name).map(String::as_str)
     }
@@ -79,6 +79,7 @@ impl CreationState {
             .any(|path| path.ends_with("/kubelet.conf"))
     }
 
+    /// Returns true if the machine has joined. The stage alone doesn't show that, because
     /// `kubeadm reset` leaves the files of the stages behind.
     pub(super) fn has_joined(&self) -> bool {
         self.has_kubelet() && self.stage("joined").is_some()
@@ -94,7 +95,7 @@ mod tests {
     use super::FUNCTIONS;
     use crate::engine::tagged_playbook::WITHOUT_PROXY;
 
-    /// The file is no template, so it has a copy.
+    /// `functions.sh` is not a template, so it has its own copy of the list of variables.
     #[test]
     fn the_functions_unset_every_variable_of_a_proxy() {
         assert!(FUNCTIONS.contains(WITHOUT_PROXY));

@@ -1,7 +1,9 @@
-//! Empty machines become a kubeadm cluster. Everything that runs there is kubeadm's, the distribution's and the add-ons' own.
+//! Creates a kubeadm cluster on empty machines. Everything that runs there comes from kubeadm, the
+//! distribution and the add-ons.
 //!
-//! Nothing is ever reset. Each machine is marked before it is changed, and an interrupted `kubeadm init` or `kubeadm join` is
-//! repeated on what it left. The marks go when the cluster is verified.
+//! Nothing is ever reset. Each machine is marked before it is changed, and an interrupted
+//! `kubeadm init` or `kubeadm join` is repeated on what it left. The marks are removed when the
+//! cluster is verified.
 
 mod check_ports;
 mod create_context;
@@ -32,27 +34,31 @@ use std::sync::Arc;
 
 pub(crate) const STEP_FILE: &str = "create-cluster.yml";
 
-/// `kubeadm reset` leaves the pod network's configuration, interfaces and routes. New pods would get addresses of the old cluster.
+/// The command that empties a machine. `kubeadm reset` alone leaves the pod network's
+/// configuration, interfaces and routes, so new pods would get addresses of the old cluster.
 const RESET: &str = "kubeadm reset && rm -rf /etc/cni/net.d && reboot";
 
 /// A file for all control-plane machines. Root owns it.
 pub(crate) struct SeedFile {
     pub(crate) path: HostPath,
-    /// An empty one only has to exist: it never replaces a file.
+    /// The content. If it is empty, the file only has to exist, and an existing file is kept.
     pub(crate) content: Secret<Vec<u8>>,
     pub(crate) mode: u32,
 }
 
-/// What a cluster begins with that is not new.
+/// The existing configuration and files with which a rebuilt cluster begins.
 ///
 /// kubeadm init accepts data in /var/lib/etcd. The inventory's manifests are not applied: the data has the add-ons.
 #[derive(Default)]
 pub(crate) struct ClusterSeed {
-    /// Kept in the machines' mark, such as the id of a backup set. Only a seed with the same origin finishes a half-made cluster.
+    /// The source of the seed, such as the ID of a backup set, stored in the machines' mark. Only a
+    /// seed with the same origin finishes a half-made cluster.
     pub(crate) origin: String,
-    /// From [`choose_init_host`]. Its etcd member is named as its node (the host in lower case), at `https://<node::address>:2380`.
+    /// The host from [`choose_init_host`]. Its etcd member has the name of its node (the host in
+    /// lower case), and the URL `https://<node::address>:2380`.
     pub(crate) init_host: String,
-    /// kubeadm's documents, each instead of the one that kopsrun writes. Version, endpoint and certificate names follow the spec.
+    /// This and the next two documents each replace the one that kopsrun writes for kubeadm. The
+    /// version, the endpoint and the certificate names still follow the spec.
     pub(crate) cluster_configuration: Option<Json>,
     pub(crate) kubelet_configuration: Option<Json>,
     pub(crate) proxy_configuration: Option<Json>,
@@ -62,15 +68,18 @@ pub(crate) struct ClusterSeed {
 /// The steps that a [`ClusterSeed`] adds.
 #[derive(Default)]
 pub(crate) struct SeedSteps {
-    /// containerd runs and has the control plane's images; the kubelet has no configuration yet.
+    /// Steps for when containerd runs and has the control plane's images, but the kubelet has no
+    /// configuration yet.
     pub(crate) before_init: PlanPart,
-    /// The API server on `init_host` runs, and kubeadm has not written to it; no other machine has joined (unless the run is a repeated one).
+    /// Steps for when the API server on `init_host` runs, but kubeadm has not written to it. No
+    /// other machine has joined, unless the run is a repeated one.
     pub(crate) after_init: PlanPart,
     /// The last steps before the machines lose their mark, so that an interrupted run reaches them too.
     pub(crate) after_joins: PlanPart,
 }
 
-/// The machine on which `kubeadm init` runs: the one in the mark; on empty machines any control-plane host.
+/// Returns the host on which `kubeadm init` runs: the one in the mark, or on empty machines the
+/// first control-plane host.
 pub(crate) fn choose_init_host(spec: &ClusterSpec, presence: &ClusterPresence) -> String {
     match presence {
         ClusterPresence::HalfMade { init_host, .. } => init_host.clone(),
@@ -86,7 +95,7 @@ pub(crate) fn choose_init_host(spec: &ClusterSpec, presence: &ClusterPresence) -
 pub(crate) struct CreationFindings {
     context: Arc<CreateContext>,
     notes: Vec<String>,
-    /// None: an earlier run has verified the cluster, and only the marks are left.
+    /// `None` if an earlier run has verified the cluster, and only the marks are left to remove.
     preparation: Option<Arc<MachinePreparation>>,
 }
 
@@ -98,12 +107,14 @@ pub(crate) async fn observe(
     seed: Option<ClusterSeed>,
     ready_timeout: ReadyTimeout,
 ) -> Result<CreationFindings, StepFailure> {
-    // A lost cluster has lived with this inventory, and a guess must not delay its return.
+    // In a rebuild, a name that looks misspelt is only a note: the lost cluster worked with this
+    // inventory, and a guess must not delay its return.
     let misspelt = match check_variable_names(&cx.site, &spec.hosts()) {
         Err(why) if seed.is_none() => return Err(why),
         checked => checked.err().map(|why| format!("IGNORED: {}", why.message)),
     };
     preconditions::check_inventory(&cx.site, spec, seed.is_some())?;
+
     let states = presence::read_machines(&cx.site).await?;
     let presence = presence::classify(&states)?;
     preconditions::check_origin(&presence, seed.as_ref())?;
@@ -111,9 +122,9 @@ pub(crate) async fn observe(
         Some(seed) => seed.init_host.clone(),
         None => choose_init_host(spec, &presence),
     };
-    let creation =
-        CreateContext::new(cx, spec, seed, (&init_host, &states), ready_timeout.0).await?;
+    let creation = CreateContext::new(cx, spec, seed, &init_host, &states, ready_timeout.0).await?;
     let creation = Arc::new(creation);
+
     let is_verified =
         |state: &machine_state::CreationState| state.host == init_host && state.is_verified();
     if states.iter().any(is_verified) {
@@ -123,6 +134,7 @@ pub(crate) async fn observe(
             preparation: None,
         });
     }
+
     let inspections = preconditions::check_machines(&creation, &states).await?;
     let mut notes = plan_notes::describe_cluster(&creation);
     notes.extend(misspelt);
@@ -131,6 +143,7 @@ pub(crate) async fn observe(
             "an earlier run began this cluster on {init_host}; this run continues it, and resets nothing"
         ));
     }
+
     let wanted = creation.version.to_string();
     let bundles = BundleSupply::find(cx, &spec.hosts(), BundleVersion::Required(&wanted)).await?;
     notes.extend(bundles.notes());

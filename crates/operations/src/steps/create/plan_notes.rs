@@ -1,4 +1,4 @@
-//! What the plan says about the new cluster: above all what can't be changed later.
+//! The plan's notes about the new cluster, above all on settings that can't be changed later.
 
 use super::create_context::CreateContext;
 use crate::facts::{inventory_names, kubespray_variables};
@@ -22,6 +22,7 @@ pub(super) fn describe_cluster(creation: &CreateContext) -> Vec<String> {
             "pods {pods}, services {services}, DNS domain {domain}; these can't be changed later"
         ),
     ];
+
     if creation.spec.workers.is_empty() {
         notes
             .push("no host is in the group 'kube_node', so no node takes ordinary pods".to_owned());

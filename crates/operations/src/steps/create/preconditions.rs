@@ -1,4 +1,4 @@
-//! What has to be true of the inventory and of the machines before the first change.
+//! The checks of the inventory and of the machines before the first change.
 
 use super::create_context::{CreateContext, PlannedNode};
 use super::kubeadm_config::OLDEST_MINOR;
@@ -45,6 +45,7 @@ fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailur
             "the version is {version}, but a new cluster needs 1.{OLDEST_MINOR} or newer"
         )));
     }
+
     if ![1, 3, 5].contains(&spec.control_plane_hosts.len()) {
         return Err(StepFailure::new(format!(
             "the group 'kube_control_plane' has {} hosts, but a new cluster needs 1, 3 or 5",
@@ -52,10 +53,13 @@ fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailur
         ))
         .hint("an even number of etcd members tolerates no more failures than one member less"));
     }
-    if BTreeSet::from_iter(members) != BTreeSet::from_iter(&spec.control_plane_hosts) {
+    let members: BTreeSet<_> = members.iter().collect();
+    let control_plane_hosts: BTreeSet<_> = spec.control_plane_hosts.iter().collect();
+    if members != control_plane_hosts {
         return Err(StepFailure::new("the groups 'etcd' and 'kube_control_plane' differ, but etcd runs on the control-plane nodes of a new cluster")
             .hint(format!("list exactly these hosts in the group 'etcd': {}", spec.control_plane_hosts.join(", "))));
     }
+
     if !["systemd", "cgroupfs"].contains(&spec.cgroup_driver.as_str()) {
         return Err(StepFailure::new(
             "`kubelet_cgroup_driver` must be systemd or cgroupfs",
@@ -66,6 +70,7 @@ fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailur
         return Err(StepFailure::new(format!("the API endpoint '{endpoint}' is not a DNS name or an IP address"))
             .hint("write it without https:// and without a port; the port goes into `loadbalancer_apiserver`"));
     }
+
     let is_name = |host: &String| {
         host.chars()
             .all(|c| c.is_ascii_alphanumeric() || ".-".contains(c))
@@ -79,7 +84,8 @@ fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailur
     }
 }
 
-/// A rebuild and a new cluster don't finish each other: one has data that the other would not expect.
+/// Refuses machines that hold a cluster, or a half-made cluster of another origin. A rebuild and a
+/// new cluster must not finish each other: one has data that the other would not expect.
 pub(super) fn check_origin(
     presence: &ClusterPresence,
     seed: Option<&ClusterSeed>,
@@ -106,7 +112,8 @@ pub(super) fn check_origin(
     }
 }
 
-/// All problems of all machines at once. Returns, by host, what was read of those that have not joined yet.
+/// Checks all machines, and reports all their problems in one error. Returns, by host, the
+/// inspections of the machines that have not joined yet.
 pub(super) async fn check_machines(
     creation: &CreateContext,
     states: &[CreationState],
@@ -116,6 +123,7 @@ pub(super) async fn check_machines(
             "kubeadm's configuration has `etcd.external`, but etcd runs on the control-plane nodes of a new cluster",
         ));
     }
+
     let state_of = |node: &PlannedNode| states.iter().find(|state| state.host == node.host());
     let init = state_of(creation.init_node()).filter(|state| state.has_joined());
     if let Some(begun) = init.and_then(|state| state.stage("joined"))
@@ -129,29 +137,34 @@ pub(super) async fn check_machines(
             "to discard it instead, run on all its machines: {RESET}"
         )));
     }
+
     let mut ranges = read_ranges(&creation.documents.cluster["networking"])?;
-    // A restored cluster keeps its ranges, good or bad.
-    let manifests = read_manifests(creation.spec.manifests().filter(|_| !creation.has_seed()))?;
+    // A restored cluster keeps its ranges, good or bad, so they are not checked.
+    let mut manifests = Vec::new();
     if !creation.has_seed() {
+        manifests = read_manifests(creation.spec.manifests())?;
         check_overlap(&ranges)?;
         refuse_dual_stack(&ranges)?;
     }
     for manifest in &manifests {
-        let own = check_add_on(&ranges, manifest)?;
-        ranges.extend(own);
+        let add_on_ranges = check_add_on(&ranges, manifest)?;
+        ranges.extend(add_on_ranges);
     }
-    let mut open = Vec::from_iter(&creation.nodes);
+
+    let mut open: Vec<_> = creation.nodes.iter().collect();
     open.retain(|node| !state_of(node).is_some_and(CreationState::has_joined));
     let found = try_join_all(
         open.iter()
             .map(|node| list_problems(creation, node, &ranges)),
     )
     .await?;
-    let (mut inspections, mut problems) = (BTreeMap::new(), Vec::new());
-    for (node, (inspection, own)) in open.iter().zip(found) {
+    let mut inspections = BTreeMap::new();
+    let mut problems = Vec::new();
+    for (node, (inspection, node_problems)) in open.iter().zip(found) {
         inspections.insert(node.host().to_owned(), inspection);
-        problems.extend(own);
+        problems.extend(node_problems);
     }
+
     for (index, node) in creation.nodes.iter().enumerate() {
         let id = state_of(node).map(CreationState::machine_id);
         for other in &creation.nodes[..index] {
@@ -165,6 +178,7 @@ pub(super) async fn check_machines(
             }
         }
     }
+
     if problems.is_empty() {
         Ok(inspections)
     } else {
@@ -175,7 +189,7 @@ pub(super) async fn check_machines(
     }
 }
 
-/// Returns notes for the plan.
+/// Checks the package sources and the rules for a kubelet's machine. Returns notes for the plan.
 ///
 /// # Errors
 /// A machine can't get its packages, or its kubelet wouldn't start.
@@ -189,14 +203,16 @@ pub(super) async fn check_rules(
     let machines = creation.nodes.iter().filter_map(|node| {
         let ignored = node.registration.ignored_errors.join(",");
         let allows_cgroup_v1 = machine_rules::allows_cgroup_v1(&settings, Some(&ignored));
-        let versions = (creation.version, runtimes.get(node.host()).copied());
-        Some(
-            inspections
-                .get(node.host())?
-                .for_rules(node.host(), versions, allows_cgroup_v1),
-        )
+        let containerd = runtimes.get(node.host()).copied();
+        Some(inspections.get(node.host())?.for_rules(
+            node.host(),
+            creation.version,
+            containerd,
+            allows_cgroup_v1,
+        ))
     });
-    let mut notes = machine_rules::apply(&Vec::from_iter(machines), creation.version)?;
+    let machines: Vec<_> = machines.collect();
+    let mut notes = machine_rules::apply(&machines, creation.version)?;
     notes.extend(machine_rules::warn_of_ipvs(&creation.documents.proxy));
     Ok(notes)
 }
@@ -206,12 +222,14 @@ async fn list_problems(
     node: &PlannedNode,
     ranges: &[(&str, AddressRange<'_>)],
 ) -> Result<(NewMachineInspection, Vec<String>), StepFailure> {
-    let (own, address) = (&node.registration, &node.registration.address);
+    let registration = &node.registration;
+    let address = &registration.address;
     let accepts_swap = creation.documents.kubelet["failSwapOn"] == false;
     let inspection = NewMachineInspection::read_from(&node.remote).await?;
-    let mut problems = inspection.problems(&own.name, &[], accepts_swap);
+    let mut problems = inspection.problems(&registration.name, &[], accepts_swap);
+
     let remote = &node.remote;
-    // An empty machine may lack `ip`.
+    // A failure of `ip` is not a problem: an empty machine may lack that program.
     let interfaces = remote
         .query(&["ip", "-o", "addr", "show", "to", address])
         .await?;
@@ -219,6 +237,7 @@ async fn list_problems(
     if (interfaces.is_success || is_malformed) && interfaces.output.is_empty() {
         problems.push(format!("no network interface has {address}: set `ip` in the inventory to its address in the cluster"));
     }
+
     match &creation.spec.endpoint {
         ApiEndpoint::External { host, .. }
             if host.parse::<IpAddr>().is_err()
@@ -229,11 +248,14 @@ async fn list_problems(
         {
             problems.push(format!("it can't resolve the API endpoint {host}"));
         }
-        ApiEndpoint::LocalBalancer { .. } if !own.is_plane && has_other_nginx(remote).await? => {
+        ApiEndpoint::LocalBalancer { .. }
+            if !registration.is_plane && has_other_nginx(remote).await? =>
+        {
             problems.push("the local load balancer needs /etc/nginx/nginx.conf, but another nginx uses it: remove that, or set `loadbalancer_apiserver`".to_owned());
         }
         _ => {}
     }
+
     // A restored cluster has its own Corefile.
     if !creation.has_seed() {
         problems.extend(check_resolver(creation, node).await?);
@@ -246,17 +268,20 @@ async fn list_problems(
             ));
         }
     }
+
     let problems = problems
         .iter()
         .map(|problem| format!("{}: {problem}", node.host()));
     Ok((inspection, problems.collect()))
 }
 
-/// Prints the file that the kubelet will give to pods, and its name servers. kubeadm avoids the stub of systemd-resolved by itself.
+/// A script that prints the path of the `resolv.conf` that the kubelet will give to pods, and its
+/// name servers. kubeadm avoids the stub of systemd-resolved by itself.
 const READ_RESOLVER: &str = r#"[ -n "$file" ] || { file=/etc/resolv.conf; ! systemctl -q is-active systemd-resolved || file=/run/systemd/resolve/resolv.conf; }
 echo "$file"; awk '$1 == "nameserver" {print $2}' "$file" 2>/dev/null || true"#;
 
-/// CoreDNS forwards to the node's name servers. It doesn't start without one, and a loopback address would be CoreDNS itself.
+/// Returns a problem if CoreDNS can't forward to the node's name servers. It doesn't start without
+/// one, and a loopback address would be CoreDNS itself.
 /// <https://coredns.io/plugins/loop/#troubleshooting-loops-in-kubernetes-clusters>
 async fn check_resolver(
     creation: &CreateContext,
@@ -266,11 +291,13 @@ async fn check_resolver(
     if own == Some("") || creation.documents.cluster["dns"]["disabled"] == true {
         return Ok(None);
     }
+
     let script = format!("file={}\n{READ_RESOLVER}", quote(own.unwrap_or_default()));
     let text = node.remote.script(&script).await?;
     let mut lines = text.lines();
     let file = lines.next().unwrap_or_default();
-    let servers = Vec::from_iter(lines);
+    let servers: Vec<_> = lines.collect();
+
     let is_loopback = |server: &&&str| server.parse::<IpAddr>().is_ok_and(|one| one.is_loopback());
     let fault = match servers.iter().find(is_loopback) {
         Some(server) => format!("the name server {server}, which pods can't reach"),

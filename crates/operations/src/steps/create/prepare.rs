@@ -1,4 +1,5 @@
-//! Machines get containerd and the Kubernetes packages: those of a new cluster, and those that join it later.
+//! Installs containerd and the Kubernetes packages on the machines of a new cluster, and on
+//! machines that join it later.
 
 use super::STEP_FILE;
 use super::create_context::{CreateContext, finish_all};
@@ -36,24 +37,27 @@ pub(crate) struct MachinePreparation {
     pub(super) spec: ClusterSpec,
     pub(super) hosts: Vec<String>,
     pub(super) version: ReleaseVersion,
-    /// Workers get the local load balancer.
+    /// True if worker nodes get the local load balancer.
     pub(super) has_balancers: bool,
-    /// Of the cluster that is being made: its machines may be prepared again with corrected settings.
+    /// The mark of the cluster that is being created, or `None` if the machines join an existing
+    /// one. Machines with this mark may be prepared again with corrected settings.
     pub(super) mark: Option<CreationMark>,
     pub(super) bundles: BundleSupply,
 }
 
-/// For one step that gives these machines containerd and the packages of `version` (all at once), so that `add-node` can join them.
-/// A machine that has anything of a cluster is left as it is: `add-node` decides about it.
+/// Plans one step that installs containerd and the packages of `version` on all these machines at
+/// once, so that `add-node` can join them. A machine with any trace of a cluster is left
+/// unchanged: `add-node` decides about it.
 pub(crate) async fn prepare_machines(
     cx: &RunContext,
     spec: &ClusterSpec,
     hosts: &[String],
     version: ReleaseVersion,
 ) -> Result<Arc<MachinePreparation>, StepFailure> {
-    // The inventory of a cluster that another tool made may name no endpoint, though the cluster has one.
+    // If another tool created the cluster, the inventory may omit an endpoint that the cluster has.
     let kube = node::open(&cx.site).await?;
     let has_balancers = api_route::cluster_endpoint(&kube).await?.is_none();
+
     let creation = MachinePreparation {
         cx: cx.clone(),
         spec: spec.clone(),
@@ -68,7 +72,8 @@ pub(crate) async fn prepare_machines(
     Ok(Arc::new(creation))
 }
 
-/// The inventory is one from which kopsrun creates the cluster, so its nodes have the packages that kopsrun installs.
+/// Returns true if kopsrun creates the cluster from this inventory, so that its nodes have the
+/// packages that kopsrun installs.
 pub(crate) fn has_own_packages(site: &ClusterSite) -> Result<bool, StepFailure> {
     let Some(host) = groups::control_plane_hosts(site).into_iter().next() else {
         return Ok(false);
@@ -82,13 +87,15 @@ pub(crate) fn has_own_packages(site: &ClusterSite) -> Result<bool, StepFailure> 
 }
 
 impl MachinePreparation {
-    /// Of all machines of a new cluster.
+    /// Plans the preparation of all machines of a new cluster.
     pub(super) fn for_creation(creation: &CreateContext, bundles: BundleSupply) -> Self {
         let mut spec = creation.spec.clone();
-        // A seed or `kubeadm_cluster_configuration` may name another, and the sandbox image is there too.
+        // A seed or `kubeadm_cluster_configuration` may name another image repository, which then
+        // has the sandbox image too.
         if let Some(repository) = creation.documents.cluster["imageRepository"].as_str() {
             repository.clone_into(&mut spec.image_repository);
         }
+
         Self {
             cx: creation.cx.clone(),
             hosts: spec.hosts(),
@@ -100,30 +107,37 @@ impl MachinePreparation {
         }
     }
 
-    /// Returns, by host, the version of containerd that it will have, where that is known now.
+    /// Returns the version of containerd that each host will have, if it is known already.
     ///
     /// # Errors
     /// A machine that needs packages can't get them.
     pub(crate) async fn check_sources(
         &self,
     ) -> Result<BTreeMap<String, ReleaseVersion>, StepFailure> {
-        let each = Vec::from_iter(self.hosts.iter().map(|host| self.check_sources_of(host)));
-        let (mut versions, mut failures) = (BTreeMap::new(), Vec::new());
-        for (host, found) in self.hosts.iter().zip(join_all(each).await) {
-            match found {
+        let checks: Vec<_> = self
+            .hosts
+            .iter()
+            .map(|host| self.check_sources_of(host))
+            .collect();
+        let mut versions = BTreeMap::new();
+        let mut failures = Vec::new();
+        for (host, result) in self.hosts.iter().zip(join_all(checks).await) {
+            match result {
                 Ok(version) => versions.extend(version.map(|version| (host.clone(), version))),
                 Err(why) => failures.push((host, why)),
             }
         }
+
         let mut failures = failures.into_iter();
         let Some((_, mut first)) = failures.next() else {
             return Ok(versions);
         };
         let others = list_some(failures.map(|(host, _)| host));
-        first.hints.extend(
-            (!others.is_empty())
-                .then(|| format!("these can't get their packages either: {others}")),
-        );
+        if !others.is_empty() {
+            first
+                .hints
+                .push(format!("these can't get their packages either: {others}"));
+        }
         Err(first)
     }
 
@@ -131,7 +145,9 @@ impl MachinePreparation {
         if !self.needs_work(host).await? {
             return Ok(None);
         }
-        let (site, remote) = (&self.cx.site, &self.cx.site.host(host).await?);
+
+        let site = &self.cx.site;
+        let remote = &site.host(host).await?;
         if !has_path(remote, "/usr/bin/apt-get").await? && !has_path(remote, "/usr/bin/dnf").await?
         {
             return Err(StepFailure::new(format!(
@@ -142,6 +158,7 @@ impl MachinePreparation {
         if self.bundles.for_host(host).is_some() {
             return Ok(None);
         }
+
         package_manager::check_repository(site, remote, self.version).await?;
         package_manager::check_own_sources(site, remote).await?;
         package_manager::find_containerd(site, remote).await
@@ -182,45 +199,49 @@ impl MachinePreparation {
         ]
     }
 
-    /// Its image and the addresses behind it, where this host gets one.
+    /// Returns the image of this host's local load balancer and the addresses of its backends, or
+    /// `None` if the host gets no balancer.
     fn balancer_of(&self, host: &str) -> Option<(&str, Vec<String>)> {
         let ApiEndpoint::LocalBalancer { image } = &self.spec.endpoint else {
             return None;
         };
         let control_plane_hosts = self.spec.control_plane_hosts.iter();
-        let mut addresses = Vec::from_iter(
-            control_plane_hosts.filter_map(|plane| node::address(&self.cx.site, plane)),
-        );
-        // The order of the inventory is no reason to prepare a machine again.
+        let mut addresses: Vec<_> = control_plane_hosts
+            .filter_map(|plane| node::address(&self.cx.site, plane))
+            .collect();
+        // Sorted, so that a reordered inventory doesn't prepare the machine again.
         addresses.sort();
         (self.has_balancers && !self.spec.is_plane(host)).then_some((image.as_str(), addresses))
     }
 
-    /// Of all that decides how the machine is prepared.
+    /// Returns the hash of all settings that decide how the machine is prepared.
     fn hash_settings(&self, host: &str) -> Result<String, StepFailure> {
-        let own = SETTINGS
+        let settings = SETTINGS
             .iter()
             .map(|name| self.cx.site.variable(host, *name));
-        let own = own.collect::<Result<Vec<_>, _>>()?;
+        let settings = settings.collect::<Result<Vec<_>, _>>()?;
         let images = self.bundles.for_host(host).map(HostBundle::list_images);
         let mut all = vec![
-            json!(own),
+            json!(settings),
             json!(self.list_variables()),
             json!(self.balancer_of(host)),
             json!(images),
         ];
-        // Everybody on the machine can read the hash, so it has no password in it.
+
+        // Every user of the machine can read the hash, so leave out the proxy's password.
         let proxy = proxy::for_packages(&self.cx.site, host)?;
         all.extend(proxy.values().map(|value| json!(value.rsplit('@').next())));
         let all = Json::from(all);
         Ok(hex::encode(Sha256::digest(all.to_string())))
     }
 
+    /// Returns true if the machine is not prepared with the current settings, and is not in use
+    /// by a cluster other than the one that is being created.
     async fn needs_work(&self, host: &str) -> Result<bool, StepFailure> {
         let state = CreationState::read(&self.cx.site.host(host).await?).await?;
         let is_in_use =
             !state.traces.is_empty() && (self.mark.is_none() || state.mark() != self.mark);
-        // `kubeadm reset` removes the balancer, but not the record.
+        // `kubeadm reset` removes the balancer, but not the file with the hash.
         let lacks_balancer = self.balancer_of(host).is_some() && state.stage("balancer").is_none();
         let is_prepared =
             !lacks_balancer && state.stage("prepared") == Some(&self.hash_settings(host)?);
@@ -228,9 +249,9 @@ impl MachinePreparation {
     }
 
     async fn check_all(&self) -> Result<StepCheck, StepFailure> {
-        let open = try_join_all(self.hosts.iter().map(|host| self.needs_work(host))).await?;
+        let pending = try_join_all(self.hosts.iter().map(|host| self.needs_work(host))).await?;
         let done = format!("containerd and Kubernetes {} are installed", self.version);
-        Ok(StepCheck::done_if(!open.contains(&true), done))
+        Ok(StepCheck::done_if(!pending.contains(&true), done))
     }
 
     async fn prepare_all(&self) -> Result<(), StepFailure> {
@@ -241,25 +262,30 @@ impl MachinePreparation {
         if !self.needs_work(host).await? {
             return Ok(());
         }
-        let (site, remote) = (&self.cx.site, self.cx.site.host(host).await?);
+
+        let site = &self.cx.site;
+        let remote = site.host(host).await?;
         package_manager::wait_until_free(&remote, self.cx.wait()).await?;
         let bundle = self.bundles.for_host(host);
         if let Some(bundle) = bundle {
             bundle.copy_packages().await?;
         }
-        let own = [
+
+        let host_variables = [
             ("node_has_bundle", json!(bundle.is_some())),
             ("containerd_proxy", json!(proxy::for_runtime(site, host)?)),
             proxy::step_variable(site, [host])?,
         ];
-        let variables = vars(self.list_variables().into_iter().chain(own));
+        let variables = vars(self.list_variables().into_iter().chain(host_variables));
         self.step_file().run(host, TAG, variables).await?;
+
         if let Some(bundle) = bundle {
             bundle.import_images().await?;
         }
         if let Some((image, addresses)) = self.balancer_of(host) {
             local_balancer::write_files(&remote, image, &addresses).await?;
         }
+
         let hash = self.hash_settings(host)?;
         remote
             .make_directories(&["/var/lib/kopsrun"], "755")

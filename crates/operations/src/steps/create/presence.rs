@@ -1,4 +1,5 @@
-//! Whether the inventory's machines hold a cluster. Their disks are asked, not an API server: a cluster that is down exists.
+//! Finds out if the inventory's machines hold a cluster. It reads their disks and asks no API
+//! server, because a cluster that is down still exists.
 
 use super::machine_state::{CreationState, DIR};
 use crate::engine::StepFailure;
@@ -6,24 +7,28 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use futures::future::join_all;
 
-/// What the inventory's machines show.
+/// The state of the cluster on the inventory's machines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ClusterPresence {
     /// Every machine was asked, and none has a trace of Kubernetes or etcd.
     Absent,
-    /// The machines carry the mark of a creation that has not ended: `build_steps` finishes it.
-    /// `origin` is that of the seed with which it began; none: it began without one.
+    /// The machines carry the mark of an unfinished creation, which `build_steps` finishes.
+    /// `origin` identifies the seed with which the creation began, and is `None` without a seed.
     HalfMade {
         init_host: String,
         origin: Option<String>,
     },
-    /// Running or down. `evidence`: "node1 has /etc/kubernetes/pki/ca.crt".
+    /// A cluster exists, running or down. An example of `evidence`:
+    /// "node1 has /etc/kubernetes/pki/ca.crt".
     Exists { evidence: String },
 }
 
-/// An error where a machine that can't be asked may hold the cluster, or where the machines don't belong together.
+/// Finds out if the inventory's machines hold a cluster.
+///
+/// # Errors
+/// An unreachable machine may hold the cluster, or the machines don't belong to the same cluster.
 pub async fn find_cluster(site: &ClusterSite) -> Result<ClusterPresence, StepFailure> {
-    // Where there is a cluster, nobody waits for its workers.
+    // Read the control plane first: if a cluster exists, there is no need to wait for its workers.
     let control_plane_hosts = read_hosts(site, &list_planes(site)).await;
     let reachable: Vec<CreationState> = control_plane_hosts.into_iter().flatten().collect();
     match classify(&reachable) {
@@ -32,6 +37,7 @@ pub async fn find_cluster(site: &ClusterSite) -> Result<ClusterPresence, StepFai
     }
 }
 
+/// Returns the control-plane hosts, followed by the hosts that are only etcd members.
 fn list_planes(site: &ClusterSite) -> Vec<String> {
     let mut control_plane_hosts = groups::control_plane_hosts(site);
     let mut members = groups::list_group(site).unwrap_or_default();
@@ -40,7 +46,7 @@ fn list_planes(site: &ClusterSite) -> Vec<String> {
     control_plane_hosts
 }
 
-/// Of all nodes and etcd members of the inventory.
+/// Reads the state of all nodes and etcd members of the inventory. Fails if one is unreachable.
 pub(super) async fn read_machines(site: &ClusterSite) -> Result<Vec<CreationState>, StepFailure> {
     let mut hosts = list_planes(site);
     let mut workers = groups::workers(site);
@@ -57,12 +63,12 @@ async fn read_hosts(
     hosts: &[String],
 ) -> Vec<Result<CreationState, StepFailure>> {
     let control_plane_hosts = list_planes(site);
-    let each = hosts.iter().map(async |host| {
+    let reads = hosts.iter().map(async |host| {
         let mut state = CreationState::read(&site.host(host).await?).await?;
         state.is_plane = control_plane_hosts.contains(host);
         Ok(state)
     });
-    join_all(each).await
+    join_all(reads).await
 }
 
 fn describe_trace(machine: &CreationState) -> String {
@@ -84,7 +90,8 @@ pub(super) fn classify(machines: &[CreationState]) -> Result<ClusterPresence, St
     let Some(any) = used().next() else {
         return Ok(ClusterPresence::Absent);
     };
-    // A mark counts only while the machine that it names has it too.
+
+    // A mark counts only while the machine of `kubeadm init`, which it names, has it too.
     let begun = used().filter_map(CreationState::mark).find_map(|mark| {
         let init = machines.iter().find(|machine| {
             machine.is_plane
@@ -105,7 +112,8 @@ pub(super) fn classify(machines: &[CreationState]) -> Result<ClusterPresence, St
             )),
         };
     };
-    // The marks of a verified cluster are being removed.
+
+    // Skip these checks for a verified cluster: some of its marks may be removed already.
     if !init.is_verified() {
         if let Some(other) = used().find(|machine| machine.mark().as_ref() != Some(&mark)) {
             let why = format!(
@@ -116,13 +124,17 @@ pub(super) fn classify(machines: &[CreationState]) -> Result<ClusterPresence, St
                 "if you have completed that cluster yourself, run on all its machines: rm -r {DIR}"
             )));
         }
+
         let has_run = |machine: &&CreationState| machine.has_kubelet() || machine.has_etcd_data();
         let mut others = used().filter(|machine| machine.host != init.host);
-        if let Some(other) = others.find(has_run).filter(|_| !init.has_joined()) {
+        if let Some(other) = others.find(has_run)
+            && !init.has_joined()
+        {
             let why = format!("but {} no longer has the cluster that it joined", init.host);
             return Err(refuse_machine(other, &why));
         }
     }
+
     Ok(ClusterPresence::HalfMade {
         init_host: mark.init_host,
         origin: mark.origin,
@@ -137,7 +149,7 @@ mod tests {
     const NODE: &str = "trace /etc/kubernetes/kubelet.conf";
     const DATA: &str = "trace /var/lib/etcd/member";
 
-    /// Of cp1, cp2 and w1.
+    /// Classifies the machines cp1, cp2 and w1, given the lines of their states in that order.
     fn classify_lines(lines: [&[&str]; 3]) -> Result<ClusterPresence, StepFailure> {
         let machines = ["cp1", "cp2", "w1"]
             .into_iter()

@@ -1,4 +1,4 @@
-//! The address ranges of pods and services. They can't be changed once the cluster is begun.
+//! The address ranges of pods and services. They can't be changed after `kubeadm init`.
 
 use crate::engine::StepFailure;
 use crate::facts::manifests::{ManifestText, NetworkAddOn};
@@ -10,13 +10,13 @@ const SERVICES: &str = "`kube_service_addresses`";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AddressRange<'a> {
-    /// As it was written.
+    /// The range as it was written, such as `10.244.0.0/16`.
     pub(super) text: &'a str,
     first: IpAddr,
     host_bits: u32,
 }
 
-/// With the width of its family.
+/// Returns the address as a number, and its width in bits.
 fn to_bits(address: IpAddr) -> (u128, u32) {
     match address {
         IpAddr::V4(v4) => (u128::from(v4.to_bits()), 32),
@@ -37,8 +37,9 @@ impl<'a> AddressRange<'a> {
     }
 
     pub(super) fn contains(self, address: IpAddr) -> bool {
-        let ((first, width), (address, own_width)) = (to_bits(self.first), to_bits(address));
-        width == own_width && (first ^ address).checked_shr(self.host_bits).unwrap_or(0) == 0
+        let (first, width) = to_bits(self.first);
+        let (address, address_width) = to_bits(address);
+        width == address_width && (first ^ address).checked_shr(self.host_bits).unwrap_or(0) == 0
     }
 
     fn covers(self, other: Self) -> bool {
@@ -46,7 +47,8 @@ impl<'a> AddressRange<'a> {
     }
 }
 
-/// From `networking` of kubeadm's configuration: those of pods, then those of services, each with the variable that sets it.
+/// Reads the ranges of pods, then those of services, from `networking` of kubeadm's configuration.
+/// Each comes with the name of the variable that sets it.
 pub(super) fn read_ranges(
     networking: &Json,
 ) -> Result<Vec<(&'static str, AddressRange<'_>)>, StepFailure> {
@@ -82,7 +84,7 @@ pub(super) fn check_overlap(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), S
     Ok(())
 }
 
-/// Each node would need an address of both families.
+/// Refuses ranges of both IP families, because each node would need an address of both.
 pub(super) fn refuse_dual_stack(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), StepFailure> {
     let is_mixed =
         |pair: &&[(&str, AddressRange<'_>)]| pair[0].1.first.is_ipv4() != pair[1].1.first.is_ipv4();
@@ -92,7 +94,8 @@ pub(super) fn refuse_dual_stack(ranges: &[(&str, AddressRange<'_>)]) -> Result<(
     })
 }
 
-/// Returns the add-on's ranges that are beside those of `ranges`: no node may have an address in them either.
+/// Returns the ranges of the network add-on that are not within the pods' range. No node may have
+/// an address in them either.
 ///
 /// # Errors
 /// The manifest of a network add-on has a range that doesn't fit the cluster's.
@@ -102,18 +105,20 @@ pub(super) fn check_add_on<'a>(
 ) -> Result<Vec<(&'static str, AddressRange<'a>)>, StepFailure> {
     let mut others = Vec::new();
     for (add_on, text) in &manifest.pod_ranges {
-        let Some(own) = AddressRange::parse(text) else {
+        let Some(declared) = AddressRange::parse(text) else {
             continue;
         };
+
         let find = |variable| {
             let mut all = ranges.iter().copied();
             all.find(|(name, range)| {
-                *name == variable && range.first.is_ipv4() == own.first.is_ipv4()
+                *name == variable && range.first.is_ipv4() == declared.first.is_ipv4()
             })
         };
         let Some((_, pods)) = find(PODS) else {
             continue;
         };
+
         let advise = |why: StepFailure| {
             why.hint(format!(
                 "in {}, replace {text} with {}",
@@ -127,15 +132,17 @@ pub(super) fn check_add_on<'a>(
                 pods.text
             ))))
         };
+
         match add_on {
-            // flannel doesn't start on a node whose range is outside its own.
-            NetworkAddOn::Flannel if !own.covers(pods) => return differs("flannel"),
-            // Calico's operator refuses a pool outside the cluster's range, and kube-proxy would take its pods for outside clients.
-            NetworkAddOn::Calico if !pods.covers(own) => return differs("Calico"),
-            NetworkAddOn::Cilium if !pods.covers(own) => {
-                let pool = ("Cilium's range for pods", own);
-                check_overlap(&Vec::from_iter(find(SERVICES).into_iter().chain([pool])))
-                    .map_err(advise)?;
+            // flannel doesn't start on a node whose pod range is outside flannel's network.
+            NetworkAddOn::Flannel if !declared.covers(pods) => return differs("flannel"),
+            // Calico's operator refuses a pool outside the cluster's range, and kube-proxy would
+            // treat the pods of that pool as external clients.
+            NetworkAddOn::Calico if !pods.covers(declared) => return differs("Calico"),
+            NetworkAddOn::Cilium if !pods.covers(declared) => {
+                let pool = ("Cilium's range for pods", declared);
+                let services_and_pool: Vec<_> = find(SERVICES).into_iter().chain([pool]).collect();
+                check_overlap(&services_and_pool).map_err(advise)?;
                 others.push(pool);
             }
             _ => {}
@@ -173,7 +180,7 @@ mod tests {
         assert!(!is_accepted("10.244.128.0/18") && !is_accepted("10.0.0.0/8"));
     }
 
-    /// The number of further ranges, or the refusal.
+    /// Returns the number of the add-on's additional ranges, or the message of the refusal.
     fn check_manifest(text: &str, pods: &str) -> Result<usize, String> {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, text).expect("written");

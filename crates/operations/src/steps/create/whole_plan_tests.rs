@@ -22,6 +22,7 @@ fn network_is_installed_before_other_nodes_join() {
         files: Default::default(),
         marks: Default::default(),
     });
+
     let context = CreateContext {
         cx: cluster.cx.clone(),
         nodes: nodes.collect(),
@@ -42,6 +43,7 @@ fn network_is_installed_before_other_nodes_join() {
         notes: Vec::new(),
         preparation: Some(Arc::new(preparation)),
     };
+
     let part = findings.plan_part(SeedSteps::default()).expect("a plan");
     assert_plan("create", &draw_plan(&OperationPlan::new("Create", part)));
 }

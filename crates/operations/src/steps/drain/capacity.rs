@@ -1,11 +1,11 @@
-//! What pods request, and what nodes have.
+//! The resource requests of pods, and the allocatable resources of nodes.
 
 use crate::facts::workloads::has_finished;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kopsrun_cluster::kube::{Node, Pod};
 use std::collections::BTreeMap;
 
-/// Processor in thousandths, memory in bytes, number of pods.
+/// CPU in millicores, memory in bytes, and a number of pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct ResourceAmount {
     pub cpu: f64,
@@ -25,7 +25,7 @@ impl ResourceAmount {
     }
 }
 
-/// The requests of all of these pods that have not finished.
+/// Returns the sum of the requests of the pods that have not finished.
 pub fn total_requests(pods: &[Pod]) -> ResourceAmount {
     let mut sum = ResourceAmount::default();
     for pod in pods.iter().filter(|pod| !has_finished(pod)) {
@@ -43,23 +43,25 @@ pub fn allocatable(node: &Node) -> ResourceAmount {
         .map_or_else(ResourceAmount::default, amount)
 }
 
-/// What the scheduler counts: all containers together, or the largest that runs before them.
+/// Returns the pod's requests as the scheduler counts them: the sum of all containers, or the
+/// largest init container if that is more.
 pub(super) fn resource_requests(pod: &Pod) -> ResourceAmount {
     let Some(spec) = &pod.spec else {
         return ResourceAmount::default();
     };
-    let of = |container: &k8s_openapi::api::core::v1::Container| {
+    let requests_of = |container: &k8s_openapi::api::core::v1::Container| {
         let resources = container.resources.as_ref();
         resources
             .and_then(|r| r.requests.as_ref())
             .map_or_else(ResourceAmount::default, amount)
     };
+
     let mut sum = ResourceAmount::default();
-    for needs in spec.containers.iter().map(of) {
+    for needs in spec.containers.iter().map(requests_of) {
         sum.cpu += needs.cpu;
         sum.memory += needs.memory;
     }
-    for needs in spec.init_containers.iter().flatten().map(of) {
+    for needs in spec.init_containers.iter().flatten().map(requests_of) {
         sum.cpu = sum.cpu.max(needs.cpu);
         sum.memory = sum.memory.max(needs.memory);
     }
@@ -75,7 +77,7 @@ fn amount(resources: &BTreeMap<String, Quantity>) -> ResourceAmount {
     }
 }
 
-/// `100m`, `1.5Gi`, `2e3`: Kubernetes' way to write numbers. What isn't one counts as nothing.
+/// Parses a Kubernetes quantity such as `100m`, `1.5Gi` or `2e3`. Returns 0 for any other text.
 fn number(text: &str) -> f64 {
     const UNITS: [(&str, f64); 14] = [
         ("Ki", 1024.0),
@@ -93,6 +95,7 @@ fn number(text: &str) -> f64 {
         ("T", 1e12),
         ("P", 1e15),
     ];
+
     let unit = UNITS
         .iter()
         .find_map(|(unit, factor)| Some((text.strip_suffix(unit)?, *factor)));

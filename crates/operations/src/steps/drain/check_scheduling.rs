@@ -1,4 +1,5 @@
-//! Before a drain: the cluster can start a pod in the ordinary way, through its controller, admission and the scheduler.
+//! Checks before a drain that the cluster can start a pod in the ordinary way: through its
+//! controller, admission and the scheduler.
 
 use super::{DOWNTIME_HINT, DrainSettings};
 use crate::engine::{StepFailure, WaitControl};
@@ -12,12 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const AT_ONCE: usize = 16;
-/// After a restart of the control plane, a new leader may have to fill its caches first.
+/// The time limit for the scheduler. After a restart of the control plane, a new leader may have
+/// to fill its caches first.
 const SETTLE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 const LABEL: &str = "kopsrun.io/scheduler-probe";
 
-/// After Ctrl-C no check has failed, so there is none to waive.
+/// Adds the hint about `--allow-downtime`, except after Ctrl-C, where no check has failed.
 fn offer_downtime(why: StepFailure) -> StepFailure {
     if why.message == StepFailure::STOPPED {
         why
@@ -26,7 +28,7 @@ fn offer_downtime(why: StepFailure) -> StepFailure {
     }
 }
 
-/// One Ready pod of each workload. Empty where the operator doesn't mind whether they come back.
+/// Returns one Ready pod of each workload, or no pods if the operator allows downtime.
 fn choose_samples<'a>(pods: &'a [Pod], settings: &DrainSettings) -> BTreeMap<String, &'a Pod> {
     let ready = pods
         .iter()
@@ -36,34 +38,40 @@ fn choose_samples<'a>(pods: &'a [Pod], settings: &DrainSettings) -> BTreeMap<Str
         .collect()
 }
 
-/// Changes nothing, so a plan can ask it.
+/// Checks that these pods would get successors. Changes nothing, so it can run during planning.
 ///
 /// # Errors
-/// No controller manager or scheduler is at work, or the successor of one of these pods would be rejected, or would lack
-/// a ConfigMap or a Secret.
+/// No controller manager or scheduler is running, or the successor of one of these pods would be
+/// rejected, or would lack a ConfigMap or a Secret.
 pub(crate) async fn check_admission(
     kube: &KubeClient,
-    (pods, settings): (&[Pod], &DrainSettings),
+    pods: &[Pod],
+    settings: &DrainSettings,
     wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
     let samples = choose_samples(pods, settings);
     if samples.is_empty() {
         return Ok(());
     }
-    let each = samples
+
+    let admissions = samples
         .iter()
         .map(|(name, pod)| admit_successor(kube, name, pod));
     let check = async {
         controllers::require_leaders(kube, controllers::TAKEOVER, wait).await?;
-        stream::iter(each).buffered(AT_ONCE).try_collect().await
+        stream::iter(admissions)
+            .buffered(AT_ONCE)
+            .try_collect()
+            .await
     };
     check.await.map_err(offer_downtime)
 }
 
-/// Resource and name of the ConfigMaps and Secrets without which the kubelet doesn't start a pod of this spec.
+/// Adds to `found` the resource and name of each ConfigMap and Secret without which the kubelet
+/// doesn't start a pod of this spec.
 fn list_references<'a>(spec: &'a Value, found: &mut BTreeSet<(&'static str, &'a str)>) {
-    for one in spec.as_array().into_iter().flatten() {
-        list_references(one, found);
+    for item in spec.as_array().into_iter().flatten() {
+        list_references(item, found);
     }
     for (key, value) in spec.as_object().into_iter().flatten() {
         let resource = match key.as_str() {
@@ -75,24 +83,29 @@ fn list_references<'a>(spec: &'a Value, found: &mut BTreeSet<(&'static str, &'a 
             }
         };
         let name = value["name"].as_str().or(value["secretName"].as_str());
-        found.extend(
-            name.filter(|_| value["optional"] != true)
-                .map(|name| (resource, name)),
-        );
+        if let Some(name) = name
+            && value["optional"] != true
+        {
+            found.insert((resource, name));
+        }
     }
 }
 
-/// A running pod doesn't notice that one was deleted.
+/// Refuses if a ConfigMap or Secret that the pod needs is missing. A running pod doesn't notice
+/// that one was deleted.
 async fn check_references(kube: &KubeClient, workload: &str, pod: &Pod) -> Result<(), StepFailure> {
-    let (spec, mut needed) = (json!(pod.spec), BTreeSet::new());
+    let spec = json!(pod.spec);
+    let mut needed = BTreeSet::new();
     list_references(&spec, &mut needed);
-    // The names become a part of a URL. The controller manager makes the one with the CA again by itself.
+    // The names become part of a URL, so skip those with other characters. The controller manager
+    // recreates the ConfigMap with the CA by itself.
     needed.retain(|(_, name)| {
         *name != "kube-root-ca.crt"
             && name
                 .chars()
                 .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
     });
+
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     for (resource, name) in needed {
         if kube
@@ -109,8 +122,10 @@ async fn check_references(kube: &KubeClient, workload: &str, pod: &Pod) -> Resul
     Ok(())
 }
 
+/// Checks with a dry run that admission accepts a copy of the pod.
 async fn admit_successor(kube: &KubeClient, workload: &str, pod: &Pod) -> Result<(), StepFailure> {
     check_references(kube, workload, pod).await?;
+
     let mut successor = Pod {
         metadata: ObjectMeta {
             generate_name: Some("kopsrun-dry-run-".to_owned()),
@@ -123,10 +138,13 @@ async fn admit_successor(kube: &KubeClient, workload: &str, pod: &Pod) -> Result
         status: None,
     };
     if let Some(spec) = &mut successor.spec {
-        (spec.node_name, spec.ephemeral_containers) = (None, None);
+        spec.node_name = None;
+        spec.ephemeral_containers = None;
     }
+
     match kube.admit_pod(&successor).await {
-        // The old pod still counts for the quota. And its copy has what webhooks add to a new pod, so it may get that twice.
+        // Both are false alarms. The old pod still counts for the quota. And the copy already has
+        // what webhooks add to a new pod, so it may get that twice and be invalid (422).
         Err(KubeError::Api { status, .. })
             if status.code == 422 || status.message.contains("exceeded quota") =>
         {
@@ -148,17 +166,18 @@ async fn admit_successor(kube: &KubeClient, workload: &str, pod: &Pod) -> Result
     }
 }
 
-/// Creates a pod that fits no node, and waits until a scheduler says so. A Lease shows only that a process lives.
+/// Creates a pod that fits no node, and waits until a scheduler reports that. A Lease would show
+/// only that the process is alive.
 ///
 /// # Errors
-/// No scheduler looks at the pod, or it can't be created.
+/// No scheduler processes the pod, or it can't be created.
 pub(crate) async fn prove_scheduler(
     kube: &KubeClient,
     node: &str,
     wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
-    let owner = kube.node(node).await?.map(|own| {
-        [json!({ "apiVersion": "v1", "kind": "Node", "name": node, "uid": own.metadata.uid, "controller": true })]
+    let owner = kube.node(node).await?.map(|object| {
+        [json!({ "apiVersion": "v1", "kind": "Node", "name": node, "uid": object.metadata.uid, "controller": true })]
     });
     let pod = json!({
         "metadata": { "name": format!("kopsrun-scheduler-probe-{node}"), "namespace": "kube-system", "labels": { LABEL: "" }, "ownerReferences": owner },
@@ -166,16 +185,18 @@ pub(crate) async fn prove_scheduler(
     });
     let pod: Pod =
         serde_json::from_value(pod).map_err(|error| StepFailure::new(error.to_string()))?;
-    // A run that was killed may have left one.
+
+    // A run that was killed may have left such a pod behind.
     kube.forget(&pod).await?;
     kube.create_pod(&pod).await?;
-    let look = async || {
-        let now = kube.system_pods(LABEL).await?;
-        let own = now
+
+    let probe = async || {
+        let listed = kube.system_pods(LABEL).await?;
+        let current = listed
             .iter()
-            .find(|one| one.metadata.name == pod.metadata.name);
+            .find(|other| other.metadata.name == pod.metadata.name);
         let is_seen =
-            own.is_some_and(|one| one.status.iter().any(|status| status.conditions.is_some()));
+            current.is_some_and(|pod| pod.status.iter().any(|status| status.conditions.is_some()));
         Ok(is_seen.then_some(()).ok_or(String::new()))
     };
     let late = |_| {
@@ -186,21 +207,24 @@ pub(crate) async fn prove_scheduler(
         .hint(controllers::advise_start("kube-scheduler"))
     };
     let proof = wait
-        .until("the scheduler", (PAUSE, SETTLE), look, late)
+        .until("the scheduler", (PAUSE, SETTLE), probe, late)
         .await;
+
     kube.forget(&pod).await?;
     proof
 }
 
 impl DrainSettings {
-    /// Right before the drain of a node, also where the plan has asked already: much may have been restarted since.
+    /// Checks the scheduler and admission right before a node is drained. The check of the plan is
+    /// not enough, because components may have been restarted since.
     ///
     /// # Errors
     /// An evicted pod would not come back, or that can't be checked.
     pub(crate) async fn check_before_drain(
         &self,
         kube: &KubeClient,
-        (node, pods): (&str, &[Pod]),
+        node: &str,
+        pods: &[Pod],
         wait: WaitControl<'_>,
     ) -> Result<(), StepFailure> {
         if choose_samples(pods, self).is_empty() {
@@ -208,6 +232,6 @@ impl DrainSettings {
         }
         let proof = prove_scheduler(kube, node, wait).await;
         proof.map_err(offer_downtime)?;
-        check_admission(kube, (pods, self), wait).await
+        check_admission(kube, pods, self, wait).await
     }
 }

@@ -1,24 +1,24 @@
-//! Which pods of a node are moved, which stay, and which nobody may move without being asked.
+//! Decides which pods of a node are evicted, which stay, and which need the operator's consent.
 
 use crate::facts::workloads::has_finished;
 use kopsrun_cluster::kube::{Pod, controller};
 
-/// What the person allowed.
+/// The losses that the operator has accepted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct AllowedLosses {
-    /// Data in emptyDir volumes are lost with their pods.
+    /// Evict pods although the data in their emptyDir volumes is lost.
     pub emptydir: bool,
-    /// Pods that nothing makes anew are lost.
+    /// Evict pods although no controller recreates them.
     pub unmanaged: bool,
 }
 
-/// What becomes of a pod when its node is drained.
+/// The treatment of a pod when its node is drained.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PodAction {
     Evict,
-    /// It belongs to the node: nothing would be won, it would come back.
+    /// The pod belongs to the node (a static or DaemonSet pod), and would come back if evicted.
     Stay,
-    /// Something would be lost that nobody has agreed to.
+    /// The eviction would cause a loss that the operator has not accepted.
     Refuse(PodLoss),
 }
 
@@ -33,22 +33,24 @@ pub fn classify_pod(pod: &Pod, consent: AllowedLosses) -> PodAction {
     if annotations.is_some_and(|a| a.contains_key("kubernetes.io/config.mirror")) {
         return PodAction::Stay;
     }
-    // What has ended keeps nothing that anybody waits for.
+    // A finished pod has nothing left to lose.
     if has_finished(pod) {
         return PodAction::Evict;
     }
+
     let owner = controller(pod);
     match &owner {
         Some((kind, _)) if kind == "DaemonSet" => return PodAction::Stay,
         None if !consent.unmanaged => return PodAction::Refuse(PodLoss::Unmanaged),
         _ => {}
     }
+
     let volumes = pod.spec.as_ref().and_then(|s| s.volumes.as_ref());
     let mut directories = volumes
         .into_iter()
         .flatten()
         .filter_map(|volume| volume.empty_dir.as_ref());
-    // One in memory holds nothing that a reboot would keep.
+    // An emptyDir in memory doesn't count: it holds nothing that would survive a reboot.
     let emptydir =
         directories.any(|directory| directory.medium.as_deref().is_none_or(str::is_empty));
     if emptydir && !consent.emptydir {
@@ -58,18 +60,19 @@ pub fn classify_pod(pod: &Pod, consent: AllowedLosses) -> PodAction {
     }
 }
 
-/// Its controller may put the next one on the same node, cordoned or not. Operators of network plugins are such pods.
+/// Returns true if the pod's controller may put its successor on the same node although that is
+/// cordoned. The operators of network plugins are such pods.
 pub(super) fn ignores_cordon(pod: &Pod) -> bool {
     let mut tolerations = pod
         .spec
         .iter()
         .flat_map(|spec| spec.tolerations.iter().flatten());
     controller(pod).is_some()
-        && tolerations.any(|one| {
+        && tolerations.any(|toleration| {
             matches!(
-                one.key.as_deref(),
+                toleration.key.as_deref(),
                 None | Some("" | "node.kubernetes.io/unschedulable")
-            ) && matches!(one.effect.as_deref(), None | Some("" | "NoSchedule"))
+            ) && matches!(toleration.effect.as_deref(), None | Some("" | "NoSchedule"))
         })
 }
 
@@ -106,6 +109,7 @@ mod tests {
         let scratch = json!({ "/spec/volumes": [{ "name": "s", "emptyDir": {} }] });
         let ended = json!({ "/status/phase": "Succeeded", "/spec/volumes": [{ "name": "s", "emptyDir": {} }] });
         let nothing = json!({});
+
         for (owner, more, without, with) in [
             ("ReplicaSet", &nothing, PodAction::Evict, PodAction::Evict),
             ("DaemonSet", &scratch, PodAction::Stay, PodAction::Stay),
@@ -127,6 +131,7 @@ mod tests {
             assert_eq!(classify_pod(&pod, none), without, "{owner}");
             assert_eq!(classify_pod(&pod, all), with, "{owner}");
         }
+
         let mut mirror = pod("", &nothing);
         mirror.metadata.annotations =
             Some([("kubernetes.io/config.mirror".to_owned(), "1".to_owned())].into());

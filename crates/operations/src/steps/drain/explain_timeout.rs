@@ -1,4 +1,4 @@
-//! What kept a node from being empty in time, and what helps. Pure.
+//! Explains why a drain has timed out, and what helps. This module does no I/O.
 
 use super::owner;
 use crate::engine::StepFailure;
@@ -7,7 +7,8 @@ use indexmap::IndexSet;
 use kopsrun_cluster::kube::{DisruptionBudget, Pod, pod_is_ready};
 use std::time::Duration;
 
-/// `left`: each pod, with the reason why its last eviction was refused.
+/// Builds the failure of a drain that has timed out. `left` has each remaining pod, with the
+/// reason why its last eviction was refused.
 pub(super) fn failure(
     node: &str,
     left: &[(&Pod, Option<&str>)],
@@ -19,7 +20,9 @@ pub(super) fn failure(
         limit.as_secs(),
         left.len()
     ));
-    let (mut advice, mut can_time_help) = (IndexSet::new(), true);
+
+    let mut advice = IndexSet::new();
+    let mut can_time_help = true;
     for &(pod, refusal) in left {
         let finalizers = pod.metadata.finalizers.as_deref().unwrap_or_default();
         let state = match (is_terminating(pod), refusal) {
@@ -49,13 +52,17 @@ pub(super) fn failure(
         };
         failure = failure.hint(format!("{}: {state}", pod_label(pod)));
     }
-    advice.extend(can_time_help.then(|| "to wait longer, raise --drain-timeout".to_owned()));
+
+    if can_time_help {
+        advice.insert("to wait longer, raise --drain-timeout".to_owned());
+    }
     advice.into_iter().fold(failure, StepFailure::hint)
 }
 
 const MORE_REPLICAS: &str = "add replicas (kubectl scale), repair replicas that aren't Ready, or relax the PodDisruptionBudget";
 
-/// For a pod that neither more replicas nor more time would set free.
+/// Returns the remedy for a pod that neither more replicas nor more time would unblock, or `None`
+/// for any other pod.
 fn lasting_block_remedy(pod: &Pod, budgets: usize) -> Option<&'static str> {
     if budgets > 1 {
         return Some(
@@ -72,7 +79,7 @@ mod tests {
     use super::*;
     use serde_json::{from_value, json};
 
-    /// All hints for one pod that so many budgets guard.
+    /// Returns all hints for one pod that this number of PodDisruptionBudgets select.
     fn hints(ready: &str, budgets: usize) -> String {
         let pod: Pod = from_value(json!({
             "metadata": { "name": "web-0", "namespace": "default", "labels": { "app": "web" } },

@@ -1,4 +1,5 @@
-//! Empties a node as its pods' budgets allow: evictions, asked for again until they are granted or the time is up.
+//! Drains a node as its PodDisruptionBudgets allow. Evictions are requested again until they are
+//! granted or the time is up.
 
 pub mod capacity;
 mod check_scheduling;
@@ -24,30 +25,33 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// The pods of the node are listed at most so often.
+/// The shortest interval between two lists of the node's pods.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long a pod that a budget guards is left alone before it is asked for again.
+/// The pause before an eviction that a PodDisruptionBudget has refused is requested again.
 const AGAIN: Duration = Duration::from_secs(5);
-/// After so long without an event, the connection of a watch may be dead.
+/// The time limit of a watch. After this time without an event, its connection may be dead.
 const LONGEST_WATCH: Duration = Duration::from_secs(20);
 
-/// How long no API server may answer. One that dies has done it no harm: the pods that are asked to end do so.
+/// The longest time for which all API servers may be unreachable. The failure of an API server
+/// doesn't harm the drain: pods that are evicted already still terminate.
 const SILENCE: Duration = Duration::from_secs(120);
 
 pub(crate) const DOWNTIME_HINT: &str = "to evict the pods anyway: --allow-downtime";
 
-/// How a node is drained.
+/// Options of a drain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DrainSettings {
+    /// Evict pods although the data in their emptyDir volumes is lost.
     pub emptydir: bool,
+    /// Evict pods although no controller recreates them.
     pub unmanaged: bool,
-    /// Seconds that each pod has to end, instead of its own.
+    /// The grace period of every pod in seconds, or `None` for each pod's own.
     pub grace: Option<u32>,
-    /// Seconds for all of them.
+    /// The time limit of the whole drain, in seconds.
     pub timeout: u64,
-    /// Only pods with these labels.
+    /// A label selector: only matching pods are evicted.
     pub selector: String,
-    /// Pods may be evicted that have no other node, or that the cluster can't start again.
+    /// Evict pods even if they have no other node, or the cluster can't start them again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_downtime: bool,
 }
@@ -65,7 +69,7 @@ impl Default for DrainSettings {
     }
 }
 
-/// The pods of a node, by what becomes of them.
+/// The pods of a node, grouped by what a drain does with them.
 #[derive(Debug, Default)]
 pub struct PodSurvey {
     pub evict: Vec<Pod>,
@@ -75,8 +79,8 @@ pub struct PodSurvey {
 }
 
 impl DrainSettings {
-    /// Returns the settings for the drains of these nodes. On a terminal it asks whether the data in emptyDir volumes may be lost.
-    /// `--yes` is no consent to that. Call it before anything slow is read.
+    /// Returns the settings for the drains of these nodes. On a terminal it asks whether the data
+    /// in emptyDir volumes may be lost; `--yes` is no consent to that. Call it before any slow read.
     ///
     /// # Errors
     /// Pods or data would be lost, and nobody has agreed.
@@ -92,9 +96,9 @@ impl DrainSettings {
         }
 
         let mut losses = Vec::new();
-        for some in nodes.chunks(AT_ONCE) {
+        for chunk in nodes.chunks(AT_ONCE) {
             let surveys =
-                futures::future::try_join_all(some.iter().map(|node| self.survey(kube, node)))
+                futures::future::try_join_all(chunk.iter().map(|node| self.survey(kube, node)))
                     .await?;
             losses.extend(surveys.iter().flat_map(PodSurvey::list_losses));
         }
@@ -128,6 +132,7 @@ impl DrainSettings {
             version,
             ..PodSurvey::default()
         };
+
         let may_return = |pod: &Pod| {
             classify_pod(pod, consent) == PodAction::Evict && classify_pods::ignores_cordon(pod)
         };
@@ -139,11 +144,13 @@ impl DrainSettings {
         } else {
             None
         };
+
         for pod in pods {
             let is_new = cordoned_at.is_some()
                 && pod.metadata.creation_timestamp.as_ref().map(|time| time.0) >= cordoned_at;
             match classify_pod(&pod, consent) {
-                // Each eviction would bring another one. kubectl too evicts only those that were there.
+                // Each eviction would create another pod on this node. kubectl also evicts only the
+                // pods that existed when the drain began.
                 PodAction::Evict if is_new && may_return(&pod) => survey.stay += 1,
                 PodAction::Evict => survey.evict.push(pod),
                 PodAction::Stay => survey.stay += 1,
@@ -154,23 +161,26 @@ impl DrainSettings {
     }
 }
 
-/// `losses`: each with its pod, as `namespace/name`.
+/// Refuses if there is any loss. Each loss comes with its pod, as `namespace/name`.
 pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), StepFailure> {
-    /// A kubelet's default limit: all pods of one node are named.
+    /// The kubelet's default limit of pods, so that all pods of one node are named.
     const NAMED: usize = 110;
-    let of = |loss| {
-        let pods = losses.iter().filter(move |(l, _)| *l == loss);
-        let pods = Vec::from_iter(pods.map(|(_, pod)| pod.as_str()));
+
+    let list_pods = |loss| {
+        let pods = losses.iter().filter(move |(kind, _)| *kind == loss);
+        let pods: Vec<_> = pods.map(|(_, pod)| pod.as_str()).collect();
         if pods.len() > NAMED {
             list_some(pods)
         } else {
             pods.join(", ")
         }
     };
-    let (emptydir, unmanaged) = (of(PodLoss::EmptyDir), of(PodLoss::Unmanaged));
+    let emptydir = list_pods(PodLoss::EmptyDir);
+    let unmanaged = list_pods(PodLoss::Unmanaged);
     if losses.is_empty() {
         return Ok(());
     }
+
     let mut failure = StepFailure::new("the drain would lose pods or data permanently");
     if !emptydir.is_empty() {
         failure = failure
@@ -191,28 +201,29 @@ pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), StepFail
 
 impl PodSurvey {
     pub(crate) fn list_losses(&self) -> Vec<(PodLoss, String)> {
-        Vec::from_iter(
-            self.refuse
-                .iter()
-                .map(|(loss, pod)| (*loss, pod_label(pod))),
-        )
+        self.refuse
+            .iter()
+            .map(|(loss, pod)| (*loss, pod_label(pod)))
+            .collect()
     }
 
-    /// Nothing would be lost that nobody has agreed to.
+    /// Refuses if the drain would cause a loss that the operator has not accepted.
     pub fn check_allowed_losses(&self) -> Result<(), StepFailure> {
         refuse_losses(&self.list_losses())
     }
 
-    /// What the evictions do to applications even when all goes well, for the plan.
+    /// Returns notes for the plan on how even successful evictions affect applications.
     pub(crate) fn describe_side_effects(&self, volumes: &ClaimedVolumes) -> Vec<String> {
-        let running = Vec::from_iter(self.evict.iter().filter(|pod| !has_finished(pod)));
+        let running: Vec<_> = self.evict.iter().filter(|pod| !has_finished(pod)).collect();
         let mut data = volumes.list_unpinned(&running);
         data.retain(|(_, volume)| !volume.workloads.is_empty());
         let data = list_some(data.iter().map(|(_, volume)| &volume.description));
+
         let jobs = running
             .iter()
             .filter(|pod| controller(pod).is_some_and(|(kind, _)| kind == "Job"));
-        let jobs = list_some(BTreeSet::from_iter(jobs.map(|pod| owner(pod))));
+        let jobs = list_some(jobs.map(|pod| owner(pod)).collect::<BTreeSet<_>>());
+
         let notes = [
             (!data.is_empty()).then(|| format!("DATA STAY BEHIND: on another node, pods start without what they wrote to {data}")),
             (!jobs.is_empty()).then(|| format!("these Jobs lose a pod, and fail if their backoffLimit allows no other: {jobs}")),
@@ -220,7 +231,7 @@ impl PodSurvey {
         notes.into_iter().flatten().collect()
     }
 
-    /// Budgets that allow no eviction of these pods now, for the plan.
+    /// Returns notes for the plan on the PodDisruptionBudgets that block these evictions now.
     pub fn blocking_budgets<'a>(
         &'a self,
         budgets: &'a [DisruptionBudget],
@@ -228,7 +239,7 @@ impl PodSurvey {
         let full = budgets.iter().filter(|b| b.status.disruptions_allowed < 1);
         let shared = self.evict.iter().filter_map(|pod| {
             let guards = budgets.iter().filter(|budget| budget.guards(pod));
-            let names = Vec::from_iter(guards.map(|budget| budget.name()));
+            let names: Vec<_> = guards.map(|budget| budget.name()).collect();
             (names.len() > 1).then(|| {
                 format!(
                     "Kubernetes never evicts the pods of {}, because several PodDisruptionBudgets select them: {}",
@@ -237,7 +248,8 @@ impl PodSurvey {
                 )
             })
         });
-        let shared = BTreeSet::from_iter(shared);
+        let shared: BTreeSet<_> = shared.collect();
+
         let full = full.filter_map(|budget| {
             let pod = self.evict.iter().find(|pod| budget.guards(pod))?;
             Some(format!(
@@ -249,11 +261,12 @@ impl PodSurvey {
                 budget.status.desired_healthy
             ))
         });
+
         shorten_list(shared.into_iter().chain(full).collect())
     }
 }
 
-/// How many pods keep the node from being empty.
+/// Returns the number of pods that still have to leave the node.
 pub async fn count_remaining_pods(
     kube: &KubeClient,
     node: &str,
@@ -263,7 +276,7 @@ pub async fn count_remaining_pods(
     Ok(survey.refuse.len() + remaining_pods(kube, node, &survey.evict).await?.len())
 }
 
-/// Evict what has to go and wait until it is gone. The node is cordoned already.
+/// Evicts the pods that have to leave, and waits until they are gone. The node must be cordoned.
 pub async fn drain(
     kube: &KubeClient,
     node: &str,
@@ -274,6 +287,7 @@ pub async fn drain(
     let limit = Duration::from_secs(settings.timeout);
     let mut asked: BTreeMap<String, (Instant, Option<String>)> = BTreeMap::new();
     let mut silence = ApiSilence::default();
+
     loop {
         control.check_cancelled()?;
         let survey = settings.survey(kube, node).await;
@@ -288,6 +302,7 @@ pub async fn drain(
         if left.is_empty() {
             return Ok(());
         }
+
         if wait.duration() > limit {
             let budgets = kube
                 .budgets()
@@ -305,9 +320,10 @@ pub async fn drain(
                 .collect();
             return Err(explain_timeout::failure(node, &left, &budgets, limit));
         }
+
         for pod in left.iter().filter(|pod| !is_terminating(pod)) {
             let due = |(last, why): &(Instant, Option<String>)| {
-                // Granted evictions show at once; one that doesn't was lost.
+                // A granted eviction shows at once. If this one doesn't, the request was lost.
                 last.elapsed() > if why.is_some() { AGAIN } else { AGAIN * 2 }
             };
             let key = uid(pod);
@@ -321,6 +337,7 @@ pub async fn drain(
                 asked.insert(key, (Instant::now(), why));
             }
         }
+
         let blocked = left
             .iter()
             .find_map(|pod| Some((*pod, asked.get(&uid(pod))?.1.as_deref()?)));
@@ -331,6 +348,7 @@ pub async fn drain(
             pod_label(pod)
         );
         wait.pause(PAUSE, &reason).await?;
+
         // Before Kubernetes 1.31, each list of one node's pods makes etcd read all pods.
         let longest = if left.iter().all(|pod| is_terminating(pod)) {
             LONGEST_WATCH
@@ -343,12 +361,13 @@ pub async fn drain(
     }
 }
 
-/// Since when no API server has answered.
+/// The time since which no API server has answered, or `None` if the last request succeeded.
 #[derive(Default)]
 struct ApiSilence(Option<Instant>);
 
 impl ApiSilence {
-    /// The answer; none while it is worth asking again.
+    /// Returns the answer, or `None` after a short pause if the request should be repeated. Fails
+    /// if the error is final, or no API server has answered for [`SILENCE`].
     async fn or_later<T>(
         &mut self,
         answer: Result<T, KubeError>,
@@ -368,8 +387,9 @@ impl ApiSilence {
     }
 }
 
-/// Pods that keep the node from being empty. Where the kubelet is silent, those that were asked to end never will be seen to:
-/// they go with the node's object.
+/// Returns the pods that the drain still has to wait for. If the kubelet is unreachable, it
+/// doesn't wait for Terminating pods: their end is never reported, and they are deleted with the
+/// node.
 async fn remaining_pods<'a>(
     kube: &KubeClient,
     node: &str,
@@ -390,7 +410,7 @@ fn uid(pod: &Pod) -> String {
     pod.metadata.uid.clone().unwrap_or_default()
 }
 
-/// `Deployment default/web`
+/// Returns the pod's controller, such as `Deployment default/web`, or the pod if it has none.
 pub(crate) fn owner(pod: &Pod) -> String {
     match controller(pod) {
         Some((kind, name)) => format!(
@@ -401,7 +421,7 @@ pub(crate) fn owner(pod: &Pod) -> String {
     }
 }
 
-/// Whether new pods may be put on this node.
+/// Returns true if the node is Ready and not cordoned.
 pub fn takes_pods(node: &Node) -> bool {
     is_ready(node) && node.spec.as_ref().and_then(|s| s.unschedulable) != Some(true)
 }

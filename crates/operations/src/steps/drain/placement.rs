@@ -1,7 +1,8 @@
-//! Whether the pods of a node have another node to go to. Pure.
+//! Finds out if the pods of a node fit on other nodes. This module does no I/O.
 //!
-//! These are the scheduler's usual filters (<https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>). Pod affinity
-//! and preemption are left to the scheduler: a run checks afterwards that the pods are back.
+//! It applies the scheduler's usual filters
+//! (<https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>). Pod affinity and
+//! preemption are left to the scheduler: a run checks afterwards that the pods are back.
 
 use super::capacity::{ResourceAmount, allocatable, resource_requests};
 use super::classify_pods::ignores_cordon;
@@ -16,7 +17,7 @@ use kopsrun_cluster::kube::{Node, NodeTaint, Pod, is_ready, node_of, pod_is_read
 use kube::core::{ResourceExt, Selector, SelectorExt};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// They follow the node's cordon and its Ready condition, some seconds late.
+/// Taints that only mirror the node's cordon and Ready condition, with a delay of some seconds.
 const STATE_TAINTS: [&str; 3] = [
     "node.kubernetes.io/not-ready",
     "node.kubernetes.io/unreachable",
@@ -27,11 +28,11 @@ const STATE_TAINTS: [&str; 3] = [
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StrandedPod {
     pub(crate) workload: String,
-    /// `default/web-1 (node selector or affinity, taint)`
+    /// The pod and the reasons, such as `default/web-1 (node selector or affinity, taint)`.
     pub(crate) description: String,
 }
 
-/// Number, protocol and address.
+/// The number, protocol and host address of a host port.
 type HostPort = (i32, Option<String>, Option<String>);
 
 struct CandidateNode<'a> {
@@ -40,7 +41,8 @@ struct CandidateNode<'a> {
     host_ports: Vec<HostPort>,
 }
 
-/// What of a pod decides where others may run. The pods of a Deployment all have the same.
+/// The properties of a pod that decide where other pods may run. All pods of a Deployment have
+/// the same profile.
 struct PodProfile {
     namespace: Option<String>,
     labels: BTreeMap<String, String>,
@@ -63,14 +65,14 @@ impl PodProfile {
         }
     }
 
-    /// The same for pods with the same profile.
+    /// Returns a key that is equal for pods with the same profile.
     fn key_of(pod: &Pod) -> String {
-        let terms = Vec::from_iter(list_anti_affinities(pod));
+        let terms: Vec<_> = list_anti_affinities(pod).collect();
         let namespace = &pod.metadata.namespace;
         serde_json::json!([namespace, pod.labels(), is_terminating(pod), terms]).to_string()
     }
 
-    /// The topology keys under which this pod stays away from `other`.
+    /// Returns the topology keys of this pod's anti-affinity terms that select `other`.
     fn list_keys_against<'p>(&'p self, other: &'p Self) -> impl Iterator<Item = &'p str> {
         let terms = self.anti_affinities.iter().filter(move |(term, selector)| {
             is_in_scope(term, self, other) && selector.matches(&other.labels)
@@ -79,23 +81,24 @@ impl PodProfile {
     }
 }
 
-/// A pod that has found another node.
+/// A pod for which another node was found.
 struct PlacedPod<'a> {
     pod: &'a Pod,
     profile: PodProfile,
     node: &'a Node,
 }
 
-/// The nodes of a cluster, with what runs on them. It keeps sums and profiles, and no pods.
+/// The nodes of a cluster and what runs on them. It stores sums of requests and pod profiles, not
+/// the pods themselves.
 pub(crate) struct PodPlacement<'a> {
     nodes: BTreeMap<&'a str, CandidateNode<'a>>,
-    /// By [`PodProfile::key_of`], with the node of each pod.
+    /// Each profile with the node of each of its pods, keyed by [`PodProfile::key_of`].
     residents: BTreeMap<String, (PodProfile, Vec<&'a Node>)>,
     volumes: &'a ClaimedVolumes,
 }
 
 impl<'a> PodPlacement<'a> {
-    /// The nodes are empty until [`Self::add_pod`].
+    /// Creates a placement whose nodes have no pods. [`Self::add_pod`] adds them.
     pub(crate) fn new(
         nodes: impl IntoIterator<Item = &'a Node>,
         volumes: &'a ClaimedVolumes,
@@ -106,7 +109,10 @@ impl<'a> PodPlacement<'a> {
             host_ports: Vec::new(),
         };
         Self {
-            nodes: (nodes.into_iter().map(|one| (node::name(one), empty(one)))).collect(),
+            nodes: nodes
+                .into_iter()
+                .map(|node| (node::name(node), empty(node)))
+                .collect(),
             residents: BTreeMap::new(),
             volumes,
         }
@@ -122,18 +128,23 @@ impl<'a> PodPlacement<'a> {
     }
 
     pub(crate) fn add_pod(&mut self, pod: &Pod) {
-        let name = node_of(pod).filter(|_| !has_finished(pod));
-        let Some(own) = name.and_then(|name| self.nodes.get_mut(name)) else {
+        if has_finished(pod) {
+            return;
+        }
+        let Some(candidate) = node_of(pod).and_then(|name| self.nodes.get_mut(name)) else {
             return;
         };
-        own.free.subtract(resource_requests(pod));
-        own.host_ports.extend(list_host_ports(pod));
+
+        candidate.free.subtract(resource_requests(pod));
+        candidate.host_ports.extend(list_host_ports(pod));
         let alike = self.residents.entry(PodProfile::key_of(pod));
         let (_, nodes) = alike.or_insert_with(|| (PodProfile::new(pod), Vec::new()));
-        nodes.push(own.node);
+        nodes.push(candidate.node);
     }
 
-    /// Places the largest first. A pod that isn't Ready now has nothing to lose. `returns`: the node `leaving` stays in the cluster.
+    /// Returns the pods of `moving` that fit on no node other than `leaving`. It places the largest
+    /// first, and skips pods that aren't Ready, because they have nothing to lose. `returns` is
+    /// true if the node `leaving` stays in the cluster.
     pub(crate) fn find_stranded(
         &self,
         moving: &[Pod],
@@ -143,33 +154,40 @@ impl<'a> PodPlacement<'a> {
         let moving = moving
             .iter()
             .filter(|pod| pod_is_ready(pod) && !(returns && ignores_cordon(pod)));
-        let mut moving = Vec::from_iter(moving.map(|pod| (pod, resource_requests(pod))));
+        let mut moving: Vec<_> = moving.map(|pod| (pod, resource_requests(pod))).collect();
         moving
             .sort_by(|(_, a), (_, b)| b.memory.total_cmp(&a.memory).then(b.cpu.total_cmp(&a.cpu)));
-        let (mut placed, mut stranded) = (Vec::<PlacedPod<'_>>::new(), Vec::new());
+
+        let mut placed: Vec<PlacedPod<'_>> = Vec::new();
+        let mut stranded = Vec::new();
         for (pod, needs) in moving {
             let (Some(workload), Some(spec)) = (workload_name(pod), &pod.spec) else {
                 continue;
             };
+
             let profile = PodProfile::new(pod);
             let taken = self.list_taken_domains(&profile, leaving, &placed);
             let open = list_spreads(pod).map(|spread| {
                 let domains =
-                    self.list_open_domains((pod, &profile), spread, (leaving, returns), &placed);
+                    self.list_open_domains(pod, &profile, spread, leaving, returns, &placed);
                 (spread.topology_key.as_str(), domains)
             });
-            let open = Vec::from_iter(open);
+            let open: Vec<_> = open.collect();
+
             let mut reasons = BTreeSet::new();
             let mut others = self.nodes.iter().filter(|(name, _)| **name != leaving);
             let found = others.find(|(name, candidate)| {
-                let arrived = placed.iter().filter(|one| node::name(one.node) == **name);
-                let arrived = Vec::from_iter(arrived.map(|one| one.pod));
+                let arrived = placed
+                    .iter()
+                    .filter(|moved| node::name(moved.node) == **name);
+                let arrived: Vec<_> = arrived.map(|moved| moved.pod).collect();
                 let is_taken =
                     |(key, value): &(&str, &str)| label_of(candidate.node, key) == Some(value);
                 let is_open = |(key, domains): &(&str, BTreeSet<&str>)| {
-                    label_of(candidate.node, key).is_some_and(|own| domains.contains(own))
+                    label_of(candidate.node, key).is_some_and(|domain| domains.contains(domain))
                 };
-                let why = (self.find_mismatch(pod, spec, candidate.node))
+                let why = self
+                    .find_mismatch(pod, spec, candidate.node)
                     .or(taken.iter().any(is_taken).then_some("pod anti-affinity"))
                     .or((!open.iter().all(is_open)).then_some("topology spread"))
                     .or_else(|| candidate.find_shortage(pod, needs, &arrived));
@@ -181,7 +199,8 @@ impl<'a> PodPlacement<'a> {
                 placed.push(PlacedPod { pod, profile, node });
                 continue;
             }
-            let why = Vec::from_iter(reasons).join(", ");
+
+            let why = reasons.into_iter().collect::<Vec<_>>().join(", ");
             let why = if why.is_empty() {
                 "no other node"
             } else {
@@ -196,12 +215,13 @@ impl<'a> PodPlacement<'a> {
         stranded
     }
 
+    /// Returns why the pod can't run on this node whatever else runs there, or `None` if it can.
     fn find_mismatch(&self, pod: &Pod, spec: &PodSpec, node: &Node) -> Option<&'static str> {
         if !self
             .volumes
             .list_affinities(pod)
             .iter()
-            .all(|one| selects_node(one, node))
+            .all(|affinity| selects_node(affinity, node))
         {
             Some("its volume is bound to a node")
         } else if !is_selected(spec, node) {
@@ -216,26 +236,36 @@ impl<'a> PodPlacement<'a> {
         }
     }
 
-    /// The profiles of all pods, each with the nodes of its pods. These include the node that is being emptied.
+    /// Returns the profiles of all pods, each with the nodes of its pods. These include the node
+    /// that is being drained.
     fn list_residents<'p>(
         &'p self,
         placed: &'p [PlacedPod<'p>],
     ) -> impl Iterator<Item = (&'p PodProfile, &'p [&'p Node])> {
-        let running = (self.residents.values()).map(|(profile, nodes)| (profile, nodes.as_slice()));
-        let arrived = (placed.iter()).map(|one| (&one.profile, std::slice::from_ref(&one.node)));
+        let running = self
+            .residents
+            .values()
+            .map(|(profile, nodes)| (profile, nodes.as_slice()));
+        let arrived = placed
+            .iter()
+            .map(|moved| (&moved.profile, std::slice::from_ref(&moved.node)));
         running.chain(arrived)
     }
 
-    /// The labels of the nodes that anti-affinity rules out: the pod's own, and that of the pods that are there.
+    /// Returns the topology domains, as key and value of a node label, that are ruled out by the
+    /// anti-affinity of this pod or of the pods that run in them.
     fn list_taken_domains<'p>(
         &'p self,
-        own: &'p PodProfile,
+        profile: &'p PodProfile,
         leaving: &str,
         placed: &'p [PlacedPod<'p>],
     ) -> BTreeSet<(&'p str, &'p str)> {
         let mut taken = BTreeSet::new();
         for (other, nodes) in self.list_residents(placed) {
-            for key in (own.list_keys_against(other)).chain(other.list_keys_against(own)) {
+            for key in profile
+                .list_keys_against(other)
+                .chain(other.list_keys_against(profile))
+            {
                 let staying = nodes.iter().filter(|node| node::name(node) != leaving);
                 taken.extend(staying.filter_map(|node| Some((key, label_of(node, key)?))));
             }
@@ -243,13 +273,16 @@ impl<'a> PodPlacement<'a> {
         taken
     }
 
-    /// The values of the topology key under which the pod keeps the skew
-    /// (<https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>). By default a cordoned node still counts.
+    /// Returns the values of the topology key where the pod would not exceed `maxSkew`
+    /// (<https://kubernetes.io/docs/concepts/scheduling-eviction/topology-spread-constraints/>).
+    /// By default a cordoned node still counts.
     fn list_open_domains<'p>(
         &'p self,
-        (pod, profile): (&Pod, &PodProfile),
+        pod: &Pod,
+        profile: &PodProfile,
         spread: &TopologySpreadConstraint,
-        (leaving, returns): (&str, bool),
+        leaving: &str,
+        returns: bool,
         placed: &'p [PlacedPod<'p>],
     ) -> BTreeSet<&'p str> {
         let honors_taints = spread.node_taints_policy.as_deref() == Some("Honor");
@@ -260,81 +293,101 @@ impl<'a> PodPlacement<'a> {
             let is_repelled = || {
                 is_leaving
                     || !takes_pods(node)
-                    || taints(node).iter().any(|one| repels_pod(one, spec))
+                    || taints(node).iter().any(|taint| repels_pod(taint, spec))
             };
             let counts = (returns || !is_leaving)
                 && (ignores_affinity || is_selected(spec, node))
                 && !(honors_taints && is_repelled());
-            label_of(node, &spread.topology_key).filter(|_| counts)
+            if counts {
+                label_of(node, &spread.topology_key)
+            } else {
+                None
+            }
         };
-        let domains = self.nodes.values().filter_map(|one| domain_of(one.node));
-        let mut counts = BTreeMap::from_iter(domains.map(|domain| (domain, 0)));
+        let domains = self
+            .nodes
+            .values()
+            .filter_map(|candidate| domain_of(candidate.node));
+        let mut counts: BTreeMap<&str, i32> = domains.map(|domain| (domain, 0)).collect();
+
         let selector = parse_selector(spread.label_selector.as_ref());
         let is_peer = |other: &PodProfile| {
             let mut keys = spread.match_label_keys.iter().flatten();
             other.namespace == profile.namespace
                 && !other.is_terminating
-                && (selector.as_ref()).is_some_and(|one| one.matches(&other.labels))
+                && selector
+                    .as_ref()
+                    .is_some_and(|selector| selector.matches(&other.labels))
                 && keys.all(|key| {
-                    (profile.labels.get(key)).is_none_or(|own| other.labels.get(key) == Some(own))
+                    profile
+                        .labels
+                        .get(key)
+                        .is_none_or(|value| other.labels.get(key) == Some(value))
                 })
         };
-        let peers = self.list_residents(placed).filter(|(one, _)| is_peer(one));
+        let peers = self
+            .list_residents(placed)
+            .filter(|(other, _)| is_peer(other));
         for node in peers.flat_map(|(_, nodes)| nodes) {
-            if let Some(domain) = domain_of(node).filter(|_| node::name(node) != leaving) {
+            if let Some(domain) = domain_of(node)
+                && node::name(node) != leaving
+            {
                 *counts.entry(domain).or_default() += 1;
             }
         }
+
         let has_enough = usize::try_from(spread.min_domains.unwrap_or(1))
             .is_ok_and(|least| counts.len() >= least);
-        let fewest = counts
-            .values()
-            .copied()
-            .min()
-            .filter(|_| has_enough)
-            .unwrap_or(0);
+        let fewest = if has_enough {
+            counts.values().copied().min().unwrap_or(0)
+        } else {
+            0
+        };
         counts.retain(|_, count| *count + i32::from(is_peer(profile)) - fewest <= spread.max_skew);
         counts.into_keys().collect()
     }
 }
 
-/// Those that the scheduler must keep.
+/// Returns the pod's topology spread constraints that the scheduler must satisfy.
 pub(crate) fn list_spreads(pod: &Pod) -> impl Iterator<Item = &TopologySpreadConstraint> {
     let all = pod
         .spec
         .iter()
         .flat_map(|spec| spec.topology_spread_constraints.iter().flatten());
-    all.filter(|one| one.when_unsatisfiable == "DoNotSchedule")
+    all.filter(|spread| spread.when_unsatisfiable == "DoNotSchedule")
 }
 
 fn list_anti_affinities(pod: &Pod) -> impl Iterator<Item = &PodAffinityTerm> {
     let terms = pod.spec.iter().filter_map(|spec| {
-        let own = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
-        own.required_during_scheduling_ignored_during_execution
+        let anti_affinity = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
+        anti_affinity
+            .required_during_scheduling_ignored_during_execution
             .as_ref()
     });
     terms.flatten()
 }
 
-/// None: it selects no pod.
+/// Returns `None` if the selector is absent or invalid. Such a selector selects no pod.
 fn parse_selector(selector: Option<&LabelSelector>) -> Option<Selector> {
     Selector::try_from(selector?.clone()).ok()
 }
 
-/// By the pod's node selector and node affinity.
+/// Returns true if the pod's node selector and required node affinity both select the node.
 fn is_selected(spec: &PodSpec, node: &Node) -> bool {
-    let required = spec.affinity.as_ref().and_then(|all| {
-        let own = all.node_affinity.as_ref()?;
-        own.required_during_scheduling_ignored_during_execution
+    let required = spec.affinity.as_ref().and_then(|affinity| {
+        let node_affinity = affinity.node_affinity.as_ref()?;
+        node_affinity
+            .required_during_scheduling_ignored_during_execution
             .as_ref()
     });
     let mut labels = spec.node_selector.iter().flatten();
     labels.all(|(key, value)| label_of(node, key) == Some(value))
-        && required.is_none_or(|one| selects_node(one, node))
+        && required.is_none_or(|selector| selects_node(selector, node))
 }
 
 impl CandidateNode<'_> {
-    /// `arrived`: the pods that were placed here before this one.
+    /// Returns what this node lacks for the pod, or `None` if the pod fits. `arrived` has the pods
+    /// that were placed on this node before.
     fn find_shortage(
         &self,
         pod: &Pod,
@@ -345,6 +398,7 @@ impl CandidateNode<'_> {
         for other in arrived {
             free.subtract(resource_requests(other));
         }
+
         let is_in_use = |port: HostPort| {
             let mut new = arrived.iter().flat_map(|other| list_host_ports(other));
             self.host_ports.contains(&port) || new.any(|other| other == port)
@@ -356,6 +410,7 @@ impl CandidateNode<'_> {
     }
 }
 
+/// Returns true if the anti-affinity term of `owner` applies to the namespace of `other`.
 fn is_in_scope(term: &PodAffinityTerm, owner: &PodProfile, other: &PodProfile) -> bool {
     let namespace = other.namespace.as_ref();
     match term.namespaces.as_deref() {
@@ -367,26 +422,27 @@ fn is_in_scope(term: &PodAffinityTerm, owner: &PodProfile, other: &PodProfile) -
 
 fn list_host_ports(pod: &Pod) -> impl Iterator<Item = HostPort> {
     let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-    let ports = containers.flat_map(|one| one.ports.iter().flatten());
-    ports.filter_map(|one| {
+    let ports = containers.flat_map(|container| container.ports.iter().flatten());
+    ports.filter_map(|port| {
         Some((
-            one.host_port.filter(|port| *port > 0)?,
-            one.protocol.clone(),
-            one.host_ip.clone(),
+            port.host_port.filter(|number| *number > 0)?,
+            port.protocol.clone(),
+            port.host_ip.clone(),
         ))
     })
 }
 
 fn repels_pod(taint: &NodeTaint, spec: &PodSpec) -> bool {
-    let is_empty_or = |own: &Option<String>, other: &str| {
-        own.as_deref()
-            .is_none_or(|own| own.is_empty() || own == other)
+    let is_empty_or = |field: &Option<String>, other: &str| {
+        field
+            .as_deref()
+            .is_none_or(|field| field.is_empty() || field == other)
     };
-    let is_tolerated = spec.tolerations.iter().flatten().any(|one| {
-        is_empty_or(&one.key, &taint.key)
-            && is_empty_or(&one.effect, &taint.effect)
-            && (one.operator.as_deref() == Some("Exists")
-                || one.value.as_deref().unwrap_or_default() == taint.value)
+    let is_tolerated = spec.tolerations.iter().flatten().any(|toleration| {
+        is_empty_or(&toleration.key, &taint.key)
+            && is_empty_or(&toleration.effect, &taint.effect)
+            && (toleration.operator.as_deref() == Some("Exists")
+                || toleration.value.as_deref().unwrap_or_default() == taint.value)
     });
     taint.effect != "PreferNoSchedule"
         && !STATE_TAINTS.contains(&taint.key.as_str())
@@ -400,27 +456,32 @@ mod tests {
     use crate::test_objects::{make_node, make_pod, make_volume, use_claim};
     use serde_json::{Value, json};
 
-    /// Node a is drained. b has this spec, and a pod of each of `on_b`.
+    /// Drains node a, and returns the reasons why its pods are stranded. Node b has the spec `b`;
+    /// `on_a` and `on_b` are the specs of the pods on each node.
     fn strand(on_a: &[Value], b: Value, on_b: &[Value]) -> String {
         let nodes = [make_node("a", json!({})), make_node("b", b)];
-        let moving = Vec::from_iter(on_a.iter().map(|spec| make_pod("web", "a", spec.clone())));
+        let moving: Vec<_> = on_a
+            .iter()
+            .map(|spec| make_pod("web", "a", spec.clone()))
+            .collect();
         let staying = on_b.iter().map(|spec| make_pod("web", "b", spec.clone()));
-        let all = Vec::from_iter(moving.iter().cloned().chain(staying));
-        let volumes = ClaimedVolumes::new(vec![make_volume(json!({}), (HOSTNAME, "a"))]);
+        let all: Vec<_> = moving.iter().cloned().chain(staying).collect();
+        let volumes = ClaimedVolumes::new(vec![make_volume(json!({}), HOSTNAME, "a")]);
         let stranded =
             PodPlacement::with_pods(&nodes, &all, &volumes).find_stranded(&moving, "a", true);
-        String::from_iter(
-            stranded
-                .iter()
-                .map(|one| one.description.replace("default/web-a ", "")),
-        )
+        stranded
+            .iter()
+            .map(|pod| pod.description.replace("default/web-a ", ""))
+            .collect()
     }
 
     #[test]
     fn only_nodes_on_which_the_pod_may_run_count() {
-        let (plain, none) = (|| json!({}), &[]);
+        let plain = || json!({});
+        let none = &[];
         let tainted = || json!({ "taints": [{ "key": "node-role.kubernetes.io/control-plane", "effect": "NoSchedule" }] });
         let tolerant = json!({ "tolerations": [{ "key": "node-role.kubernetes.io/control-plane", "operator": "Exists" }] });
+
         assert_eq!(strand(&[plain()], plain(), none), "");
         assert_eq!(strand(&[plain()], tainted(), none), "(taint)");
         assert_eq!(strand(&[tolerant], tainted(), none), "");
@@ -462,7 +523,8 @@ mod tests {
 
     #[test]
     fn the_pods_of_one_template_are_kept_once() {
-        let (nodes, volumes) = ([make_node("a", json!({}))], ClaimedVolumes::default());
+        let nodes = [make_node("a", json!({}))];
+        let volumes = ClaimedVolumes::default();
         let mut pods = vec![make_pod("web", "a", json!({})); 100];
         pods.push(make_pod("shop", "a", json!({})));
         let placement = PodPlacement::with_pods(&nodes, &pods, &volumes);

@@ -1,4 +1,5 @@
-//! A machine is powered off, seen off, and only then loses its pods and volumes (<https://kep.k8s.io/2268>).
+//! Fences a machine: powers it off, confirms that it is powered off, and only then releases its
+//! pods and volumes (<https://kep.k8s.io/2268>).
 
 mod power_off;
 pub(crate) mod release_pods;
@@ -16,25 +17,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long a device may take to show the state that it has accepted.
+/// The time that a power device may take to report a state that it has accepted.
 const SWITCH_LIMIT: Duration = Duration::from_secs(60);
 
 /// One host that is to be fenced.
 pub(crate) struct HostFence {
     cx: RunContext,
     power: HostPower,
-    /// None: the host is no node, or Kubernetes doesn't answer.
+    /// The host's node, or `None` if the host is no node or Kubernetes doesn't answer.
     node: Option<Arc<FencedNode>>,
+    /// True if the node was Ready when the plan was made.
     is_ready: bool,
-    /// The caller has seen that etcd has no quorum, so there is none to protect.
+    /// True if the caller has found that etcd has no quorum, so there is none to protect.
     is_cluster_down: bool,
 }
 
 impl HostFence {
-    /// None: the host has no `fence`.
+    /// Prepares the fencing of `host`. Returns `None` if the host has no `fence` in the inventory.
     ///
     /// # Errors
-    /// Its settings are wrong, or the cluster can't do without it.
+    /// The host's `fence` settings are wrong, or the cluster can't do without the host.
     pub(crate) async fn observe(
         cx: &RunContext,
         host: &str,
@@ -51,6 +53,7 @@ impl HostFence {
         {
             return Err(fence::describe_shared_device(hosts));
         }
+
         let fence = Self {
             cx: cx.clone(),
             power,
@@ -72,11 +75,14 @@ impl HostFence {
         self.node.is_some()
     }
 
+    /// Refuses if the cluster can't do without this host's etcd member or API server.
     async fn check_quorum(&self) -> Result<(), StepFailure> {
         if self.is_cluster_down {
             return Ok(());
         }
-        let (site, host) = (&self.cx.site, &self.power.host);
+
+        let site = &self.cx.site;
+        let host = &self.power.host;
         let mut roles = vec![
             (
                 ComponentKind::Etcd,
@@ -89,7 +95,9 @@ impl HostFence {
             restarts: roles.iter().map(|(kind, _)| *kind).collect(),
             ..Reconfigure::new(&self.cx, host)
         };
-        // The gate lets the only one restart, but this one doesn't come back.
+
+        // The gate allows a restart of the only etcd member or API server, but a fenced host
+        // doesn't come back.
         let obstacle = match roles.iter().find(|(_, hosts)| hosts.len() == 1) {
             Some((kind, _)) => Some(format!("it runs the only {}", kind.program())),
             None => gate
@@ -105,18 +113,20 @@ impl HostFence {
         })
     }
 
-    /// Asks the device. Returns the notes for the plan.
+    /// Asks the power device for the machine's UUID and state. Returns the notes for the plan.
     ///
     /// # Errors
-    /// It doesn't answer, or belongs to another machine.
+    /// The device doesn't answer, or belongs to another machine.
     pub(crate) async fn check_device(&self) -> Result<Vec<String>, StepFailure> {
-        let (host, device) = (&self.power.host, self.power.device_name());
+        let host = &self.power.host;
+        let device = self.power.device_name();
         let identity = if self.power.compare_uuid().await? {
             "its UUID matches"
         } else {
             "there is NO UUID to compare, so only the inventory says that it is the right machine"
         };
         let state = self.power.read_state().await?;
+
         let mut notes = vec![format!(
             "{device} reports that {host} is {}; {identity}",
             describe_state(&state)
@@ -144,7 +154,8 @@ impl HostFence {
     }
 }
 
-/// Returns when the device reports the new state. False: it had that already.
+/// Switches the power, and waits until the device reports the new state. Returns false if the
+/// machine was in that state already.
 pub(crate) async fn switch_power(
     cx: &RunContext,
     power: &HostPower,
@@ -158,11 +169,13 @@ pub(crate) async fn switch_power(
     let mut refusal = None;
     match power.read_state().await? {
         state if state == wanted => return Ok(false),
-        // The request of a killed run may be under way, and many devices refuse a second one.
+        // A killed run's request may still be in progress, and many devices refuse a second one.
         PowerState::Changing(_) => refusal = power.set_power(is_on).await.err(),
         _ => power.set_power(is_on).await?,
     }
-    let (host, device) = (&power.host, power.device_name());
+
+    let host = &power.host;
+    let device = power.device_name();
     let look = async || {
         Ok(match power.read_state().await {
             Ok(state) if state == wanted => Ok(true),

@@ -1,4 +1,5 @@
-//! The device's word is not enough: with a wrong address or plug it speaks of another machine.
+//! Powers a machine off, and checks that it has really stopped. The device's report is not enough:
+//! with a wrong address or outlet it is about another machine.
 
 use super::{HostFence, PAUSE, switch_power};
 use crate::engine::StepFailure;
@@ -9,7 +10,7 @@ use kopsrun_power::PowerState;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A kubelet renews its Lease every ten seconds.
+/// The time within which a running kubelet renews its Lease. It does so every ten seconds.
 const RENEWAL: Duration = Duration::from_secs(12);
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 const SSH_LIMIT: Duration = Duration::from_secs(3);
@@ -17,9 +18,13 @@ const SSH_LIMIT: Duration = Duration::from_secs(3);
 type LeaseRenewals = BTreeMap<String, Timestamp>;
 
 pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
-    let (power, host, device) = (&fence.power, &fence.power.host, fence.power.device_name());
-    // A replacement gets here minutes after its plan.
-    if let Some(node) = fence.node.as_ref().filter(|_| !fence.is_ready)
+    let power = &fence.power;
+    let host = &power.host;
+    let device = power.device_name();
+
+    // A replacement reaches this step minutes after its plan, so the node may have recovered.
+    if !fence.is_ready
+        && let Some(node) = &fence.node
         && node
             .kube
             .node(&node.name)
@@ -32,6 +37,7 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
         )));
     }
     Box::pin(fence.check_quorum()).await?;
+
     let is_identified = power.compare_uuid().await?;
     let may_hit_other = !is_identified && power.read_state().await? != PowerState::Stopped;
     let witnesses = if may_hit_other {
@@ -39,6 +45,7 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
     } else {
         Vec::new()
     };
+
     let has_switched = switch_power(&fence.cx, power, false).await?;
     let doubt = if fence.answers_ssh().await {
         Some(format!("{host} still answers over SSH"))
@@ -48,6 +55,7 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
     let Some(doubt) = doubt else {
         return Ok(format!("{device} reports off"));
     };
+
     let mut failure = StepFailure::new(format!("{device} reports off, but {doubt}")).hint(format!(
         "`fence` of {host} probably leads to another machine: correct it in the inventory"
     ));
@@ -62,7 +70,7 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
 
 impl HostFence {
     async fn answers_ssh(&self) -> bool {
-        // An open connection outlives its machine, so something has to be asked.
+        // An open connection outlives its machine, so a real request is needed.
         let ask = async {
             self.cx
                 .site
@@ -76,6 +84,7 @@ impl HostFence {
         matches!(tokio::time::timeout(SSH_LIMIT, ask).await, Ok(Some(_)))
     }
 
+    /// Returns when each node's Lease was last renewed. The map is empty if the host is no node.
     async fn read_renewals(&self) -> Result<LeaseRenewals, StepFailure> {
         let mut all = LeaseRenewals::new();
         if let Some(node) = &self.node {
@@ -87,46 +96,45 @@ impl HostFence {
                 );
             };
             node.kube
-                .for_each_object(LEASES, |one| note(one.take_to_hold_up()))
+                .for_each_object(LEASES, |lease| note(lease.take_to_hold_up()))
                 .await?;
         }
         Ok(all)
     }
 
-    /// The other nodes whose kubelets report right now. Ready is not enough: nodes often fail together, and stay Ready for a while.
+    /// Returns the other nodes whose kubelets renew their Leases right now. Ready is not enough:
+    /// nodes often fail together, and stay Ready for a while.
     async fn find_witnesses(&self) -> Result<Vec<String>, StepFailure> {
         let mut silent = self.read_renewals().await?;
         silent.retain(|name, _| self.node.as_ref().is_some_and(|own| own.name != *name));
-        let (mut found, mut wait) = (
-            Vec::new(),
-            self.cx.wait().begin("the other kubelets' heartbeats"),
-        );
+
+        let mut witnesses = Vec::new();
+        let mut wait = self.cx.wait().begin("the other kubelets' heartbeats");
         while !silent.is_empty() && wait.duration() < RENEWAL {
             wait.pause(PAUSE * 2, "").await?;
             let now = self.read_renewals().await?;
-            found.extend(
+            witnesses.extend(
                 silent
                     .extract_if(.., |name, at| now.get(name) != Some(at))
                     .map(|(name, _)| name),
             );
         }
-        Ok(found)
+        Ok(witnesses)
     }
 
-    /// The host's own kubelet must be silent, and none of the `witnesses`. Returns what is wrong.
+    /// Checks that the host's kubelet has stopped renewing its Lease, and that all `witnesses`
+    /// still renew theirs. Returns what is wrong, or `None` if both are true.
     async fn watch_kubelets(&self, witnesses: &[String]) -> Result<Option<String>, StepFailure> {
-        let Some(own) = self
-            .node
-            .as_ref()
-            .map(|node| &node.name)
-            .filter(|_| self.is_ready || !witnesses.is_empty())
-        else {
+        let Some(node) = &self.node else {
             return Ok(None);
         };
-        let (at_switch, mut wait) = (
-            self.read_renewals().await?,
-            self.cx.wait().begin("the kubelets' next heartbeats"),
-        );
+        if !self.is_ready && witnesses.is_empty() {
+            return Ok(None);
+        }
+
+        let own = &node.name;
+        let at_switch = self.read_renewals().await?;
+        let mut wait = self.cx.wait().begin("the kubelets' next heartbeats");
         loop {
             wait.pause(PAUSE * 2, "").await?;
             let now = self.read_renewals().await?;
@@ -135,14 +143,15 @@ impl HostFence {
                     "the kubelet of {own} still reports to the cluster"
                 )));
             }
-            let silent = Vec::from_iter(
-                witnesses
-                    .iter()
-                    .filter(|name| now.get(*name) == at_switch.get(*name)),
-            );
+
+            let silent: Vec<_> = witnesses
+                .iter()
+                .filter(|name| now.get(*name) == at_switch.get(*name))
+                .collect();
             match silent[..] {
                 [] if !self.is_ready || wait.duration() > RENEWAL => return Ok(None),
-                // A kubelet whose API server was on that machine takes most of a minute to find another one.
+                // A kubelet whose API server was on that machine takes almost a minute to find
+                // another one.
                 _ if wait.duration() < RENEWAL * 5 => {}
                 _ => {
                     return Ok(Some(format!(

@@ -1,4 +1,4 @@
-//! The pods and volumes of a machine that is off become free for other nodes.
+//! Releases the pods and volumes of a machine that is powered off, so that other nodes can run them.
 
 use super::PAUSE;
 use crate::engine::step::StepDefinition;
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 const EFFECT: &str = "NoExecute";
 const VALUE: &str = "nodeshutdown";
-/// How long a CSI driver may take to detach.
+/// The time that a CSI driver may take to detach volumes.
 const DETACH_LIMIT: Duration = Duration::from_secs(180);
 
 pub(crate) struct FencedNode {
@@ -29,6 +29,7 @@ pub(super) fn step(node: &str) -> StepDefinition<FencedNode> {
         .sentence("set the out-of-service taint, delete the pods that don't tolerate it, and wait for volumes to detach")
 }
 
+/// Sets the out-of-service taint on the node, or removes it if `is_out` is false.
 pub(crate) async fn set_out_of_service(
     kube: &KubeClient,
     node: &str,
@@ -41,8 +42,10 @@ pub(crate) async fn set_out_of_service(
     };
     let change = |now: &[NodeTaint]| {
         let mut all = now.to_vec();
-        all.retain(|one| one.key != OUT_OF_SERVICE || is_out && *one == taint);
-        all.extend((is_out && !now.contains(&taint)).then(|| taint.clone()));
+        all.retain(|other| other.key != OUT_OF_SERVICE || is_out && *other == taint);
+        if is_out && !now.contains(&taint) {
+            all.push(taint.clone());
+        }
         Ok(all)
     };
     retaint(kube, node, change).await.map(drop)
@@ -53,28 +56,31 @@ fn tolerates_taint(pod: &Pod) -> bool {
         text.as_deref()
             .is_none_or(|text| text.is_empty() || text == wanted)
     };
-    let mut all = pod
+    let mut tolerations = pod
         .spec
         .iter()
         .flat_map(|spec| spec.tolerations.iter().flatten());
-    all.any(|one| {
-        fits(&one.key, OUT_OF_SERVICE)
-            && fits(&one.effect, EFFECT)
-            && (one.operator.as_deref() == Some("Exists") || one.value.as_deref() == Some(VALUE))
+    tolerations.any(|toleration| {
+        fits(&toleration.key, OUT_OF_SERVICE)
+            && fits(&toleration.effect, EFFECT)
+            && (toleration.operator.as_deref() == Some("Exists")
+                || toleration.value.as_deref() == Some(VALUE))
     })
 }
 
 async fn run(FencedNode { cx, kube, name }: &FencedNode) -> Result<String, StepFailure> {
     let pods = kube.pods_on(name, "").await?.take_for_own_object();
     set_out_of_service(kube, name, true).await?;
+
     let movable = pods.iter().filter(|pod| {
         controller(pod).is_none_or(|(kind, _)| kind != "Node" && kind != "DaemonSet")
     });
     let (staying, leaving): (Vec<&Pod>, Vec<&Pod>) =
         movable.partition(|pod| tolerates_taint(pod) && pod.metadata.deletion_timestamp.is_none());
-    // Kubernetes would do it too, but only once the node is NotReady, and then every 20 s.
+    // Kubernetes would delete them too, but only once the node is NotReady, and then every 20 s.
     try_join_all(leaving.iter().map(|pod| kube.forget(pod))).await?;
-    // Nothing tells which volumes those that stay have.
+
+    // If some pods stay, don't wait: it is unknown which of the attached volumes are theirs.
     let look = async || {
         let left = kube.attached_volumes(name).await?;
         Ok((left.is_empty() || !staying.is_empty())
@@ -99,7 +105,8 @@ async fn run(FencedNode { cx, kube, name }: &FencedNode) -> Result<String, StepF
             ),
         );
     }
-    // They are not waited for: whoever may create a pod could hold up the fencing.
+
+    // Don't wait for finalizers: anybody who may create a pod could otherwise delay the fencing.
     let mut held = kube.pods_on(name, "").await?.take_for_own_object();
     held.retain(|pod| {
         leaving
@@ -115,6 +122,7 @@ async fn run(FencedNode { cx, kube, name }: &FencedNode) -> Result<String, StepF
             ),
         );
     }
+
     Ok(format!(
         "{} deleted",
         count_of(leaving.len().saturating_sub(held.len()), "pod")

@@ -1,4 +1,4 @@
-//! Whether a firewall stands between a new machine and the cluster.
+//! Checks that no firewall blocks the ports between a new machine and the cluster.
 
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
@@ -15,28 +15,30 @@ use std::time::Duration;
 const CONNECT: Duration = Duration::from_secs(5);
 
 impl JoinContext {
-    /// To and from each Ready control-plane node. A port counts only if it is open for the template: clusters have firewalls on purpose.
+    /// Checks the ports to and from each Ready control-plane node. A closed port counts only if it
+    /// is open for the template, because clusters have firewalls on purpose.
     pub(super) async fn check_ports(
         &self,
         new_node: &NewNode,
         all: &[Node],
     ) -> Result<(), StepFailure> {
         let mut ports = vec![KUBELET_PORT];
-        ports.extend(self.plane.then_some(self.api_port));
-        ports.extend(
-            ETCD_PORTS
-                .iter()
-                .filter(|_| self.plane && is_member(&self.cx.site, &self.peer.remote.name)),
-        );
+        if self.plane {
+            ports.push(self.api_port);
+            if is_member(&self.cx.site, &self.peer.remote.name) {
+                ports.extend(ETCD_PORTS);
+            }
+        }
+
         let mut control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
         control_plane_hosts.retain(|plane| *plane != new_node.host);
-        let probes = Vec::from_iter(
-            control_plane_hosts
-                .iter()
-                .map(|plane| self.list_closed_ports(new_node, plane, &ports, all)),
-        );
+        let probes: Vec<_> = control_plane_hosts
+            .iter()
+            .map(|plane| self.list_closed_ports(new_node, plane, &ports, all))
+            .collect();
         let found = while_listening(&[(&new_node.remote, ports.clone())], join_all(probes)).await?;
-        let closed = Vec::from_iter(found.into_iter().flatten().flatten());
+
+        let closed: Vec<_> = found.into_iter().flatten().flatten().collect();
         refuse_closed(&closed).await.map_err(|why| {
             why.hint(format!(
                 "{} ({}) needs the same rules as {}",
@@ -45,6 +47,8 @@ impl JoinContext {
         })
     }
 
+    /// Returns the closed ports between the new machine and the control-plane host `plane`, or
+    /// `None` if that host is not a Ready node with an address, or is unreachable.
     async fn list_closed_ports(
         &self,
         new_node: &NewNode,
@@ -60,17 +64,21 @@ impl JoinContext {
             .await
             .ok()?
             .ok()?;
+
         let template = &self.peer;
-        let inbound = Vec::from_iter(ports.iter().map(|port| {
-            (
-                &remote,
-                new_node.who.address.as_str(),
-                &remote,
-                template.who.address.as_str(),
-                *port,
-                &new_node.remote,
-            )
-        }));
+        let inbound: Vec<_> = ports
+            .iter()
+            .map(|port| {
+                (
+                    &remote,
+                    new_node.who.address.as_str(),
+                    &remote,
+                    template.who.address.as_str(),
+                    *port,
+                    &new_node.remote,
+                )
+            })
+            .collect();
         let wanted = if self.plane { ports } else { &[self.api_port] };
         let outbound = wanted.iter().map(|port| {
             (
@@ -82,17 +90,22 @@ impl JoinContext {
                 &remote,
             )
         });
-        let probes = Vec::from_iter(inbound.into_iter().chain(outbound).map(
-            |(from, to, usual_from, usual_to, port, target)| async move {
-                let is_closed = !can_connect(from, to, port).await
-                    && can_connect(usual_from, usual_to, port).await;
-                is_closed.then(|| ClosedPort {
-                    from: from.name.clone(),
-                    to: target.clone(),
-                    port,
-                })
-            },
-        ));
+
+        let probes: Vec<_> = inbound
+            .into_iter()
+            .chain(outbound)
+            .map(
+                |(from, to, usual_from, usual_to, port, target)| async move {
+                    let is_closed = !can_connect(from, to, port).await
+                        && can_connect(usual_from, usual_to, port).await;
+                    is_closed.then(|| ClosedPort {
+                        from: from.name.clone(),
+                        to: target.clone(),
+                        port,
+                    })
+                },
+            )
+            .collect();
         Some(join_all(probes).await.into_iter().flatten().collect())
     }
 }

@@ -1,4 +1,4 @@
-//! The rules for machines, for those that join.
+//! Applies the rules of `machine_rules` to the machines that join.
 
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
@@ -12,7 +12,8 @@ use kopsrun_cluster::kube::{Node, system_info};
 use std::collections::BTreeMap;
 
 impl JoinContext {
-    /// Returns notes for the plan. `packages`: where kopsrun installs its own.
+    /// Checks the new machines, and returns notes for the plan. `packages` is set if kopsrun
+    /// installs its own packages.
     ///
     /// # Errors
     /// A machine can't get its packages, or its kubelet wouldn't start.
@@ -28,6 +29,7 @@ impl JoinContext {
         let Some(version) = ReleaseVersion::parse(&self.version) else {
             return Ok(Vec::new());
         };
+
         let info = system_info(template).take_to_hold_up();
         let copied = info.and_then(|info| {
             ReleaseVersion::parse(
@@ -35,13 +37,14 @@ impl JoinContext {
                     .strip_prefix("containerd://")?,
             )
         });
+
         let mut machines = Vec::new();
         for new_node in &self.new_nodes {
-            // Each release of a distribution has its own.
+            // Each release of a distribution has its own version of containerd.
             let package = new_node.plan.packages.missing.get("containerd");
             let containerd = if packages.is_some() {
                 installed.get(&new_node.host).copied()
-            } else if package.is_some_and(|one| one.is_of_distribution) {
+            } else if package.is_some_and(|package| package.is_of_distribution) {
                 package_manager::find_containerd(&self.cx.site, &new_node.remote).await?
             } else {
                 copied
@@ -49,14 +52,16 @@ impl JoinContext {
             let allows_cgroup_v1 = self.allows_cgroup_v1(new_node)?;
             machines.push(new_node.inspection.for_rules(
                 &new_node.host,
-                (version, containerd),
+                version,
+                containerd,
                 allows_cgroup_v1,
             ));
         }
+
         machine_rules::apply(&machines, version)
     }
 
-    /// The new kubelet gets the template's settings.
+    /// Returns true if the new kubelet, which gets the template's settings, may run with cgroup v1.
     fn allows_cgroup_v1(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
         let mut files = self.peer.files.values();
         let ignored = self

@@ -1,4 +1,4 @@
-//! Which healthy node the new ones are made after.
+//! Chooses the template: the healthy node from which new nodes get their programs and settings.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -14,90 +14,48 @@ use futures::future::join_all;
 use kopsrun_cluster::kube::{Node, is_ready};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Once there is a template, the search for nodes to compare it with ends after so many that are unfit.
+/// Once a template is found, the search for nodes to compare it with ends after this number of
+/// unsuitable nodes.
 const MOST_UNFIT: usize = 10;
 
 pub(super) struct ChosenTemplate {
     pub(super) template: TemplateNode,
     pub(super) node: Node,
-    /// The node of the same role that is most like it.
+    /// The node of the same role that is most similar to the template.
     pub(super) witness: Option<TemplateNode>,
-    /// How it compares with the others, for the plan.
+    /// Notes for the plan on how the template differs from the other nodes.
     pub(super) notes: Vec<String>,
 }
 
-/// A healthy node of the same kind.
+/// Chooses a healthy node with the role of the new nodes as their template. `plane` is true if
+/// they join the control plane.
 pub(super) async fn choose_template(
     site: &ClusterSite,
     hosts: &[String],
-    (plane, replaced): (bool, Option<&String>),
+    plane: bool,
+    replaced: Option<&String>,
     all: &[Node],
 ) -> Result<ChosenTemplate, StepFailure> {
     let control_plane_hosts = groups::control_plane_hosts(site);
-    let inventory = site.inventory.hosts();
-    let known = inventory.iter().map(ToString::to_string);
-    // A first worker is made as the control plane's kubelets are.
-    let (mut alike, others): (Vec<String>, Vec<String>) = known
-        .filter(|host| !hosts.contains(host))
-        .partition(|host| control_plane_hosts.contains(host) == plane);
-    // The one that leaves is the last choice: a later run couldn't read it, and would set the new node up again after another.
-    let groups_of = |host: &str| {
-        BTreeSet::from_iter(
-            site.inventory
-                .groups_of(host)
-                .iter()
-                .map(ToString::to_string),
-        )
-    };
-    // A pool of special nodes usually has a group.
-    let own_groups = groups_of(&hosts[0]);
-    let distance = |host: &str| groups_of(host).symmetric_difference(&own_groups).count();
-    alike.sort_by_cached_key(|host| (Some(host) == replaced, distance(host)));
-    let others = if plane { Vec::new() } else { others };
-    let choose = |read: &[(TemplateNode, Node)]| {
-        let nodes: Vec<NodeSoftware<'_>> = read.iter().map(|(peer, _)| peer.into()).collect();
-        // They are read kind by kind.
-        let is_plane =
-            |(peer, _): &(TemplateNode, Node)| control_plane_hosts.contains(&peer.remote.name);
-        let alike = read
-            .iter()
-            .take_while(|one| is_plane(one) == is_plane(&read[0]));
-        compare_nodes::choose(&nodes, alike.count())
-    };
+    let (alike, others) = list_candidates(site, hosts, plane, replaced, &control_plane_hosts);
     let architecture = copied_architecture(site, hosts).await?;
-    let (mut closed, mut read) = (Vec::new(), Vec::<(TemplateNode, Node)>::new());
-    let connect = async |host: &String, node: &Node, is_patient: bool| {
-        // Its kubelet may be silent only because it asks the API server that has died.
-        if !(is_ready(node) || plane && node::api::answers(site, host).await) {
-            return Err(StepFailure::new("the node is NotReady"));
-        }
-        if is_patient {
-            site.host(host).await?;
-        } else {
-            site.host_unless_silent(host).await?;
-        }
-        Ok(())
-    };
-    let read_one = async |host: &String, node: &Node| {
-        let peer = diff::read_host(site, host, node, plane, ProgramCheck::Checksum).await?;
-        match &architecture {
-            Some(wanted) if *wanted != peer.system.architecture => Err(StepFailure::new(format!(
-                "its binaries don't run on {wanted}"
-            ))),
-            _ => Ok((peer, node.clone())),
-        }
-    };
+
+    let mut rejected = Vec::new();
+    let mut read: Vec<(TemplateNode, Node)> = Vec::new();
     for (candidates, is_alike) in [(&alike, true), (&others, false)] {
-        // Where each node counts for the comparison, a slow one is waited for.
-        let is_patient = candidates.len() <= compare_nodes::READ;
-        let mut rest =
-            (candidates.iter()).filter_map(|host| Some((host, node::find(site, all, host)?)));
-        let (mut answering, mut failures) = (VecDeque::new(), 0usize);
+        // With so few nodes, each one counts for the comparison.
+        let waits_if_slow = candidates.len() <= compare_nodes::READ;
+        let mut rest = candidates
+            .iter()
+            .filter_map(|host| Some((host, node::find(site, all, host)?)));
+        let mut answering = VecDeque::new();
+        let mut failures = 0usize;
         let mut unfit = 0;
+
         while read.len() < compare_nodes::READ && (read.is_empty() || unfit < MOST_UNFIT) {
-            // Nodes of the other role are read only for what these don't confirm.
+            // Read nodes of the other role only while something of the template is unconfirmed.
             if !is_alike
-                && choose(&read).is_some_and(|choice| {
+                && choose_best(&read, &control_plane_hosts).is_some_and(|choice| {
                     choice.programs.is_empty() && choice.unconfirmed.is_empty()
                 })
             {
@@ -108,68 +66,177 @@ pub(super) async fn choose_template(
             } else {
                 1
             };
+
             if answering.is_empty() {
-                // One dead host brings one more login. Thousands are passed in four rounds.
-                let batch =
-                    Vec::from_iter(rest.by_ref().take(count.max(failures.saturating_pow(3))));
+                // The batch grows with the cube of the failures: one dead host costs only one more
+                // login, and thousands of dead hosts are passed in four batches.
+                let batch: Vec<_> = rest
+                    .by_ref()
+                    .take(count.max(failures.saturating_pow(3)))
+                    .collect();
                 if batch.is_empty() {
                     break;
                 }
-                let attempts = Vec::from_iter(
-                    batch
-                        .iter()
-                        .map(|(host, node)| connect(host, node, is_patient)),
-                );
+                let attempts: Vec<_> = batch
+                    .iter()
+                    .map(|(host, node)| connect_candidate(site, host, node, plane, waits_if_slow))
+                    .collect();
                 let results = join_all(attempts).await;
                 for ((host, node), result) in batch.into_iter().zip(results) {
                     match result {
                         Ok(()) => answering.push_back((host, node)),
                         Err(why) => {
-                            // A node that is NotReady has cost no time.
+                            // A node that is NotReady has cost no time, so it doesn't count.
                             failures += usize::from(is_ready(node));
-                            closed.push((host.clone(), why));
+                            rejected.push((host.clone(), why));
                         }
                     }
                 }
             }
-            let batch = Vec::from_iter(answering.drain(..count.min(answering.len())));
-            let reads = Vec::from_iter(batch.iter().map(|(host, node)| read_one(host, node)));
+
+            let batch: Vec<_> = answering.drain(..count.min(answering.len())).collect();
+            let reads: Vec<_> = batch
+                .iter()
+                .map(|(host, node)| {
+                    read_candidate(site, host, node, plane, architecture.as_deref())
+                })
+                .collect();
             for ((host, _), result) in batch.iter().zip(join_all(reads).await) {
                 match result {
                     Ok(peer) => read.push(peer),
                     Err(why) => {
                         unfit += 1;
-                        closed.push(((*host).clone(), why));
+                        rejected.push(((*host).clone(), why));
                     }
                 }
             }
         }
     }
-    if let Some(choice) = choose(&read) {
-        let notes = describe_comparison(&choice, &read, &control_plane_hosts);
-        let witness = choice
-            .settings
-            .map(|(index, _)| read[index].0.remote.name.clone());
-        let (template, node) = read.swap_remove(choice.index);
-        let witness = read
-            .into_iter()
-            .map(|(peer, _)| peer)
-            .find(|peer| Some(&peer.remote.name) == witness.as_ref());
-        return Ok(ChosenTemplate {
-            template,
-            node,
-            witness,
-            notes,
-        });
+
+    if let Some(choice) = choose_best(&read, &control_plane_hosts) {
+        return Ok(take_chosen(&choice, read, &control_plane_hosts));
     }
     let kind = if plane { "control-plane node" } else { "node" };
     let failure = StepFailure::new(format!(
         "no healthy {kind} is available as a template for the new node"
     ));
-    Err(failure.with_causes(&closed))
+    Err(failure.with_causes(&rejected))
 }
 
-/// Of the new machines that get the programs of a node. Those that can't be reached are refused later.
+/// Returns the hosts with the role of the new nodes, the most suitable first, and the hosts of the
+/// other role that may serve as well.
+fn list_candidates(
+    site: &ClusterSite,
+    hosts: &[String],
+    plane: bool,
+    replaced: Option<&String>,
+    control_plane_hosts: &[String],
+) -> (Vec<String>, Vec<String>) {
+    let inventory = site.inventory.hosts();
+    let known = inventory.iter().map(ToString::to_string);
+    let (mut alike, others): (Vec<String>, Vec<String>) = known
+        .filter(|host| !hosts.contains(host))
+        .partition(|host| control_plane_hosts.contains(host) == plane);
+
+    // Prefer hosts with the same groups, because a pool of special nodes usually has a group.
+    let groups_of = |host: &str| -> BTreeSet<String> {
+        site.inventory
+            .groups_of(host)
+            .iter()
+            .map(ToString::to_string)
+            .collect()
+    };
+    let own_groups = groups_of(&hosts[0]);
+    let distance = |host: &str| groups_of(host).symmetric_difference(&own_groups).count();
+    // The replaced node is the last choice: a later run couldn't read it, and would set the new
+    // node up again from another template.
+    alike.sort_by_cached_key(|host| (Some(host) == replaced, distance(host)));
+
+    // A control-plane node can be the template of the first worker, but not the other way round.
+    let others = if plane { Vec::new() } else { others };
+    (alike, others)
+}
+
+/// Connects to a candidate for the template. Fails if its node is NotReady or it is unreachable.
+async fn connect_candidate(
+    site: &ClusterSite,
+    host: &str,
+    node: &Node,
+    plane: bool,
+    waits_if_slow: bool,
+) -> Result<(), StepFailure> {
+    // A control-plane node may be NotReady only because its kubelet asks the API server that has
+    // died.
+    if !(is_ready(node) || plane && node::api::answers(site, host).await) {
+        return Err(StepFailure::new("the node is NotReady"));
+    }
+    if waits_if_slow {
+        site.host(host).await?;
+    } else {
+        site.host_unless_silent(host).await?;
+    }
+    Ok(())
+}
+
+/// Reads the programs and settings of a candidate. Fails if it hasn't the required `architecture`.
+async fn read_candidate(
+    site: &ClusterSite,
+    host: &str,
+    node: &Node,
+    plane: bool,
+    architecture: Option<&str>,
+) -> Result<(TemplateNode, Node), StepFailure> {
+    let peer = diff::read_host(site, host, node, plane, ProgramCheck::Checksum).await?;
+    match architecture {
+        Some(wanted) if wanted != peer.system.architecture => Err(StepFailure::new(format!(
+            "its binaries don't run on {wanted}"
+        ))),
+        _ => Ok((peer, node.clone())),
+    }
+}
+
+/// Chooses the node that the others confirm best. Returns `None` if no node was read.
+fn choose_best(
+    read: &[(TemplateNode, Node)],
+    control_plane_hosts: &[String],
+) -> Option<TemplateChoice> {
+    let nodes: Vec<NodeSoftware<'_>> = read.iter().map(|(peer, _)| peer.into()).collect();
+    // The nodes were read role by role, so those of the preferred role come first.
+    let is_plane =
+        |(peer, _): &(TemplateNode, Node)| control_plane_hosts.contains(&peer.remote.name);
+    let alike = read
+        .iter()
+        .take_while(|candidate| is_plane(candidate) == is_plane(&read[0]));
+    compare_nodes::choose(&nodes, alike.count())
+}
+
+/// Takes the chosen template and its witness out of the nodes that were read.
+fn take_chosen(
+    choice: &TemplateChoice,
+    mut read: Vec<(TemplateNode, Node)>,
+    control_plane_hosts: &[String],
+) -> ChosenTemplate {
+    let notes = describe_comparison(choice, &read, control_plane_hosts);
+    let witness = choice
+        .settings
+        .as_ref()
+        .map(|(index, _)| read[*index].0.remote.name.clone());
+
+    let (template, node) = read.swap_remove(choice.index);
+    let witness = read
+        .into_iter()
+        .map(|(peer, _)| peer)
+        .find(|peer| Some(&peer.remote.name) == witness.as_ref());
+    ChosenTemplate {
+        template,
+        node,
+        witness,
+        notes,
+    }
+}
+
+/// Returns the processor architecture of the new machines that get copies of a node's programs, or
+/// `None` if none of them can be read. Unreachable machines are refused later.
 async fn copied_architecture(
     site: &ClusterSite,
     hosts: &[String],
@@ -195,12 +262,14 @@ async fn copied_architecture(
     }
 }
 
+/// Returns true if the inventory names the Kubernetes packages for this host.
 pub(super) fn has_packages(site: &ClusterSite, host: &str) -> Result<bool, StepFailure> {
     let packages = site.variable(host, variables::KUBERNETES_PACKAGES)?;
     Ok(packages.is_some_and(|packages| packages != "" && packages != serde_json::json!([])))
 }
 
-/// `others`: the versions of the other nodes with the template's role. Half-way through an upgrade, their programs differ for a good reason.
+/// Describes programs of the template that no other node confirms. `others` has the versions of
+/// the other nodes with its role: half-way through an upgrade, programs differ for a good reason.
 fn describe_lone_programs(
     name: &str,
     version: &str,
@@ -218,7 +287,8 @@ fn describe_lone_programs(
     }
 }
 
-/// What a person should know who lets new nodes be made as this one is. All files are named: an attacker could hide one among many.
+/// Returns what the operator should know before new nodes are copied from this template. All files
+/// are named, because an attacker could hide one among many.
 fn describe_comparison(
     choice: &TemplateChoice,
     read: &[(TemplateNode, Node)],
@@ -244,6 +314,7 @@ fn describe_comparison(
             &choice.programs,
         ));
     }
+
     match &choice.settings {
         None => notes.push(format!(
             "no other node with the role of {name} was read: its settings are copied without a comparison"
@@ -267,6 +338,7 @@ fn describe_comparison(
             ));
         }
     }
+
     for (index, (other, _)) in read.iter().enumerate() {
         let host = &other.remote.name;
         if choice
@@ -275,13 +347,13 @@ fn describe_comparison(
             .is_some_and(|(witness, _)| *witness != index)
             && control_plane_hosts.contains(host) == control_plane_hosts.contains(name)
         {
-            let found = diff::list_differences(other, &read[choice.index].0);
-            notes.extend((!found.is_empty()).then(|| {
-                format!(
+            let differences = diff::list_differences(other, &read[choice.index].0);
+            if !differences.is_empty() {
+                notes.push(format!(
                     "{host} is not copied; it differs from {name} in: {}",
-                    diff::summarize_differences(&found)
-                )
-            }));
+                    diff::summarize_differences(&differences)
+                ));
+            }
         }
     }
     notes

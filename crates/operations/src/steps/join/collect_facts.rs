@@ -1,4 +1,4 @@
-//! What is read before machines become nodes. Nothing is changed here.
+//! Reads what has to be known before machines become nodes. It changes nothing on any host.
 
 use super::join_context::NewNode;
 use super::machine_plan::MachinePlan;
@@ -19,11 +19,12 @@ use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready, machine_id};
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 
-/// Gives our copy of the template's settings the API server that the new nodes are to ask.
+/// Sets the API server that the new nodes will use, in kopsrun's copy of the template's settings.
 pub(super) async fn set_endpoint(
     cx: &RunContext,
     kube: &KubeClient,
-    (hosts, plane): (&[String], bool),
+    hosts: &[String],
+    plane: bool,
     before: Option<&ReplacedNode>,
     peer: &mut TemplateNode,
 ) -> Result<(), StepFailure> {
@@ -46,7 +47,8 @@ pub(super) async fn set_endpoint(
             peer.follow(&change, !stays || !former.is_empty());
         }
     }
-    // The kubelet of a control-plane node asks its own API server; a worker asks where the cluster says.
+
+    // The kubelet of a control-plane node uses its own API server, a worker the cluster's endpoint.
     if !plane
         && !peer.has_same_role
         && let Some(endpoint) = api_route::cluster_endpoint(kube).await?
@@ -57,11 +59,15 @@ pub(super) async fn set_endpoint(
     Ok(())
 }
 
+/// Inspects the new machine of `host`. `marks` are the labels and taints that it gets besides
+/// those of the inventory.
 pub(super) async fn read_machine(
     site: &ClusterSite,
     host: &str,
     all: &[Node],
-    (peer, provisioner, marks): (&TemplateNode, &NodeProvisioner, &NodeMarks),
+    peer: &TemplateNode,
+    provisioner: &NodeProvisioner,
+    marks: &NodeMarks,
 ) -> Result<(NewNode, MachineFacts), StepFailure> {
     let remote = site.host(host).await?;
     let look = NewMachineInspection::read_from(&remote).await?;
@@ -69,21 +75,23 @@ pub(super) async fn read_machine(
     let new_node = NewNode {
         host_entries: endpoint_access::find_missing_entries(peer, &remote).await?,
         host: host.to_owned(),
-        who: node_names::of_new_machine(site, &remote, all, (peer, provisioner)).await?,
+        who: node_names::of_new_machine(site, &remote, all, peer, provisioner).await?,
         remote,
         inspection: look.clone(),
         plan: MachinePlan::default(),
         is_prepared: AtomicBool::default(),
-        // With wrong ones the plan refuses the machine.
+        // If the labels or taints are invalid, the plan refuses the machine.
         marks: marks.clone().unwrap_or_default(),
     };
-    // The advice for a cloned disk would reset a healthy node.
+
+    // Refuse a machine that is another node already. Otherwise it would get the advice for a cloned
+    // disk, which would reset a healthy node.
     let is_this_machine = |other: &&Node| {
         machine_id(other).take_to_confirm() == Some(&look.id)
             && node::name(other) != new_node.who.name
             && node::internal_addresses(other)
                 .take_to_hold_up()
-                .any(|one| one == new_node.who.address)
+                .any(|address| address == new_node.who.address)
     };
     if let Some(other) = all.iter().find(is_this_machine) {
         return Err(StepFailure::new(format!(
@@ -97,6 +105,7 @@ pub(super) async fn read_machine(
             node::name(other)
         )));
     }
+
     let no_api = match kubeconfig::value(&peer.kubeconfig, "server") {
         Some(mut server) => {
             for (name, address) in &new_node.host_entries {
@@ -115,6 +124,7 @@ pub(super) async fn read_machine(
         NodeProvisioner::Binaries => node_names::check_hostname(&new_node, peer).await.err(),
         _ => None,
     };
+
     let node = node::find(site, all, host);
     let facts = MachineFacts {
         name: new_node.who.name.clone(),

@@ -1,4 +1,5 @@
-//! What a new machine needs to reach the API endpoint as the template does, and to hold its virtual IP.
+//! Gives a new machine what it needs to reach the API endpoint as the template does, and to hold
+//! the endpoint's virtual IP.
 
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
@@ -16,10 +17,11 @@ use kopsrun_safe_types::secret::Secret;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// The address of each name.
+/// Entries of `/etc/hosts`: the address of each name.
 pub(super) type HostEntries = BTreeMap<String, IpAddr>;
 
-/// Returns the names of API endpoints that the template has in its `/etc/hosts`, and the new machine hasn't.
+/// Returns the entries for API endpoints that are in the template's `/etc/hosts`, but not in that
+/// of the new machine.
 pub(super) async fn find_missing_entries(
     template: &TemplateNode,
     new: &RemoteHost,
@@ -52,7 +54,8 @@ pub(super) async fn find_missing_entries(
     Ok(entries.collect())
 }
 
-/// A loopback address leads the template to itself. The new node keeps it only where it stands for a server that each such node has.
+/// Returns the address that the new node needs for `name`. A loopback address becomes the
+/// template's real address, unless it stands for a server that every node of this role runs.
 fn adapt_address(
     name: &str,
     address: IpAddr,
@@ -74,7 +77,7 @@ async fn read_hosts_file(remote: &RemoteHost) -> Result<String, StepFailure> {
     }))
 }
 
-/// The first address that a hosts file gives the name.
+/// Returns the first address that a hosts file gives the name.
 fn look_up(hosts_file: &str, name: &str) -> Option<IpAddr> {
     hosts_file.lines().find_map(|line| {
         let mut words = line.split('#').next()?.split_whitespace();
@@ -85,7 +88,7 @@ fn look_up(hosts_file: &str, name: &str) -> Option<IpAddr> {
     })
 }
 
-/// The name of the network interface that has this address.
+/// Returns the name of the network interface that has this address, or `None` if none has it.
 async fn find_interface(remote: &RemoteHost, address: &str) -> Result<Option<String>, StepFailure> {
     let rows = remote
         .query(&["ip", "-o", "addr", "show", "to", address])
@@ -99,7 +102,8 @@ fn configures_virtual_ip(path: &str) -> bool {
 }
 
 impl JoinContext {
-    /// Gives the settings of keepalived and kube-vip the new machine's interface, and makes the template one of its keepalived peers.
+    /// Writes the new machine's interface into the settings of keepalived and kube-vip, and adds
+    /// the template to its keepalived peers.
     pub(super) async fn adapt_virtual_ip(
         &self,
         new_node: &NewNode,
@@ -108,6 +112,7 @@ impl JoinContext {
         if !files.iter().any(|file| configures_virtual_ip(file.path())) {
             return Ok(());
         }
+
         let template = &self.peer.who.address;
         let own = &new_node.who.address;
         let interfaces = tokio::try_join!(

@@ -1,4 +1,4 @@
-//! Findings that are made up, for the tests of whole plans.
+//! Invented findings for the tests of whole plans.
 
 use super::JoinFindings;
 use super::join_context::JoinContext;
@@ -8,7 +8,7 @@ use crate::test_cluster::TestCluster;
 use std::sync::Arc;
 
 impl JoinFindings {
-    /// `etcd_pod`: the hosts are of the control plane, and their kubelets run etcd.
+    /// With `etcd_pod`, the hosts are control-plane nodes whose kubelets run etcd.
     pub(crate) fn for_test(cluster: &TestCluster, hosts: &[&str], etcd_pod: bool) -> Self {
         let peer = TemplateNode {
             who: Default::default(),
@@ -28,6 +28,7 @@ impl JoinFindings {
             swaps: false,
             kubeconfig_path: String::new(),
         };
+
         let context = JoinContext {
             cx: cluster.cx.clone(),
             kube: cluster.kube.clone(),
@@ -44,6 +45,7 @@ impl JoinFindings {
             bringing: Default::default(),
             patience: Default::default(),
         };
+
         Self {
             context: Arc::new(context),
             hosts: hosts.iter().map(ToString::to_string).collect(),

@@ -1,6 +1,8 @@
-//! Which labels, taints and annotations of a node its successor gets. Pure.
+//! Decides which labels, taints and annotations of a node its successor inherits. This module does
+//! no I/O.
 //!
-//! What a person has set follows. What a controller has set describes the old machine, and that controller sets it again for the new one.
+//! Those that a person has set are inherited. Those that a Kubernetes controller has set describe
+//! the old machine, and that controller sets them again for the new one.
 
 use crate::facts::node;
 use crate::facts::node::field_writers::{FieldWriter, describes_machine, find_writer};
@@ -12,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
-/// Annotations that say something about one Node object, whoever has written them.
+/// Prefixes of annotations that describe one Node object and are never inherited.
 const OF_THE_OBJECT: [&str; 3] = [
     "kopsrun.io/",
     "kubectl.kubernetes.io/",
@@ -24,20 +26,23 @@ pub(super) struct InheritedMarks {
     pub(super) marks: NodeMarks,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) annotations: BTreeMap<String, String>,
-    /// The keys of the labels that don't follow.
+    /// The keys of the labels that are not inherited.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     left_out: Vec<String>,
-    /// The keys of annotations that don't follow although a person may have set them: a network add-on's would break the new node.
+    /// The keys of annotations that are not inherited because their writer is unknown. A person
+    /// may have set them, but those of a network add-on would break the new node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     of_unknown_writer: Vec<String>,
-    /// Who has cordoned the old node, unless a run has. The cordon doesn't follow: it is usually there because that machine was sick.
+    /// The writer of the old node's cordon, unless that was a run. The cordon is not inherited: it
+    /// is usually there because the old machine was unhealthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     cordoned_by: Option<String>,
 }
 
 impl InheritedMarks {
-    /// `node` must have its managed fields. `topology_keys`: the labels by which its storage drivers know where it is.
-    /// `healing`: healing's ledger, or null.
+    /// Selects what the successor of `node` inherits. `node` must have its managed fields.
+    /// `topology_keys` are the labels by which its storage drivers locate it, and `healing` is the
+    /// state in healing's ConfigMap, or null.
     pub(super) fn from_node(node: &Node, topology_keys: &[&str], healing: &Json) -> Self {
         let follows = |key: &str| match find_writer(node, "labels", key) {
             FieldWriter::Controller => false,
@@ -71,6 +76,7 @@ impl InheritedMarks {
                     .take_for_own_node()
                     .any(|address| value.split('/').next() == Some(address))
         });
+
         let cordon = cordoned_by(node).filter(|cordon| !by_a_run(cordon));
         Self {
             marks,
@@ -81,7 +87,7 @@ impl InheritedMarks {
         }
     }
 
-    /// For the plan.
+    /// Returns notes for the plan on what is inherited from the node `old`, and what is not.
     pub(super) fn describe(&self, old: &str) -> Vec<String> {
         let annotations = self
             .annotations
@@ -91,7 +97,7 @@ impl InheritedMarks {
         let mut kept: Vec<String> = keys
             .chain(self.marks.taints.iter().map(ToString::to_string))
             .collect();
-        // That the role follows is no news, and the plan has to fit a screen.
+        // Leave out the control-plane role: it is obvious, and the plan must fit a screen.
         kept.retain(|mark| {
             !mark
                 .split(['=', ':'])
@@ -100,7 +106,7 @@ impl InheritedMarks {
         });
 
         let mut notes = Vec::new();
-        // All are named: the old node's kubelet may have written them, and could hide one among many.
+        // Name all: the old node's kubelet may have written them, and could hide one among many.
         if !kept.is_empty() {
             notes.push(format!(
                 "labels, annotations and taints of {old} that the new node gets: {}",
@@ -128,8 +134,9 @@ impl InheritedMarks {
     }
 }
 
-/// The taint with which healing has isolated the node, as `key=value:Effect` or `key:Effect`. Taints have no writer of their own in the
-/// managed fields, but healing notes its own in the incident.
+/// Returns the taint with which healing has isolated the node, as `key=value:Effect` or
+/// `key:Effect`. The managed fields name no writer for a single taint, but healing records its own
+/// in the incident.
 fn find_healing_taint(node: &Node, healing: &Json) -> Option<String> {
     let incident = &healing["slots"][node::name(node)]["incident"];
     if incident["uid"].as_str() != node.metadata.uid.as_deref() {
@@ -180,6 +187,7 @@ mod tests {
             "spec": { "unschedulable": true, "taints": [{ "key": "unhealthy", "effect": "NoSchedule" }, { "key": "gpu", "effect": "NoSchedule" }] },
             "status": { "addresses": [{ "type": "InternalIP", "address": "10.0.0.4" }] },
         });
+
         let incident =
             json!({ "uid": "1", "record": { "ours": { "taint": "unhealthy=:NoSchedule" } } });
         InheritedMarks::from_node(

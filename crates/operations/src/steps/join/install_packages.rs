@@ -1,4 +1,5 @@
-//! Empty machines get the packages that the cluster was created with. Copied binaries alone could never be upgraded.
+//! Gives empty machines the packages with which the cluster was created. Copied binaries alone
+//! could never be upgraded.
 
 use super::choose_template::has_packages;
 use crate::engine::variables;
@@ -8,7 +9,8 @@ use crate::steps::create::{self, prepare::MachinePreparation};
 use kopsrun_cluster::ReleaseVersion;
 use std::sync::Arc;
 
-/// `version`: of the template node, whose binaries then match the packages.
+/// Plans the installation of the packages, or returns `None` if no host gets them. `version` is
+/// that of the template node, so that its binaries match the packages.
 pub(super) async fn observe(
     cx: &RunContext,
     new_hosts: &[String],
@@ -24,6 +26,7 @@ pub(super) async fn observe(
     if hosts.is_empty() {
         return Ok(None);
     }
+
     let version = ReleaseVersion::parse(version)
         .ok_or_else(|| StepFailure::new(format!("'{version}' is not a valid kubelet version")))?;
     create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version)

@@ -1,4 +1,4 @@
-//! What is done to a machine until it is a node that takes pods.
+//! The state and helpers shared by the steps that turn machines into nodes.
 
 use super::endpoint_access::HostEntries;
 use super::machine_plan::MachinePlan;
@@ -28,18 +28,18 @@ pub(super) const STEP_FILE: &str = "add-node.yml";
 pub(super) const PAUSE: Duration = Duration::from_millis(300);
 pub(super) const SOCKET: &str = "kubeadm.alpha.kubernetes.io/cri-socket";
 
-/// A machine on its way to be a node.
+/// A machine that is becoming a node.
 pub(super) struct NewNode {
     pub(super) host: String,
-    /// Name and address in Kubernetes.
+    /// The name and address of the node in Kubernetes.
     pub(super) who: NodeNames,
     pub(super) remote: RemoteHost,
     pub(super) inspection: NewMachineInspection,
     pub(super) marks: NodeMarks,
     pub(super) plan: MachinePlan,
-    /// What its `/etc/hosts` gets.
+    /// The entries to add to the machine's `/etc/hosts`.
     pub(super) host_entries: HostEntries,
-    /// This run has proven it.
+    /// True once this run has prepared the machine and tried its kubelet.
     pub(super) is_prepared: AtomicBool,
 }
 
@@ -49,21 +49,22 @@ pub(super) struct JoinContext {
     /// The port at which the API servers listen. A load balancer may have another.
     pub(super) api_port: u16,
     pub(super) peer: TemplateNode,
-    /// The node that is most like the template.
+    /// The node that is most similar to the template.
     pub(super) witness: Option<TemplateNode>,
-    /// The version of the peer's kubelet, and the socket of its container runtime as kubeadm noted it.
+    /// The version of the template's kubelet.
     pub(super) version: String,
+    /// The socket of the template's container runtime, as kubeadm has recorded it.
     pub(super) socket: Option<String>,
     pub(super) provisioner: NodeProvisioner,
-    /// They are of the control plane.
+    /// True if the new nodes are control-plane nodes.
     pub(super) plane: bool,
     pub(super) new_nodes: Vec<NewNode>,
-    /// Those that the new node inherits from the one that it replaces.
+    /// The annotations that the new node inherits from the node that it replaces.
     pub(super) annotations: std::collections::BTreeMap<String, String>,
     pub(super) bundles: BundleSupply,
-    /// Images are brought here once, whoever needs them.
+    /// Held while images are fetched to the controller, so that each is fetched only once.
     pub(super) bringing: tokio::sync::Mutex<()>,
-    /// How long a node may take until it is fit for work.
+    /// The time that a node may take to become healthy.
     pub(super) patience: Duration,
 }
 
@@ -87,7 +88,7 @@ impl JoinContext {
         }
     }
 
-    /// Find what is wrong with the step file while nothing has been changed yet.
+    /// Checks the step file for faults before anything is changed.
     pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
         if let NodeProvisioner::Kubespray(checkout) = &self.provisioner {
             return checkout.check(&self.cx.site, self.choose_kubespray_playbook());
@@ -104,6 +105,7 @@ impl JoinContext {
         Ok(())
     }
 
+    /// Returns the substitution of the template's names and addresses by those of the new node.
     pub(super) fn adoption(&self, new_node: &NewNode) -> HostSubstitution {
         HostSubstitution {
             from: self.peer.who.clone(),
@@ -111,6 +113,7 @@ impl JoinContext {
         }
     }
 
+    /// Runs the tasks with the tag `part` on the new machine.
     pub(super) async fn run_part<const N: usize>(
         &self,
         new_node: &NewNode,
@@ -119,7 +122,7 @@ impl JoinContext {
     ) -> Result<(), StepFailure> {
         let file = match part {
             "prepare" | "join" | "start" => self.parts(),
-            // A provisioner of the operator's has no other tags.
+            // The operator's own playbook has only the three tags above.
             _ => self.cx.step_file(STEP_FILE),
         };
         let proxy = proxy::step_variable(&self.cx.site, [&*new_node.host])?;
@@ -131,13 +134,13 @@ impl JoinContext {
         .await
     }
 
-    /// The node of its name, if that is on this very machine.
+    /// Returns the node with the machine's name, or `None` if none runs on this very machine.
     pub(super) async fn node_of(&self, new_node: &NewNode) -> Result<Option<Node>, StepFailure> {
         let node = self.kube.node(&new_node.who.name).await?;
         Ok(node.filter(|node| is_on(node, &new_node.inspection.id)))
     }
 
-    /// This very machine is a node that is ready.
+    /// Returns true if this very machine is a Ready node.
     pub(super) async fn is_node(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
         Ok(self.node_of(new_node).await?.as_ref().is_some_and(is_ready))
     }
@@ -147,16 +150,17 @@ impl JoinContext {
         maintenance_cordon::cordon_for_run(&self.kube, name, &mark).await
     }
 
-    /// The way into the cluster that the peer's kubelet has.
+    /// Returns the API server and CA for the new kubelet, derived from the template's kubeconfig.
     pub(super) fn cluster(&self, new_node: &NewNode) -> Result<KubeconfigCluster, StepFailure> {
         let text = self.adoption(new_node).settings(&self.peer.kubeconfig);
-        // An API server whose etcd this kubelet will run isn't there yet.
+        // If this kubelet will run etcd, the node's own API server doesn't exist yet.
         let has_own = self.plane && !self.peer.etcd_pod;
         let text = if has_own {
             text.as_str()
         } else {
             kubeconfig::of_worker(&self.peer.kubeconfig, &text, &new_node.who.address)
         };
+
         let read = |path: &str| {
             let file = self.peer.files.get(path)?;
             Some(file.bytes.expose().clone())
@@ -167,14 +171,16 @@ impl JoinContext {
                 self.peer.remote.name, self.peer.kubeconfig_path
             ))
         })?;
-        // On a worker that is its balancer, on a control plane its own API server.
+
+        // A local address is the API server itself on the template, but would be the load balancer
+        // on a worker.
         if self.peer.is_on_control_plane() && !has_own && is_local(&cluster.server) {
             cluster.server = self.any_server()?;
         }
         Ok(cluster)
     }
 
-    /// The address of a control plane.
+    /// Returns the URL of one API server, preferably of the one that kopsrun is connected to.
     pub(super) fn any_server(&self) -> Result<String, StepFailure> {
         let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
         let live = self.kube.host();
@@ -188,8 +194,9 @@ impl JoinContext {
     }
 }
 
-/// The socket of the container runtime, as kubeadm noted it on the template's Node. Its kubelet can write that note. So the socket has
-/// to be a usual one, or stand in the template's settings, which are compared with another node's.
+/// Returns the socket of the container runtime, as kubeadm has annotated it on the template's Node.
+/// The kubelet can write that annotation, so this returns `None` unless the socket is a usual one
+/// or appears in the template's settings, which are compared with another node's.
 pub(super) fn socket(node: &Node, template: &TemplateNode) -> Option<String> {
     let socket = annotations(node).take_to_confirm().get(SOCKET)?;
     let is_usual = container_runtime::is_usual_socket(socket);

@@ -1,5 +1,5 @@
-//! Machines become nodes. A new node is made as its healthy peers are: the same programs, services and settings with its own names,
-//! or the plan says why not.
+//! Turns machines into nodes. A new node gets the same programs, services and settings as its
+//! healthy peers, with its own names. If that is impossible, the plan says why.
 
 mod check_ports;
 mod check_rules;
@@ -31,6 +31,7 @@ use crate::engine::intents;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::node;
 use crate::facts::node::kubeconfig;
+use crate::facts::template::template_node::TemplateNode;
 use crate::steps::create::prepare::{MachinePreparation, has_own_packages};
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::provisioner::NodeProvisioner;
@@ -42,11 +43,12 @@ use join_context::JoinContext;
 use kopsrun_cluster::kube::{KubeClient, Node, kubelet_version};
 use std::sync::Arc;
 
-/// The verb, as runs record it.
+/// The name of the command in run records.
 pub const COMMAND: &str = intents::ADD_NODE;
 const CHOICES: &str = "use kubeadm, binaries, kubespray, or the absolute path of your own playbook";
 
-/// Whether the host of an etcd member runs a kubelet too. etcd may have hosts of its own, and a control plane may do without kubelets.
+/// Returns true if the host of an etcd member should run a kubelet too. etcd may have dedicated
+/// hosts, and a control plane may run without kubelets.
 pub(crate) fn is_meant_as_node(site: &ClusterSite, all: &[Node], host: &str) -> bool {
     let control_plane_hosts = groups::control_plane_hosts(site);
     let is_node = |other: &String| other != host && node::find(site, all, other).is_some();
@@ -59,21 +61,22 @@ pub(crate) fn is_meant_as_node(site: &ClusterSite, all: &[Node], host: &str) -> 
 #[derive(Clone, Copy)]
 pub(crate) struct JoinRequest<'a> {
     pub(crate) hosts: &'a [String],
-    /// What the node was like that the only one of them replaces.
+    /// The former state of the node that is replaced. If set, there is only one host.
     pub(crate) replaces: Option<&'a ReplacedNode>,
     pub(crate) patience: readiness::ReadyTimeout,
-    /// The host key is not confirmed: the machine isn't inspected, and the steps are only good for a plan.
+    /// True if the host key is unconfirmed. The machine is then not inspected, and the steps can
+    /// only be shown as a plan.
     pub(crate) is_unconfirmed: bool,
 }
 
-/// Hosts that are fit to become nodes.
+/// The findings about hosts that can become nodes.
 pub(crate) struct JoinFindings {
     context: Arc<JoinContext>,
     hosts: Vec<String>,
     notes: Vec<String>,
-    /// Where the cluster has the packages that kopsrun installs.
+    /// The installation of packages, if the cluster has those that kopsrun installs.
     packages: Option<Arc<MachinePreparation>>,
-    /// Where kubespray would ask the API server that it replaces.
+    /// The move of the API endpoint, if kubespray would use the API server that is being replaced.
     endpoint: Option<Arc<EndpointMove>>,
 }
 
@@ -84,7 +87,8 @@ pub(crate) async fn observe(
     all: &[Node],
     kube: &KubeClient,
 ) -> Result<JoinFindings, StepFailure> {
-    let (hosts, before) = (request.hosts, request.replaces);
+    let hosts = request.hosts;
+    let before = request.replaces;
     if let Some(unknown) = hosts.iter().find(|host| !cx.site.inventory.has_host(host)) {
         return Err(
             StepFailure::new(format!("{unknown} is not in the inventory"))
@@ -92,6 +96,7 @@ pub(crate) async fn observe(
                 .hint("add it to the inventory first, with its address and in the group kube_node"),
         );
     }
+
     let replaced = before.map(|before| &before.node);
     let plane = plan::joins_control_plane(hosts, replaced, &groups::control_plane_hosts(&cx.site))?;
     let choose_template::ChosenTemplate {
@@ -99,37 +104,21 @@ pub(crate) async fn observe(
         node: peer_node,
         witness,
         notes: compared,
-    } = choose_template::choose_template(&cx.site, hosts, (plane, replaced), all).await?;
-    collect_facts::set_endpoint(cx, kube, (hosts, plane), before, &mut peer).await?;
-    let provisioner = NodeProvisioner::for_host(&cx.site, &hosts[0], CHOICES)?;
-    // Before 1.27, kubeadm turns to the API server that `cluster-info` names, which may be the one that is being replaced.
-    let is_recent = kubeconfig::minor_version(&peer.version) >= 27;
-    let provisioner = match provisioner {
-        Some(NodeProvisioner::Kubeadm) if plane && !(peer.kubeadm && is_recent) => {
-            NodeProvisioner::Binaries
-        }
-        Some(configured) => configured,
-        None if peer.kubeadm && is_recent => NodeProvisioner::Kubeadm,
-        None => NodeProvisioner::Binaries,
-    };
+    } = choose_template::choose_template(&cx.site, hosts, plane, replaced, all).await?;
+    collect_facts::set_endpoint(cx, kube, hosts, plane, before, &mut peer).await?;
+    let provisioner = choose_provisioner(&cx.site, &hosts[0], plane, &peer)?;
     let marks = match before {
         Some(before) if !before.uid.is_empty() => before.inherited.marks.clone(),
-        _ => {
-            let workers = groups::workers(&cx.site);
-            let works = |host: &String| workers.contains(host);
-            NodeMarks::role_of(&peer_node).for_role(
-                plane,
-                hosts.iter().any(works),
-                works(&peer.remote.name),
-            )
-        }
+        _ => derive_role_marks(&cx.site, hosts, plane, &peer, &peer_node),
     };
-    let like = (&peer, &provisioner, &marks);
-    let read = hosts
+
+    let to_read: &[String] = if request.is_unconfirmed { &[] } else { hosts };
+    let read: Vec<_> = to_read
         .iter()
-        .filter(|_| !request.is_unconfirmed)
-        .map(|host| collect_facts::read_machine(&cx.site, host, all, like));
-    let (mut new_nodes, mut machines) = (Vec::new(), Vec::new());
+        .map(|host| collect_facts::read_machine(&cx.site, host, all, &peer, &provisioner, &marks))
+        .collect();
+    let mut new_nodes = Vec::new();
+    let mut machines = Vec::new();
     for (host, read) in hosts.iter().zip(join_all(read).await) {
         let facts = read.map(|(new_node, facts)| {
             new_nodes.push(new_node);
@@ -137,6 +126,7 @@ pub(crate) async fn observe(
         });
         machines.push((host.as_str(), facts));
     }
+
     let how = plan::plan(&plan::AddFacts {
         nodes: all,
         template: &peer.remote.name,
@@ -144,6 +134,7 @@ pub(crate) async fn observe(
         provisioner: &provisioner,
         machines,
     })?;
+
     let version = kubelet_version(&peer_node).take_to_confirm().to_owned();
     let inspected: Vec<String> = new_nodes.iter().map(|new| new.host.clone()).collect();
     let wanted = BundleVersion::Preferred(&version);
@@ -155,9 +146,10 @@ pub(crate) async fn observe(
             .iter()
             .flat_map(|old| old.inherited.describe(&old.node)),
     );
+
     let mut node_join = JoinContext {
         annotations: inherited
-            .map(|one| one.annotations.clone())
+            .map(|inherited| inherited.annotations.clone())
             .unwrap_or_default(),
         witness,
         cx: cx.clone(),
@@ -173,11 +165,14 @@ pub(crate) async fn observe(
         bringing: tokio::sync::Mutex::default(),
         patience: request.patience.0,
     };
+
     node_join.check_step_file()?;
     notes.extend(Box::pin(node_join.plan_machines(before, all)).await?);
-    let (mut endpoint, mut packages) = (None, None);
+
+    let mut endpoint = None;
+    let mut packages = None;
     if node_join.is_kubesprays() {
-        // With a new address, it is a new host to kubespray.
+        // If the host has a new address, kubespray treats it as a new host.
         let replaced = match before {
             Some(old) if old.former_addresses(cx).await.is_empty() => replaced,
             _ => None,
@@ -188,6 +183,7 @@ pub(crate) async fn observe(
         packages = install_packages::observe(cx, hosts, &node_join.version).await?;
     }
     notes.extend(Box::pin(node_join.check_rules(&peer_node, packages.as_deref())).await?);
+
     Ok(JoinFindings {
         context: Arc::new(node_join),
         hosts: hosts.to_vec(),
@@ -195,4 +191,43 @@ pub(crate) async fn observe(
         packages,
         endpoint,
     })
+}
+
+/// Returns the provisioner that the inventory names for `host`, or else the one that suits the
+/// template. A control-plane node gets copied binaries if kubeadm can't join it.
+fn choose_provisioner(
+    site: &ClusterSite,
+    host: &str,
+    plane: bool,
+    template: &TemplateNode,
+) -> Result<NodeProvisioner, StepFailure> {
+    let configured = NodeProvisioner::for_host(site, host, CHOICES)?;
+    // Before 1.27, kubeadm uses the API server that `cluster-info` names, which may be the one that
+    // is being replaced.
+    let is_recent = kubeconfig::minor_version(&template.version) >= 27;
+    Ok(match configured {
+        Some(NodeProvisioner::Kubeadm) if plane && !(template.kubeadm && is_recent) => {
+            NodeProvisioner::Binaries
+        }
+        Some(configured) => configured,
+        None if template.kubeadm && is_recent => NodeProvisioner::Kubeadm,
+        None => NodeProvisioner::Binaries,
+    })
+}
+
+/// Returns the labels and taints of the template's role, adapted to the groups of the new hosts.
+fn derive_role_marks(
+    site: &ClusterSite,
+    hosts: &[String],
+    plane: bool,
+    template: &TemplateNode,
+    template_node: &Node,
+) -> NodeMarks {
+    let workers = groups::workers(site);
+    let is_worker = |host: &String| workers.contains(host);
+    NodeMarks::role_of(template_node).for_role(
+        plane,
+        hosts.iter().any(is_worker),
+        is_worker(&template.remote.name),
+    )
 }

@@ -1,4 +1,4 @@
-//! What Kubernetes calls a machine, which needn't be what the inventory does.
+//! Finds the node name and addresses of a new machine. The name may differ from the inventory's.
 
 use super::join_context::NewNode;
 use crate::engine::StepFailure;
@@ -13,12 +13,13 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::Node;
 use std::net::IpAddr;
 
-/// By the rule that holds for `peer`.
+/// Returns the node name and addresses of a new machine, chosen by the same rules as for `peer`.
 pub(super) async fn of_new_machine(
     site: &ClusterSite,
     machine: &RemoteHost,
     all: &[Node],
-    (peer, provisioner): (&TemplateNode, &NodeProvisioner),
+    peer: &TemplateNode,
+    provisioner: &NodeProvisioner,
 ) -> Result<NodeNames, StepFailure> {
     let host = &machine.name;
     let address = node::address(site, host).ok_or_else(|| {
@@ -29,6 +30,7 @@ pub(super) async fn of_new_machine(
     if !matches!(provisioner, NodeProvisioner::Kubespray(_)) {
         check_network(&peer.who, address_by_same_rule(site, host, peer))?;
     }
+
     let of_peer = &peer.who.second_address;
     let mut second_address = String::new();
     if !of_peer.is_empty()
@@ -47,6 +49,7 @@ pub(super) async fn of_new_machine(
                 .hint("set `ip6` in the inventory")
             })?;
     }
+
     let name = match node::find(site, all, host) {
         Some(node) => node::name(node).to_owned(),
         None if peer.who.name != peer.remote.name
@@ -54,7 +57,7 @@ pub(super) async fn of_new_machine(
         {
             hostname(site, machine, all).await?
         }
-        // A kubelet registers in small letters, whatever its flag says.
+        // A kubelet registers in lower case, whatever its flag says.
         None => host.to_lowercase(),
     };
     Ok(NodeNames {
@@ -64,7 +67,8 @@ pub(super) async fn of_new_machine(
     })
 }
 
-/// What the variable that gave `host` its address gives the peer. None: the operator has named the address for the cluster.
+/// Returns the peer's address from the same variable that gave `host` its address. Returns `None`
+/// if the operator has set the host's cluster address explicitly.
 fn address_by_same_rule(site: &ClusterSite, host: &str, peer: &TemplateNode) -> Option<String> {
     let own = site.addresses(host);
     let address = own.in_cluster();
@@ -76,7 +80,7 @@ fn address_by_same_rule(site: &ClusterSite, host: &str, peer: &TemplateNode) -> 
     let kind = own
         .by_kind()
         .iter()
-        .rposition(|one| *one == address.as_deref());
+        .rposition(|candidate| *candidate == address.as_deref());
     let same_kind = kind.and_then(|kind| of_peer.by_kind()[kind]);
     let same_kind = same_kind.filter(|text| text.parse::<IpAddr>().is_ok());
     same_kind
@@ -84,7 +88,8 @@ fn address_by_same_rule(site: &ClusterSite, host: &str, peer: &TemplateNode) -> 
         .or_else(|| of_peer.in_cluster())
 }
 
-/// A rule that gives the peer a wrong address, `listed`, is wrong for the new machine too.
+/// Refuses if `listed` is not a real address of the peer. A rule that gives the peer a wrong
+/// address is wrong for the new machine too.
 fn check_network(peer: &NodeNames, listed: Option<String>) -> Result<(), StepFailure> {
     match listed.filter(|listed| *listed != peer.address && *listed != peer.second_address) {
         Some(listed) => Err(StepFailure::new(format!(
@@ -96,7 +101,8 @@ fn check_network(peer: &NodeNames, listed: Option<String>) -> Result<(), StepFai
     }
 }
 
-/// Where kubelets take the name of their node from the hostname, the settings that are copied can't give another.
+/// Refuses a hostname that differs from the node name, if kubelets take their node name from the
+/// hostname. The copied settings can't set another name then.
 pub(super) async fn check_hostname(
     new_node: &NewNode,
     peer: &TemplateNode,
@@ -107,6 +113,7 @@ pub(super) async fn check_hostname(
     if files.any(|file| overrides(&String::from_utf8_lossy(file.bytes.expose()))) {
         return Ok(());
     }
+
     let (own, of_peer) =
         tokio::try_join!(read_hostname(&new_node.remote), read_hostname(&peer.remote))?;
     let name = &new_node.who.name;
@@ -120,7 +127,8 @@ pub(super) async fn check_hostname(
     }
 }
 
-/// The machine gets a certificate for it, so it mustn't be another's.
+/// Returns the machine's hostname as its node name. The machine gets a certificate for that name,
+/// so a name of another node or host is refused.
 async fn hostname(
     site: &ClusterSite,
     machine: &RemoteHost,

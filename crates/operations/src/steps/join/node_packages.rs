@@ -1,4 +1,5 @@
-//! A packaged program comes from the same source at the same version, and is held if it was held.
+//! Plans the packages of a new node. Each comes from the same source and has the same version as
+//! on the template, and is held if it is held there.
 
 use super::choose_template::has_packages;
 use super::join_context::{JoinContext, NewNode};
@@ -15,7 +16,7 @@ use kopsrun_cluster::quote;
 use kopsrun_journal::EventSink;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where package sources and their keys may be.
+/// The paths where package sources and their keys may be.
 const SOURCE_DIRECTORIES: [&str; 6] = [
     "/etc/apt/sources.list.d/",
     "/etc/apt/keyrings/",
@@ -25,17 +26,18 @@ const SOURCE_DIRECTORIES: [&str; 6] = [
     "/etc/pki/rpm-gpg/",
 ];
 
-/// What a new machine lacks.
+/// The packages that a new machine lacks.
 #[derive(Debug, Default)]
 pub(super) struct PackagePlan {
     pub(super) missing: BTreeMap<String, NodePackage>,
-    /// Their sources and keys.
+    /// The files of their package sources and keys.
     pub(super) sources: Vec<NodeFile>,
     pub(super) held: Vec<String>,
 }
 
 impl JoinContext {
-    /// Not one that a bundle or the inventory gives it, or whose files it gets as copies.
+    /// Returns true if the host gets this package as the template has it. That is not so if
+    /// kopsrun, a bundle or the inventory provides the package, or if its files are copied.
     fn follows_template(&self, host: &str, package: &str) -> Result<bool, StepFailure> {
         let site = &self.cx.site;
         let is_chosen = if KUBERNETES_PACKAGES.contains(&package) {
@@ -48,14 +50,17 @@ impl JoinContext {
         Ok(!is_chosen && !has_own_packages(site)? && self.bundles.for_host(host).is_none())
     }
 
+    /// Plans the template's packages for a new machine whose package manager is `manager`.
+    ///
     /// # Errors
-    /// A package can't be had for this machine.
+    /// A package is not available for this machine.
     pub(super) async fn plan_packages(
         &self,
         new_node: &NewNode,
         manager: &str,
     ) -> Result<PackagePlan, StepFailure> {
-        let (host, template) = (&new_node.host, &self.peer.remote.name);
+        let host = &new_node.host;
+        let template = &self.peer.remote.name;
         let mut missing = self.peer.system.packages.clone();
         for name in self.peer.system.packages.keys() {
             if !self.follows_template(host, name)? {
@@ -65,26 +70,26 @@ impl JoinContext {
         if missing.is_empty() {
             return Ok(PackagePlan::default());
         }
-        let held = Vec::from_iter(
-            missing
-                .iter()
-                .filter(|(_, one)| one.is_held)
-                .map(|(name, _)| name.clone()),
-        );
-        let names = Vec::from_iter(missing.keys().map(String::as_str));
+
+        let held: Vec<_> = missing
+            .iter()
+            .filter(|(_, package)| package.is_held)
+            .map(|(name, _)| name.clone())
+            .collect();
+        let names: Vec<_> = missing.keys().map(String::as_str).collect();
         let installed = read_package_versions(&new_node.remote, &names).await?;
         let is_same_family = manager == self.peer.system.manager;
-        missing.retain(|name, one| {
+        missing.retain(|name, package| {
             installed.get(name.as_str()).is_none_or(|version| {
-                is_same_family && !one.is_of_distribution && *version != one.version
+                is_same_family && !package.is_of_distribution && *version != package.version
             })
         });
-        let exact = Vec::from_iter(
-            missing
-                .iter()
-                .filter(|(_, one)| !one.is_of_distribution)
-                .map(|(name, one)| format!("{name}={}", one.version)),
-        );
+
+        let exact: Vec<_> = missing
+            .iter()
+            .filter(|(_, package)| !package.is_of_distribution)
+            .map(|(name, package)| format!("{name}={}", package.version))
+            .collect();
         let mut offers = String::new();
         if is_same_family && !exact.is_empty() {
             offers = self
@@ -100,21 +105,28 @@ impl JoinContext {
                 )
                 .await?;
         }
-        let offers = BTreeMap::from_iter(offers.lines().filter_map(|line| line.split_once(' ')));
-        let can_be_had = |name: &str, one: &NodePackage| {
-            is_same_family && (one.is_of_distribution || offers.contains_key(name))
+        let offers: BTreeMap<&str, &str> = offers
+            .lines()
+            .filter_map(|line| line.split_once(' '))
+            .collect();
+
+        let is_available = |name: &str, package: &NodePackage| {
+            is_same_family && (package.is_of_distribution || offers.contains_key(name))
         };
-        // The operator's playbook may install them.
+        // The operator's playbook may install the packages that are not available.
         if matches!(self.provisioner, NodeProvisioner::Own(_)) {
-            missing.retain(|name, one| can_be_had(name, one));
+            missing.retain(|name, package| is_available(name, package));
         }
-        let lost = Vec::from_iter(missing.iter().filter(|(name, one)| !can_be_had(name, one)));
-        if !lost.is_empty() {
-            let names = Vec::from_iter(
-                lost.iter()
-                    .map(|(name, one)| format!("{name} {}", one.version)),
-            )
-            .join(", ");
+        let unavailable: Vec<_> = missing
+            .iter()
+            .filter(|(name, package)| !is_available(name, package))
+            .collect();
+        if !unavailable.is_empty() {
+            let names = unavailable
+                .iter()
+                .map(|(name, package)| format!("{name} {}", package.version))
+                .collect::<Vec<_>>()
+                .join(", ");
             let why = if is_same_family {
                 format!("no package source of {template} offers that now")
             } else {
@@ -123,7 +135,7 @@ impl JoinContext {
             let mut failure = StepFailure::new(format!("{host} needs {names}, but {why}")).hint(
                 format!("install that on {host} yourself, then run this command again"),
             );
-            if lost
+            if unavailable
                 .iter()
                 .any(|(name, _)| KUBERNETES_PACKAGES.contains(&name.as_str()))
             {
@@ -131,13 +143,17 @@ impl JoinContext {
             }
             return Err(failure);
         }
+
         let paths = offers.values().flat_map(|paths| paths.split_whitespace());
-        let paths = BTreeSet::from_iter(paths.filter(|path| {
-            SOURCE_DIRECTORIES
-                .iter()
-                .any(|known| path.starts_with(known))
-        }));
-        let sources = self.read_sources(&Vec::from_iter(paths)).await?;
+        let paths: BTreeSet<_> = paths
+            .filter(|path| {
+                SOURCE_DIRECTORIES
+                    .iter()
+                    .any(|known| path.starts_with(known))
+            })
+            .collect();
+        let paths: Vec<_> = paths.into_iter().collect();
+        let sources = self.read_sources(&paths).await?;
         Ok(PackagePlan {
             missing,
             sources,
@@ -145,11 +161,13 @@ impl JoinContext {
         })
     }
 
-    /// A source can install anything. So a second node must have the same, as with programs.
+    /// Reads the template's package sources and keys. A source can install anything, so this warns
+    /// of each file that the witness doesn't have with the same content.
     async fn read_sources(&self, paths: &[&str]) -> Result<Vec<NodeFile>, StepFailure> {
         if paths.is_empty() {
             return Ok(Vec::new());
         }
+
         let files = host_files::files(&self.peer.remote, paths).await?;
         if let Some(witness) = &self.witness {
             let others = host_files::files(&witness.remote, paths).await?;
@@ -168,6 +186,7 @@ impl JoinContext {
                 }
             }
         }
+
         // From Debian 13 on, apt doesn't read trusted.gpg.
         let place = |path: String| {
             if path == "/etc/apt/trusted.gpg" {
@@ -176,12 +195,13 @@ impl JoinContext {
                 path
             }
         };
-        Ok(Vec::from_iter(files.into_iter().map(|(path, file)| {
-            NodeFile::File {
+        Ok(files
+            .into_iter()
+            .map(|(path, file)| NodeFile::File {
                 path: place(path),
                 rights: file.rights(),
                 content: file.bytes,
-            }
-        })))
+            })
+            .collect())
     }
 }

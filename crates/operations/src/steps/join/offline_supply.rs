@@ -1,4 +1,5 @@
-//! A new node gets its packages and images without the internet: from a bundle, or else from healthy nodes.
+//! Gives a new node its packages and images without the internet: from a bundle, or else from
+//! healthy nodes.
 
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
@@ -13,22 +14,26 @@ use serde_json::json;
 use std::collections::BTreeSet;
 
 impl JoinContext {
-    /// What the bundle can't give is copied from the template afterwards.
+    /// Installs the packages of the host's bundle, if it has one. Anything that the bundle lacks is
+    /// copied from the template afterwards.
     pub(super) async fn install_from_bundle(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let Some(bundle) = self.bundles.for_host(&new_node.host) else {
             return Ok(());
         };
+
         let mut names = Vec::new();
         let runtime = new_node
             .remote
             .command(&["systemctl", "cat", "containerd.service"]);
-        let is_copied = self.peer.system.programs.iter().any(|one| {
-            one.path.ends_with("/containerd") && self.peer.system.owner(&one.path).is_none()
+        let is_copied = self.peer.system.programs.iter().any(|program| {
+            program.path.ends_with("/containerd") && self.peer.system.owner(&program.path).is_none()
         });
         if self.has_containerd() && !is_copied && runtime.await.is_err() {
             names.push("containerd");
         }
-        // Where the other nodes' kubelets are not from packages, the packages' unit would start the wrong one.
+
+        // If the other nodes' kubelets are not from packages, the package's unit would start the
+        // wrong one.
         let is_packaged = self
             .peer
             .system
@@ -38,6 +43,7 @@ impl JoinContext {
         if is_packaged && bundle.has_version(&self.version) {
             names.extend(["kubeadm", "kubelet", "kubectl"]);
         }
+
         if !names.is_empty() {
             bundle.copy_packages().await?;
             let installer = bundle.installer();
@@ -52,7 +58,8 @@ impl JoinContext {
         self.peer.runtime == Some(ContainerRuntime::Containerd)
     }
 
-    /// The runtime runs with its final settings, and the kubelet has not started yet.
+    /// Gives the machine its images. Call it when the runtime runs with its final settings, and
+    /// before the kubelet starts.
     ///
     /// # Errors
     /// The machine can't get the sandbox image, without which no pod starts.
@@ -64,6 +71,7 @@ impl JoinContext {
                 "{host}: the runtime's settings have no valid sandbox image"
             ))
         })?;
+
         let runtime = match self.peer.runtime {
             Some(ContainerRuntime::Containerd) => {
                 self.import_images(new_node, &sandbox).await?;
@@ -91,7 +99,7 @@ impl JoinContext {
         if let Some(bundle) = bundle.filter(|bundle| bundle.has_version(&self.version)) {
             bundle.import_images().await?;
         }
-        // Most nodes can pull: they must join even if this fails.
+        // Most nodes can pull images themselves, so they must join even if the copy fails.
         if let Err(why) = self.copy_peer_images(new_node, sandbox).await {
             self.cx.warn(
                 Some(&new_node.host),
@@ -120,7 +128,7 @@ impl JoinContext {
         peers.copy_missing(&new_node.remote, &wanted).await
     }
 
-    /// Of the template's static pods and `DaemonSet` pods, and of the cluster's DNS.
+    /// Returns the images of the template's static pods and DaemonSet pods, and of the cluster's DNS.
     async fn list_system_images(&self, template: &str) -> Result<BTreeSet<ImageName>, StepFailure> {
         let has_same_role = self.peer.has_same_role;
         let mut pods = self.kube.pods_on(template, "").await?.take_for_own_object();
@@ -129,6 +137,7 @@ impl JoinContext {
             owners.any(|owner| owner.kind == "DaemonSet" || owner.kind == "Node" && has_same_role)
         });
         pods.extend(self.kube.system_pods("k8s-app=kube-dns").await?);
+
         let specs = pods.iter().filter_map(|pod| pod.spec.as_ref());
         let containers = specs.flat_map(|spec| {
             spec.init_containers

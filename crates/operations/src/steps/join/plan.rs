@@ -1,4 +1,5 @@
-//! From facts to a decision: whether machines may become nodes. Pure, so that every situation can be made in a test.
+//! Decides from facts if machines may become nodes. This module does no I/O, so that a test can
+//! set up every situation.
 
 use crate::engine::StepFailure;
 use crate::steps::inspect_machine::NewMachineInspection;
@@ -6,35 +7,38 @@ use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::kube::Node;
 use std::collections::BTreeSet;
 
-/// Everything that was seen, at one moment.
+/// All facts that were observed, at one moment.
 pub(super) struct AddFacts<'a> {
     pub(super) nodes: &'a [Node],
-    /// The host that the new ones are made after, and whether it lives with swap.
+    /// The host of the template node.
     pub(super) template: &'a str,
+    /// True if the template runs with swap.
     pub(super) template_swaps: bool,
     pub(super) provisioner: &'a NodeProvisioner,
-    /// By host; the error: why it can't be read.
+    /// Each host with its facts, or with the reason why it can't be read.
     pub(super) machines: Vec<(&'a str, Result<MachineFacts, StepFailure>)>,
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct MachineFacts {
-    /// What Kubernetes will call it.
+    /// The future name of the node.
     pub(super) name: String,
     pub(super) look: NewMachineInspection,
     pub(super) is_of_another_cluster: bool,
-    /// Another machine is the node of that name, and is ready.
+    /// True if another machine is a Ready node with that name.
     pub(super) name_is_in_use: bool,
-    /// Why it doesn't get to the API server.
+    /// The reason why the machine can't reach the API server, or `None` if it can.
     pub(super) no_api: Option<String>,
-    /// Its labels or taints in the inventory, or its hostname. Reported when the machine itself is fit.
+    /// A fault in the hostname, or in the labels or taints of the inventory. It is reported only if
+    /// the machine has no other problem.
     pub(super) wrong_setting: Option<StepFailure>,
 }
 
-/// Whether the hosts become control-plane nodes. Who takes the place of one becomes one, whatever group the host is in yet.
+/// Returns true if the hosts become control-plane nodes. A host that replaces a control-plane node
+/// becomes one, whatever group it is in now.
 ///
 /// # Errors
-/// Such a one doesn't come alone.
+/// A control-plane node is added together with other hosts.
 pub(super) fn joins_control_plane(
     hosts: &[String],
     replaced: Option<&String>,
@@ -54,12 +58,13 @@ pub(super) fn joins_control_plane(
     }
 }
 
-/// What the plan says about how the nodes are made.
+/// Checks the machines, and returns the plan's note on how the nodes are set up.
 ///
 /// # Errors
-/// A machine isn't fit. Each such one is named, so that one round of repairs is enough.
+/// A machine is unsuitable. All such machines are named, so that they can be repaired at once.
 pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
-    let (mut names, mut unfit) = (BTreeSet::new(), Vec::new());
+    let mut names = BTreeSet::new();
+    let mut unfit = Vec::new();
     for (host, machine) in &facts.machines {
         let checked = machine.as_ref().map_err(Clone::clone).and_then(|machine| {
             check_machine(machine, facts)?;
@@ -71,17 +76,19 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
                 ))
             }
         });
-        unfit.extend(checked.err().map(|why| {
+        if let Err(why) = checked {
             let named = format!("{host}: ");
             let message = why.message.strip_prefix(&named).unwrap_or(&why.message);
-            (format!("{named}{message}"), why.hints)
-        }));
+            unfit.push((format!("{named}{message}"), why.hints));
+        }
     }
+
     let mut unfit = unfit.into_iter();
     if let Some((first, hints)) = unfit.next() {
         let hints = hints.into_iter().chain(unfit.map(|(other, _)| other));
         return Err(hints.fold(StepFailure::new(first), StepFailure::hint));
     }
+
     let how = match facts.provisioner {
         NodeProvisioner::Kubeadm => "joined by kubeadm",
         NodeProvisioner::Binaries => "its binaries and settings are copied",
@@ -146,6 +153,7 @@ mod tests {
             fit.expect("a plan"),
             "template node node4: joined by kubeadm"
         );
+
         let foreign = MachineFacts {
             is_of_another_cluster: true,
             no_api: Some("a firewall?".to_owned()),
@@ -164,6 +172,7 @@ mod tests {
             ("e", Ok(taken)),
         ])
         .expect_err("refused");
+
         assert_eq!(refused.message, "b: it belongs to another cluster");
         assert_eq!(
             refused.hints,

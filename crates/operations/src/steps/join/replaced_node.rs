@@ -1,4 +1,4 @@
-//! What a node was like before it was replaced. Its successor gets its labels and taints.
+//! The state of a node before it was replaced. Its successor gets its labels and taints.
 
 use super::inherited_marks::InheritedMarks;
 use crate::engine::PlanPart;
@@ -14,45 +14,46 @@ use kopsrun_cluster::kube::{KubeClient, Node};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// The file of a run that has it.
+/// The file of a run record that holds the [`ReplacedNode`].
 const BEFORE: &str = "node.json";
-/// After so long, a node in service is no longer taken for the work of an interrupted run.
+/// After this time, a node in service no longer counts as the work of an interrupted run.
 const STALE: SignedDuration = SignedDuration::from_hours(24);
 
-/// Written down before the node is deleted, because nothing else remembers it.
+/// The state of a node, recorded before the node is deleted because nothing else keeps it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReplacedNode {
     pub(crate) node: String,
-    /// The id of its object: one that has another is the new node.
+    /// The UID of the Node object. An object with another UID is the new node.
     pub(crate) uid: String,
     #[serde(flatten)]
     pub(super) inherited: InheritedMarks,
-    /// In Kubernetes.
+    /// The name of the node in Kubernetes. `node` is its name in the inventory.
     #[serde(default)]
     name: String,
-    /// Its InternalIPs.
+    /// The node's InternalIP addresses.
     #[serde(default)]
     addresses: Vec<String>,
-    /// When the first try began.
+    /// The start of the first attempt to replace the node.
     #[serde(default)]
     since: Timestamp,
 }
 
-/// What the node was like before the first run that replaces it: as it is now, or as an interrupted run has written it down.
-/// `successor`: the host that takes its place.
+/// Returns the state of `node` before the first run that replaces it: its current state, or the
+/// one that an interrupted run has recorded. `successor` is the host that takes its place.
 pub(crate) async fn state_before_replacement(
     cx: &RunContext,
     kube: &KubeClient,
-    (node, successor): (&str, &str),
+    node: &str,
+    successor: &str,
     now: Option<&Node>,
 ) -> Result<ReplacedNode, StepFailure> {
     let earlier = cx
-        .find_node_intent((BEFORE, node), |before: &ReplacedNode| &before.node)
+        .find_node_intent(BEFORE, node, |before: &ReplacedNode| &before.node)
         .await?;
     let counts = match (&earlier, now) {
         // The old node is still there, and its labels may have changed since.
         (Some(earlier), Some(now)) if now.metadata.uid.as_ref() == Some(&earlier.uid) => false,
-        // The node that has this name now is not what this run makes, so it is the one that leaves.
+        // This run doesn't create a node of this name, so the existing one is the one that leaves.
         (Some(_), Some(_)) if successor != node => false,
         (Some(earlier), Some(now))
             if !maintenance_cordon::is_held(now)
@@ -60,7 +61,7 @@ pub(crate) async fn state_before_replacement(
         {
             false
         }
-        // A successor whose machine is gone in its turn is the next one to be replaced.
+        // If the successor's machine is gone too, the successor is the node to replace now.
         (Some(_), Some(now)) => match cx.site.host(node).await {
             Ok(machine) => node::runs_on_machine(now, &machine).await?,
             Err(_) => false,
@@ -84,18 +85,19 @@ pub(crate) async fn state_before_replacement(
         inherited,
         addresses: now
             .into_iter()
-            .flat_map(|one| node::internal_addresses(one).take_to_confirm())
+            .flat_map(|object| node::internal_addresses(object).take_to_confirm())
             .map(str::to_owned)
             .collect(),
         since: Timestamp::now(),
     })
 }
 
-/// `listed` comes from a list of nodes, which has no managed fields.
+/// Reads what the successor inherits. The node is fetched again, because `listed` comes from a list
+/// of nodes, which has no managed fields.
 async fn read_inherited(kube: &KubeClient, listed: &Node) -> Result<InheritedMarks, StepFailure> {
     let name = node::name(listed);
     let path = format!("/apis/storage.k8s.io/v1/csinodes/{name}");
-    // Whoever can write in another namespace may be a tenant.
+    // Trust only kube-system: a tenant may be able to write in another namespace.
     let healing = kube.config_map("kube-system", node::HEALING_CONFIG_MAP);
     let (whole, storage, healing) = tokio::try_join!(kube.node(name), kube.object(&path), healing)?;
     let healing =
@@ -125,11 +127,12 @@ impl ReplacedNode {
         }
     }
 
-    /// Those that it had, if the machine that has its name now has others.
+    /// Returns the old node's addresses if the machine that now has its name has different ones.
+    /// Otherwise the set is empty.
     pub(crate) async fn former_addresses(&self, cx: &RunContext) -> BTreeSet<String> {
         match cx.site.host(&self.node).await {
             Ok(machine) => former_address::find(&cx.site, &machine, self.addresses.clone()).await,
-            // Its host key may be unconfirmed: the plan goes by the inventory.
+            // The host key may be unconfirmed, so the plan relies on the inventory.
             Err(_) if cx.mode.plan_only => {
                 former_address::keep_if_unlisted(&cx.site, self.addresses.clone())
             }
@@ -137,7 +140,7 @@ impl ReplacedNode {
         }
     }
 
-    /// To be written down before the first change.
+    /// Adds this state to the plan, so that it is recorded before the first change.
     pub(crate) fn add_as_intent(&self, part: PlanPart) -> PlanPart {
         part.with_intent(BEFORE, Some(&self.node), self)
     }

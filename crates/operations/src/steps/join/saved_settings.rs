@@ -1,4 +1,5 @@
-//! A replaced node keeps the settings in which it differed from the others: a GPU node stays a GPU node.
+//! Restores from a backup set the settings in which a replaced node differed from the others, so
+//! that a GPU node stays a GPU node.
 
 use super::ReplacedNode;
 use crate::engine::StepFailure;
@@ -20,20 +21,21 @@ type FilesByPath = BTreeMap<String, HostFile>;
 
 #[derive(Default)]
 pub(super) struct SavedSettings {
-    /// Of the old machine.
+    /// The name and addresses of the old machine.
     pub(super) names: NodeNames,
     pub(super) files: FilesByPath,
     pub(super) notes: Vec<String>,
 }
 
 impl SavedSettings {
-    /// From the newest set that has the old node and the template. One that can't be read is a note: the replacement may be urgent.
+    /// Reads the settings from the newest backup set that has the old node and the template. An
+    /// unreadable set gives only a note, because the replacement may be urgent.
     pub(super) async fn read(
         site: &ClusterSite,
         old: &ReplacedNode,
         template: &TemplateNode,
     ) -> Result<Self, StepFailure> {
-        // The operator turns it off for a machine that was broken or broken into.
+        // The operator turns this off for a machine that was broken or compromised.
         if site.variable(&old.node, KOPSRUN_KEEP_NODE_SETTINGS)? == Some(false) {
             return Ok(Self::default());
         }
@@ -54,19 +56,22 @@ impl SavedSettings {
         template: &TemplateNode,
     ) -> Result<Self, StepFailure> {
         let hosts = [&old.node, &template.remote.name];
-        // The only worker has a control-plane node as its template.
+        // If the old node was the only worker, its template is a control-plane node.
         let is_template_control_plane = template.is_on_control_plane();
         let mut sets = kopsrun_backup::list(&site.backups)?.sets;
-        // A set from after the machine was lost may have its empty successor. A worker's files never reach a control-plane node.
+        // A set from after the loss of the machine may have its empty successor, so require a
+        // kubelet's kubeconfig. The roles must match: a worker's files must never reach a
+        // control-plane node.
         sets.retain(|set| {
             hosts.iter().all(|host| {
-                set.manifest.node(host).is_some_and(|one| {
+                set.manifest.node(host).is_some_and(|archive| {
                     let is_worker = if **host == old.node {
                         !template.is_plane
                     } else {
                         !is_template_control_plane
                     };
-                    one.is_of_worker() == is_worker && one.file(KUBELET_KUBECONFIG).is_some()
+                    archive.is_of_worker() == is_worker
+                        && archive.file(KUBELET_KUBECONFIG).is_some()
                 })
             })
         });
@@ -76,6 +81,7 @@ impl SavedSettings {
         let Some(set) = sets.pop() else {
             return Ok(Self::default());
         };
+
         let [own, usual] = hosts.map(|host| {
             let (tar, _) = set.read_verified_archive(host, &site.backup_keys)?;
             std::fs::read(tar.path())
@@ -88,9 +94,11 @@ impl SavedSettings {
         };
         let usual = usual?;
         let mut files = select_own_files(own?, [&usual, &template.files], &names);
+
         let mut notes = Vec::new();
         if !template.has_same_role {
-            // A worker's own static pod, such as its load balancer, needs settings that neither the set nor this template has.
+            // A worker's own static pod, such as its load balancer, needs settings that neither the
+            // backup set nor this template has.
             let pods = files.keys().filter(|path| path.starts_with(MANIFESTS));
             notes.extend(pods.map(|path| {
                 format!(
@@ -100,6 +108,7 @@ impl SavedSettings {
             }));
             files.retain(|path, _| !path.starts_with(MANIFESTS));
         }
+
         let declared = site
             .variable(&old.node, KUBELET_CONFIGURATION)?
             .unwrap_or_default();
@@ -115,12 +124,19 @@ impl SavedSettings {
             file.bytes = Secret::new(versions.format(&merged).into_bytes());
             true
         });
-        let paths = Vec::from_iter(files.keys().map(String::as_str)).join(", ");
+
+        let paths = files
+            .keys()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join(", ");
         let note = format!(
             "{} had settings of its own, which come from {}: {paths} (to leave them out, set `{KOPSRUN_KEEP_NODE_SETTINGS}: false` in the inventory)",
             old.node, set.manifest.set
         );
-        notes.extend((!files.is_empty()).then_some(note));
+        if !files.is_empty() {
+            notes.push(note);
+        }
         Ok(Self {
             names: names.from,
             notes,
@@ -129,7 +145,8 @@ impl SavedSettings {
     }
 }
 
-/// Those that the template had neither then nor now. What was changed on all nodes since the backup stays changed.
+/// Keeps the settings files that differ from the template's, both in the backup set and now. So a
+/// change that was made on all nodes since the backup is not reverted.
 fn select_own_files(
     mut files: FilesByPath,
     template: [&FilesByPath; 2],
@@ -150,18 +167,18 @@ fn select_own_files(
 
 /// Three versions of a kubelet's configuration file, all with the names of the old node.
 struct KubeletVersions {
-    /// The old node's, in the backup set.
+    /// The old node's configuration in the backup set.
     own: Json,
-    /// The template's, in the same set.
+    /// The template's configuration in the same set.
     usual: Json,
-    /// The template's, today.
+    /// The template's current configuration.
     current: Json,
-    /// The same as its file has it.
+    /// The text of the template's current configuration.
     current_text: String,
 }
 
 impl KubeletVersions {
-    /// None: the file is no kubelet configuration, or the template lacks it.
+    /// Returns `None` if the file is no kubelet configuration, or the template lacks it.
     fn parse(
         own: &HostFile,
         usual: Option<&HostFile>,
@@ -175,6 +192,7 @@ impl KubeletVersions {
         let of_template = |file: Option<&HostFile>| {
             Some(to_old.settings(str::from_utf8(file?.bytes.expose()).ok()?))
         };
+
         let own = settings::parse_document(own.bytes.expose())?;
         if own["kind"] != "KubeletConfiguration" {
             return None;
@@ -188,8 +206,9 @@ impl KubeletVersions {
         })
     }
 
-    /// Today's settings, with the keys in which the old node differed, and then those that the inventory has `declared`. So nothing that
-    /// was changed since the backup is set back. None: that leaves today's settings as they are.
+    /// Returns the current settings, overridden by the keys in which the old node differed, and then
+    /// by those that the inventory has `declared`. So no change since the backup is reverted.
+    /// Returns `None` if the result equals the current settings.
     fn merge(&self, declared: &Json) -> Option<Json> {
         let own = self.own.as_object()?;
         let usual = self.usual.as_object()?;
@@ -209,7 +228,8 @@ impl KubeletVersions {
         (merged != self.current).then_some(merged)
     }
 
-    /// The template's file with the keys in which `merged` differs. The other lines stay, so that the two files differ only in those keys.
+    /// Returns the text of the template's file, with the keys changed in which `merged` differs.
+    /// All other lines stay, so that the two files differ only in those keys.
     fn format(&self, merged: &Json) -> String {
         let mut text = String::new();
         let mut is_kept = true;
@@ -229,7 +249,7 @@ impl KubeletVersions {
         if !changed.is_empty() {
             text += &settings::format_document(&Json::Object(changed), false);
         }
-        // The file may be JSON, or YAML in another form than a key for each line.
+        // Editing by lines fails if the file is JSON, or YAML without one key per line.
         if settings::parse_document(text.as_bytes()).as_ref() == Some(merged) {
             text
         } else {
@@ -270,7 +290,8 @@ mod tests {
     #[test]
     fn only_what_set_the_node_apart_is_kept() {
         let files = |runtime: &str, kubelet: &str| {
-            let (runtime, kubelet) = (runtime.to_owned(), kubelet.to_owned());
+            let runtime = runtime.to_owned();
+            let kubelet = kubelet.to_owned();
             host_files(&[
                 ("/etc/containerd/config.toml", &runtime),
                 ("/etc/cron.d/job", &runtime),
@@ -282,11 +303,15 @@ mod tests {
             from: NodeNames::default(),
             to: NodeNames::default(),
         };
+
         let kept = select_own_files(
             files("gpu", "old"),
             [&files("runc", "old"), &files("runc", "new")],
             &names,
         );
-        assert_eq!(Vec::from_iter(kept.keys()), ["/etc/containerd/config.toml"]);
+        assert_eq!(
+            kept.keys().collect::<Vec<_>>(),
+            ["/etc/containerd/config.toml"]
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Takes back what was done to make a node.
+//! Undoes the join of a node.
 
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
@@ -7,13 +7,14 @@ use crate::steps::maintenance_cordon::is_joining;
 use crate::steps::{drain, leave};
 
 impl JoinContext {
-    /// New nodes that aren't fit for work don't stay half. Those that were in service before are left alone.
+    /// Removes the new nodes that haven't finished their join. Nodes that were in service stay.
     pub(super) async fn undo_join(&self, new_nodes: &[NewNode]) -> Result<String, StepFailure> {
         let mut outcomes = Vec::new();
         for new_node in new_nodes {
             let host = &new_node.host;
             let is_member = crate::engine::groups::is_member(&self.cx.site, host);
-            // A voter that is taken away half-way would cost more than it does as it is. A successor (--with) is in no group yet.
+            // Half removing a voter would do more harm than leaving it. A successor (--with) is in
+            // no group yet, so `self.plane` counts too.
             outcomes.push(if (is_member || self.plane) && self.peer.etcd_pod { format!(
                 "the kubelet on {host} keeps running for its etcd member (kopsrun remove-node {host} removes both)"
             ) } else { self.leave(new_node, is_member).await? });
@@ -21,7 +22,7 @@ impl JoinContext {
         Ok(outcomes.join("; "))
     }
 
-    /// Its member of etcd is gone, or never was.
+    /// Undoes the step `start-kubelet`. The node's etcd member is gone by now, or never existed.
     pub(super) async fn undo_enlist(&self) -> Result<String, StepFailure> {
         let leave = self
             .new_nodes
@@ -31,8 +32,11 @@ impl JoinContext {
         Ok(outcomes.join("; "))
     }
 
+    /// Stops the machine's components and deletes its node, unless the node was in service or runs
+    /// pods. Returns the outcome for the operator.
     async fn leave(&self, new_node: &NewNode, is_member: bool) -> Result<String, StepFailure> {
-        let (host, name) = (&new_node.host, &new_node.who.name);
+        let host = &new_node.host;
+        let name = &new_node.who.name;
         let node = self.node_of(new_node).await?;
         if let Some(node) = &node {
             if !is_joining(node) {
@@ -49,6 +53,7 @@ impl JoinContext {
                 ));
             }
         }
+
         let pods = if self.plane { PLANE } else { &[] };
         let services: Vec<&str> = ["kubelet", "kube-proxy"]
             .iter()
@@ -60,6 +65,7 @@ impl JoinContext {
         if node.is_some() {
             self.kube.delete_node(name).await?;
         }
+
         let member = if is_member {
             format!("; its etcd member keeps running (kopsrun remove-node {host} removes it)")
         } else {

@@ -1,4 +1,4 @@
-//! What kubespray takes for granted when it adds a node.
+//! Checks the assumptions that kubespray makes when it adds a node.
 
 use super::join_context::JoinContext;
 use crate::engine::StepFailure;
@@ -14,7 +14,8 @@ const COPY_INSTEAD: &str =
     "or let kopsrun copy a healthy node: remove `provisioner` for the new host";
 
 impl JoinContext {
-    /// kubespray asks the API server that `admin.conf` and `cluster-info` name. They have to move off the one that is replaced.
+    /// Checks that kubespray can add these hosts. It uses the API server that `admin.conf` and
+    /// `cluster-info` name; if that one is being replaced, this returns the move to another.
     ///
     /// # Errors
     /// kubespray would fail after the old node is gone, or do harm.
@@ -24,13 +25,12 @@ impl JoinContext {
         replaced: Option<&String>,
         all: &[Node],
     ) -> Result<Option<Arc<EndpointMove>>, StepFailure> {
-        let (site, host, control_plane_hosts) = (
-            &self.cx.site,
-            &hosts[0],
-            groups::control_plane_hosts(&self.cx.site),
-        );
+        let site = &self.cx.site;
+        let host = &hosts[0];
+        let control_plane_hosts = groups::control_plane_hosts(site);
         let refuse =
             |why: String, hint: String| Err(StepFailure::new(why).hint(hint).hint(COPY_INSTEAD));
+
         if self.plane && self.peer.etcd_pod {
             return refuse(
                 "etcd is a static pod, so kubespray and kopsrun would both add its member"
@@ -46,6 +46,7 @@ impl JoinContext {
                 "follow kubespray's docs/operations/nodes.md".to_owned(),
             );
         }
+
         let (group, members) = if self.plane {
             (groups::PLANES[0], control_plane_hosts.clone())
         } else {
@@ -57,10 +58,12 @@ impl JoinContext {
                 "add it to that group".to_owned(),
             );
         }
-        // Its facts.yml reads them all anyway.
+
+        // Connect to all hosts: kubespray's facts.yml reads them all anyway.
         let mut others = groups::planes_and_workers(site);
         others.retain(|other| !hosts.contains(other));
-        let reached = join_all(Vec::from_iter(others.iter().map(|other| site.host(other)))).await;
+        let connections: Vec<_> = others.iter().map(|other| site.host(other)).collect();
+        let reached = join_all(connections).await;
         if let Some((silent, _)) = others
             .iter()
             .zip(reached)
@@ -73,6 +76,7 @@ impl JoinContext {
                 format!("remove it first, also from the inventory: kopsrun remove-node {silent}"),
             );
         }
+
         for group in [
             control_plane_hosts,
             groups::list_group(site).unwrap_or_default(),
@@ -96,6 +100,7 @@ impl JoinContext {
                 }
             }
         }
+
         if !self.plane {
             return Ok(None);
         }

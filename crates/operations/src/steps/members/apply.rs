@@ -1,4 +1,4 @@
-//! Carrying out a change that the rules allow.
+//! Carries out a change of etcd that the rules allow.
 
 use super::rules::{check_rules, compact_to, defragment, describe_member, find_member, sizes};
 use super::{CheckedChange, MemberChange, remove_by_id};
@@ -12,14 +12,15 @@ use kopsrun_journal::EventSink;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// How long the members may take to be well again after one was busy.
+/// The time that the members may take to become healthy again after a defragmentation.
 const SETTLE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
-/// Alarms of space are taken back only when the databases are smaller than this part of their quota.
+/// A NOSPACE alarm is disarmed only if no database is larger than this fraction of its quota.
 const ROOM: f64 = 0.9;
 
 impl CheckedChange {
-    /// The question may have waited for a long time, so the rules are asked again.
+    /// Checks the rules again, because the confirmation prompt may have waited for a long time, and
+    /// then makes the change.
     pub(super) async fn run(&self) -> Result<String, StepFailure> {
         let view = self.etcd.cluster_view().await?;
         check_rules(&view, &self.member_change)?;
@@ -53,7 +54,8 @@ impl CheckedChange {
                 Ok(format!("{} is now the leader", describe_member(member)))
             }
             MemberChange::Defragment { member, free } => {
-                self.rewrite(view, member.as_deref(), *free).await
+                self.defragment_members(view, member.as_deref(), *free)
+                    .await
             }
             MemberChange::Compact { keep } => {
                 let to = compact_to(view, *keep);
@@ -62,16 +64,16 @@ impl CheckedChange {
             }
             MemberChange::Reclaim {} => {
                 etcd.compact(compact_to(view, 0)).await?;
-                self.rewrite(view, None, 0).await?;
-                self.take_back(view, false).await
+                self.defragment_members(view, None, 0).await?;
+                self.disarm_alarms(view, false).await
             }
             MemberChange::RemoveCorrupt(ids) => remove_outliers(etcd, view, ids).await,
-            MemberChange::Disarm { corrupt } => self.take_back(view, *corrupt).await,
+            MemberChange::Disarm { corrupt } => self.disarm_alarms(view, *corrupt).await,
         }
     }
 
-    /// One after the other, each only when all are well.
-    async fn rewrite(
+    /// Defragments the chosen members one at a time, each only when all members are healthy.
+    async fn defragment_members(
         &self,
         view: &ClusterView,
         member: Option<&str>,
@@ -87,6 +89,7 @@ impl CheckedChange {
                 format!("{}: {} → {}", seen.member.label(), sizes(seen), sizes(&now)),
             );
         }
+
         self.wait_until_healthy().await?;
         Ok(match chosen.len() {
             0 => "no database has that much free space".to_owned(),
@@ -108,22 +111,31 @@ impl CheckedChange {
                 SETTLE.as_secs()
             ))
         };
+
         self.cx
             .wait()
             .until("all etcd members", (PAUSE, SETTLE), probe, on_timeout)
             .await
     }
 
-    async fn take_back(&self, view: &ClusterView, corrupt: bool) -> Result<String, StepFailure> {
+    /// Disarms the NOSPACE alarms, and the CORRUPT alarms too if `corrupt` is true. Fails if any
+    /// alarm is left.
+    async fn disarm_alarms(
+        &self,
+        view: &ClusterView,
+        corrupt: bool,
+    ) -> Result<String, StepFailure> {
         if view.has_alarm("NOSPACE") {
             self.has_room(&self.etcd.cluster_view().await?)?;
         }
+
         // An alarm outlives the member that raised it.
         for kind in [false, true].into_iter().filter(|kind| corrupt || !kind) {
             for id in self.etcd.alarmed_members(kind).await? {
                 self.etcd.disarm(id, kind).await?;
             }
         }
+
         let left = self.etcd.cluster_view().await?.alarms;
         match left.as_slice() {
             [] => Ok("no alarm is left".to_owned()),
@@ -134,7 +146,7 @@ impl CheckedChange {
         }
     }
 
-    /// Every database is well below its quota; else the alarm comes back at once.
+    /// Fails unless every database is well below its quota, since the alarm would return at once.
     fn has_room(&self, view: &ClusterView) -> Result<(), StepFailure> {
         let quota = status::quota(&self.etcd) as f64;
         for seen in &view.members {
@@ -157,7 +169,7 @@ impl CheckedChange {
     }
 }
 
-/// Compacts all history and rewrites each member's database, so that no earlier value is left in it.
+/// Compacts all history and defragments every member, so that no database keeps an earlier value.
 pub(crate) async fn erase_history(
     cx: &RunContext,
     etcd: &Arc<EtcdCluster>,
@@ -170,10 +182,13 @@ pub(crate) async fn erase_history(
         result: OnceLock::new(),
     };
     etcd.compact(etcd.revision().await?).await?;
-    change.rewrite(&etcd.cluster_view().await?, None, 0).await
+    change
+        .defragment_members(&etcd.cluster_view().await?, None, 0)
+        .await
 }
 
-/// Removes those that the person has `agreed` to, if they still are the ones, and disarms.
+/// Removes the members whose data differs from the quorum's, and disarms the CORRUPT alarms.
+/// Refuses if these are no longer the members that the operator has `agreed` to remove.
 pub(crate) async fn remove_outliers(
     etcd: &EtcdCluster,
     view: &ClusterView,
@@ -185,6 +200,7 @@ pub(crate) async fn remove_outliers(
                 .hint("make a new plan: kopsrun recover"),
         );
     }
+
     for id in agreed {
         members::remove_by_id(etcd, &etcd.cluster_view().await?, *id).await?;
     }

@@ -1,4 +1,4 @@
-//! Single changes of a running etcd, each behind the rules that keep its quorum and its data.
+//! Single changes of a running etcd cluster, each guarded by rules that protect quorum and data.
 
 mod apply;
 mod rules;
@@ -15,7 +15,7 @@ use kopsrun_journal::RunEnd;
 use rules::{check_rules, describe_member};
 use std::sync::{Arc, OnceLock};
 
-/// A change of the cluster.
+/// A change of the etcd cluster.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum MemberChange {
     /// Add a learner with this peer URL.
@@ -23,20 +23,21 @@ pub enum MemberChange {
     Remove(String),
     Promote(String),
     MoveLeader(String),
-    /// Rewrite databases of which at least so many percent are free; of one member or of all, the leader last.
+    /// Defragment the databases in which at least `free` percent are unused: that of `member`, or
+    /// those of all members with the leader last.
     Defragment {
         member: Option<String>,
         free: u8,
     },
-    /// Forget the history but for the last so many revisions.
+    /// Compact the history, except for the last `keep` revisions.
     Compact {
         keep: i64,
     },
-    /// The way out of NOSPACE: forget all history, rewrite every database, take the alarm back.
+    /// Recover from NOSPACE: compact all history, defragment every database, disarm the alarm.
     Reclaim {},
-    /// Remove these members, whose data differ from the majority's, and disarm a CORRUPT alarm.
+    /// Remove these members, whose data differs from the quorum's, and disarm a CORRUPT alarm.
     RemoveCorrupt(Vec<u64>),
-    /// Take alarms back whose cause is gone.
+    /// Disarm alarms whose cause is gone.
     Disarm {
         corrupt: bool,
     },
@@ -47,9 +48,9 @@ pub(crate) struct CheckedChange {
     cx: RunContext,
     etcd: Arc<EtcdCluster>,
     member_change: MemberChange,
-    /// What it means, for the operator.
+    /// The lines of the plan that explain the change to the operator.
     notes: Vec<String>,
-    /// What came of it.
+    /// The message for the report, set once the change has been made.
     result: OnceLock<String>,
 }
 
@@ -68,6 +69,8 @@ impl MemberChange {
         }
     }
 
+    /// Returns true if the change can help to clear an alarm, and so may run without the cluster
+    /// lock while an alarm is active.
     fn leads_out_of_alarm(&self) -> bool {
         !matches!(self, Self::Add(_) | Self::Promote(_) | Self::MoveLeader(_))
     }
@@ -76,10 +79,10 @@ impl MemberChange {
 impl Operation for MemberChange {
     type Facts = Arc<CheckedChange>;
 
-    /// A name may mean another member later.
+    /// A member name may refer to another member by the time of a `resume`.
     const CAN_RESUME: bool = false;
     const CHANGES_HOSTS: bool = false;
-    /// These are the ways out of a broken etcd.
+    /// These changes repair a broken etcd, so they must not depend on Kubernetes.
     const WATCHES_KUBERNETES: bool = false;
 
     fn command(&self) -> &'static str {
@@ -99,6 +102,7 @@ impl Operation for MemberChange {
         let (etcd, closed) = status::open(&cx.site).await?;
         status::warn_of_closed_hosts(&closed, cx);
         let view = status::after_election(&etcd).await?;
+
         if matches!(
             self,
             MemberChange::Add(_) | MemberChange::Promote(_) | MemberChange::Remove(_)
@@ -117,13 +121,15 @@ impl Operation for MemberChange {
         if notes.is_empty() {
             return Err(OperationReport::done("nothing to do").into());
         }
+
         let etcd = Arc::new(etcd);
         match cx.lock_etcd(&etcd).await {
-            // Under an alarm etcd takes no key.
+            // During an alarm etcd accepts no writes, so the lock can't be taken.
             Err(OperationStop::Refused(_))
                 if !view.alarms.is_empty() && self.leads_out_of_alarm() => {}
             locked => drop(locked?),
         }
+
         Ok(Arc::new(CheckedChange {
             cx: cx.clone(),
             etcd,
@@ -160,12 +166,13 @@ impl Operation for MemberChange {
     }
 }
 
-/// Whether the member with this id may leave now; what that means, in sentences.
+/// Checks that the member with this id may be removed now. Returns the lines for the plan.
 pub(crate) fn can_remove(view: &ClusterView, id: u64) -> Result<Vec<String>, StepFailure> {
     check_rules(view, &MemberChange::Remove(format!("{id:x}")))
 }
 
-/// Before a member stops for a while: a leader that hands over costs no election.
+/// Transfers leadership away from the member `id` before it stops for a while, which avoids an
+/// election. Does nothing if the member isn't the leader, or if there is no other healthy voter.
 ///
 /// # Errors
 /// etcd refuses the transfer, or doesn't answer.
@@ -175,27 +182,27 @@ pub async fn move_leader_away(
     id: u64,
 ) -> Result<(), StepFailure> {
     if view.leader == Some(id)
-        && let Ok(heir) = best_successor(view, id)
+        && let Ok(successor) = best_successor(view, id)
     {
-        etcd.move_leader(heir.id).await?;
+        etcd.move_leader(successor.id).await?;
     }
     Ok(())
 }
 
-/// The leadership goes first.
+/// Removes the member `id`. If it is the leader, transfers leadership first.
 pub(crate) async fn remove_by_id(
     etcd: &EtcdCluster,
     view: &ClusterView,
     id: u64,
 ) -> Result<(), StepFailure> {
     if view.leader == Some(id) {
-        let heir = best_successor(view, id)?;
-        etcd.move_leader(heir.id).await?;
+        let successor = best_successor(view, id)?;
+        etcd.move_leader(successor.id).await?;
     }
     Ok(etcd.remove(id).await?)
 }
 
-/// The healthy voter that has applied most.
+/// Returns the healthy voter, other than `leaving`, with the highest applied index.
 fn best_successor(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepFailure> {
     view.members
         .iter()
@@ -205,18 +212,21 @@ fn best_successor(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepF
         .ok_or_else(|| StepFailure::new("no other healthy voter can become the leader"))
 }
 
-/// Whether all members have the same keys and history, by etcd's own hash at one revision.
+/// Compares the keys and history of all members by etcd's own hash at one revision. Returns that
+/// revision, true if all members are equal, and one line for each member with its hash.
 pub async fn compare_hashes(site: &ClusterSite) -> Result<(i64, bool, Vec<String>), StepFailure> {
     let (etcd, _) = status::open(site).await?;
     let view = etcd.cluster_view().await?;
-    if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
+    if let Some(unhealthy) = view.members.iter().find(|s| !s.healthy()) {
         return Err(StepFailure::new(format!(
             "{} is unhealthy, so its hash can't be compared",
-            sick.member.label()
+            unhealthy.member.label()
         )));
     }
+
     let members: Vec<EtcdMember> = view.members.into_iter().map(|s| s.member).collect();
     let (revision, same) = etcd.compare_hashes(&members).await?;
+
     let mut lines = Vec::new();
     for member in &members {
         let hash = match etcd.hash_kv(member, revision).await {

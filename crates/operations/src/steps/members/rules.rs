@@ -1,4 +1,5 @@
-//! Whether a change keeps the quorum and the data, and what it will do. Pure.
+//! The rules that check that a change of etcd keeps the quorum and the data, and describe what the
+//! change will do. This module does no I/O.
 
 use super::MemberChange;
 use crate::engine::StepFailure;
@@ -6,10 +7,10 @@ use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount, may_remove};
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
 
-/// A learner may be this many entries behind the leader and be promoted.
-const LEVEL: u64 = 1_000;
+/// A learner can be promoted if it is at most this many entries behind the leader.
+const MAX_LEARNER_LAG: u64 = 1_000;
 
-/// The lines of the plan.
+/// Refuses an unsafe change. Otherwise returns the lines of the plan, empty if nothing is to do.
 pub(super) fn check_rules(
     view: &ClusterView,
     member_change: &MemberChange,
@@ -24,6 +25,7 @@ pub(super) fn check_rules(
         ))
         .hint("recover with the least data loss: kopsrun recover"));
     }
+
     match member_change {
         MemberChange::Add(url) => add(view, voters, url),
         MemberChange::Remove(name) => remove(view, voters, name),
@@ -67,27 +69,26 @@ pub(super) fn check_rules(
                     describe_member(&seen.member)
                 )
             });
-            Ok(lines
-                .chain(
-                    view.has_alarm("CORRUPT")
-                        .then(|| "disarm the CORRUPT alarm".to_owned()),
-                )
-                .collect())
+            let mut lines: Vec<String> = lines.collect();
+            if view.has_alarm("CORRUPT") {
+                lines.push("disarm the CORRUPT alarm".to_owned());
+            }
+            Ok(lines)
         }
         MemberChange::Disarm { corrupt } => disarm(view, *corrupt),
     }
 }
 
 fn describe_outcome(voters: VoterCount, change: MembershipChange) -> Result<String, StepFailure> {
-    let then = voters
+    let after = voters
         .step(change)
         .map_err(|why| StepFailure::new(why.to_string()))?;
     Ok(format!(
         "afterwards: {}, {} healthy, {} needed, {} more may fail",
-        count_of(then.total, "voter"),
-        then.healthy,
-        then.quorum(),
-        then.tolerance()
+        count_of(after.total, "voter"),
+        after.healthy,
+        after.quorum(),
+        after.tolerance()
     ))
 }
 
@@ -100,6 +101,7 @@ fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>,
             "'{url}' is not a peer URL (expected https://ADDRESS:2380)"
         )));
     }
+
     if let Some(taken) = view
         .members
         .iter()
@@ -110,6 +112,7 @@ fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>,
             taken.member.label()
         )));
     }
+
     if voters.learners > 0 {
         return Err(StepFailure::new(
             "the cluster already has a learner: promote or remove it first",
@@ -122,6 +125,7 @@ fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>,
         ))
         .hint("replace it: kopsrun replace-node NODE"));
     }
+
     Ok(vec![
         format!("add {url} as a learner, which doesn't count towards quorum"),
         describe_outcome(voters, MembershipChange::AddLearner)?,
@@ -136,6 +140,7 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
             describe_member(&seen.member)
         )]);
     }
+
     if seen.healthy() && voters.total <= 3 {
         return Err(StepFailure::new(format!(
             "{} is healthy, and {} would be left, with a failure tolerance of 0",
@@ -145,6 +150,7 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
         .hint("to move a member without lowering the failure tolerance: kopsrun replace-node NODE --with OTHER"));
     }
     may_remove(voters, !seen.healthy()).map_err(|why| StepFailure::new(why.to_string()))?;
+
     let change = if seen.healthy() {
         MembershipChange::RemoveHealthy
     } else {
@@ -170,6 +176,7 @@ fn promote(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Str
             seen.member.label()
         )));
     }
+
     let index = |seen: &ObservedMember| seen.status.as_ref().map(|s| s.applied_index);
     let leader = view.leader.and_then(|id| view.by_id(id)).and_then(index);
     match (index(seen), leader) {
@@ -177,12 +184,14 @@ fn promote(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Str
             "{} doesn't answer: promoting it would add an unhealthy voter",
             seen.member.label()
         ))),
-        (Some(here), Some(there)) if here + LEVEL < there => Err(StepFailure::new(format!(
-            "{} is {} entries behind the leader",
-            seen.member.label(),
-            there - here
-        ))
-        .hint("wait until it has caught up")),
+        (Some(learner), Some(leader)) if learner + MAX_LEARNER_LAG < leader => {
+            Err(StepFailure::new(format!(
+                "{} is {} entries behind the leader",
+                seen.member.label(),
+                leader - learner
+            ))
+            .hint("wait until it has caught up"))
+        }
         _ => Ok(vec![
             format!("promote {} to a voter", describe_member(&seen.member)),
             describe_outcome(voters, MembershipChange::Promote)?,
@@ -208,30 +217,33 @@ fn move_leader(view: &ClusterView, name: &str) -> Result<Vec<String>, StepFailur
     }
 }
 
-/// Members whose databases are worth rewriting, followers first.
+/// Returns the members that have at least `free` percent of unused space, with the leader last.
+/// Refuses if a member is unhealthy or a CORRUPT alarm is active.
 pub(super) fn defragment<'a>(
     view: &'a ClusterView,
     member: Option<&str>,
     free: u8,
 ) -> Result<Vec<&'a ObservedMember>, StepFailure> {
-    if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
+    if let Some(unhealthy) = view.members.iter().find(|s| !s.healthy()) {
         return Err(StepFailure::new(format!(
             "{} is unhealthy: defragmentation blocks one member at a time, so all members must be healthy",
-            sick.member.label()
+            unhealthy.member.label()
         ))
         .hint("start or replace the member, and clear any NOSPACE alarm: kopsrun recover")
-        .hint(format!("if the member is lost and kopsrun doesn't detect that: kopsrun etcd remove {:x}", sick.member.id)));
+        .hint(format!("if the member is lost and kopsrun doesn't detect that: kopsrun etcd remove {:x}", unhealthy.member.id)));
     }
     if let Some(alarm) = view.alarms.iter().find(|a| a.starts_with("CORRUPT")) {
         return Err(StepFailure::new(format!(
             "etcd has raised an alarm: {alarm}"
         )));
     }
+
     let mut chosen: Vec<&ObservedMember> = match member {
         Some(name) => vec![find_member(view, name)?],
         None => view.members.iter().collect(),
     };
-    // A member counts what a compaction has freed only at a later write, and under this alarm none comes.
+    // A member reports the space that a compaction has freed only after a later write, and NOSPACE
+    // prevents all writes.
     if !view.has_alarm("NOSPACE") {
         chosen.retain(|seen| free_percent(seen) >= f64::from(free));
     }
@@ -257,10 +269,11 @@ pub(super) fn sizes(seen: &ObservedMember) -> String {
     })
 }
 
+/// Returns the revision to compact to, so that the last `keep` revisions stay.
 pub(super) fn compact_to(view: &ClusterView, keep: i64) -> i64 {
     let statuses = view.members.iter().filter_map(|s| s.status.as_ref());
     let revision = statuses.map(|s| s.revision).max().unwrap_or_default();
-    // The last revision stays: etcd 3.4 gives no hash of data that are compacted to their end.
+    // Always keep the last revision: etcd 3.4 returns no hash for fully compacted data.
     (revision - keep.max(1)).max(1)
 }
 
@@ -280,23 +293,23 @@ fn disarm(view: &ClusterView, corrupt: bool) -> Result<Vec<String>, StepFailure>
     Ok(view.alarms.iter().map(|a| format!("disarm {a}")).collect())
 }
 
-/// A member by its name or id.
+/// Finds a member by its name or its hexadecimal id.
 pub(super) fn find_member<'a>(
     view: &'a ClusterView,
     name: &str,
 ) -> Result<&'a ObservedMember, StepFailure> {
     let id = u64::from_str_radix(name, 16).ok();
-    let mut found = view
+    let mut matching = view
         .members
         .iter()
         .filter(|s| s.member.name == name || Some(s.member.id) == id);
-    match (found.next(), found.next()) {
-        (Some(one), None) => Ok(one),
+    match (matching.next(), matching.next()) {
+        (Some(seen), None) => Ok(seen),
         (Some(_), Some(_)) => Err(StepFailure::new(format!(
             "several members are called {name}: use the member id instead"
         ))),
         (None, _) => {
-            // etcd lists them by id, which is random.
+            // etcd lists members by id, which is random, so sort them by name.
             let mut members: Vec<&EtcdMember> = view.members.iter().map(|s| &s.member).collect();
             members.sort_by(|a, b| a.name.cmp(&b.name));
             let all: Vec<String> = members.iter().copied().map(describe_member).collect();

@@ -31,7 +31,7 @@ fn seen(id: u64, healthy: bool, learner: bool) -> ObservedMember {
     }
 }
 
-/// Voters, of which the first so many are healthy; the first one leads.
+/// Returns a cluster whose first `healthy` voters are healthy. The first voter is the leader.
 fn cluster(voters: u64, healthy: u64) -> ClusterView {
     ClusterView {
         cluster_id: 1,
@@ -65,7 +65,7 @@ fn nothing_changes_without_a_quorum() {
     }
 }
 
-/// RKE and kubeadm remove members without asking for the quorum; here no removal ever costs it.
+/// RKE and kubeadm remove members without checking the quorum. No removal by kopsrun loses it.
 #[test]
 fn no_removal_costs_the_quorum_or_its_last_reserve() {
     for total in 1..=7 {
@@ -83,6 +83,7 @@ fn no_removal_costs_the_quorum_or_its_last_reserve() {
             }
         }
     }
+
     refused(
         &cluster(3, 3),
         &remove_member(2),
@@ -99,7 +100,7 @@ fn no_removal_costs_the_quorum_or_its_last_reserve() {
     );
 }
 
-/// `grep node1` finds node10 too.
+/// Names must match exactly: `grep node1` would find node10 too.
 #[test]
 fn names_are_whole_names() {
     let mut view = cluster(5, 5);
@@ -113,6 +114,7 @@ fn names_are_whole_names() {
         &MemberChange::Remove("0".into()),
         "the members are etcd1 (1)",
     );
+
     view.members[4].member.name = "etcd1".to_owned();
     refused(&view, &remove_member(1), "several members are called etcd1");
     assert!(
@@ -136,9 +138,11 @@ fn learners_come_one_at_a_time_and_level() {
         &MemberChange::Add("https://10.0.0.2:2380".into()),
         "already belongs to etcd2",
     );
+
     let mut view = cluster(3, 3);
     view.members.push(seen(4, true, true));
     refused(&view, &url, "already has a learner");
+
     let promotion = MemberChange::Promote("etcd4".into());
     assert!(
         check_rules(&view, &promotion).expect("level")[1].contains("4 voters, 4 healthy, 3 needed")
@@ -151,6 +155,7 @@ fn learners_come_one_at_a_time_and_level() {
     refused(&view, &promotion, "1001 entries behind");
     view.members[3].status = None;
     refused(&view, &promotion, "would add an unhealthy voter");
+
     refused(
         &view,
         &MemberChange::Promote("etcd1".into()),
@@ -173,6 +178,7 @@ fn databases_are_rewritten_when_it_pays_the_leader_last() {
     assert_eq!(plan.len(), 3);
     assert!(plan[2].contains("etcd1"), "{plan:?}");
     refused(&cluster(3, 2), &all, "etcd3 is unhealthy");
+
     let strict = MemberChange::Defragment {
         member: None,
         free: 70,
@@ -182,6 +188,7 @@ fn databases_are_rewritten_when_it_pays_the_leader_last() {
             .expect("well")
             .is_empty()
     );
+
     let mut full = cluster(3, 3);
     full.alarms.push("NOSPACE on etcd2".to_owned());
     assert_eq!(check_rules(&full, &strict).expect("well").len(), 3);
@@ -199,11 +206,11 @@ fn alarms_of_corruption_stay() {
     assert!(check_rules(&view, &MemberChange::Disarm { corrupt: true }).is_ok());
 }
 
-/// What other tools do wrong, each named after who does.
+/// Mistakes that other tools make. Each test is named after the tool that makes the mistake.
 mod defects_of_peers {
     use super::*;
 
-    /// A member that never comes up then counts for the quorum.
+    /// A member that is added as a voter counts towards quorum even if it never starts.
     #[test]
     fn rke_adds_a_voter_at_once() {
         let plan = check_rules(
@@ -218,7 +225,7 @@ mod defects_of_peers {
         assert!(plan[1].contains("afterwards: 3 voters"), "{plan:?}");
     }
 
-    /// `grep $hostname` in the member list.
+    /// KubeKey finds the member with `grep $hostname` in the member list.
     #[test]
     fn kubekey_removes_node10_where_node1_is_meant() {
         let mut view = cluster(5, 4);
@@ -226,6 +233,7 @@ mod defects_of_peers {
         view.members[4].member.name = "node1".to_owned();
         let plan = check_rules(&view, &MemberChange::Remove("node1".into())).expect("the dead one");
         assert!(plan[0].contains("node1 (5)"), "{plan:?}");
+
         view.members[4].member.name = "node2".to_owned();
         refused(
             &view,
@@ -234,7 +242,7 @@ mod defects_of_peers {
         );
     }
 
-    /// `has_quorum = healthy >= unhealthy`, and then the data of the others are wiped.
+    /// kubespray computes `has_quorum = healthy >= unhealthy`, then wipes the other members' data.
     #[test]
     fn kubespray_takes_two_of_four_for_a_quorum() {
         refused(
@@ -244,7 +252,7 @@ mod defects_of_peers {
         );
     }
 
-    /// Its restart handler takes half of the members at once: of four, two.
+    /// kubespray's handler restarts half of the members at once: two of four.
     #[test]
     fn kubespray_restarts_more_members_than_may_fail() {
         for members in 1..=7 {
@@ -253,6 +261,7 @@ mod defects_of_peers {
             let even = members % 2 == 0;
             assert_eq!(voters.tolerance() < half, even, "{members}");
         }
+
         let one = MemberChange::Defragment {
             member: None,
             free: 0,
@@ -260,7 +269,8 @@ mod defects_of_peers {
         refused(&cluster(4, 3), &one, "etcd4 is unhealthy");
     }
 
-    /// One failed look schedules a removal, and nobody asks for the quorum before the next.
+    /// KubeOne schedules a removal after one failed probe, and doesn't check the quorum before the
+    /// next removal.
     #[test]
     fn kubeone_removes_one_member_after_the_other() {
         let view = cluster(5, 3);
@@ -268,13 +278,14 @@ mod defects_of_peers {
             check_rules(&view, &remove_member(5)).is_ok(),
             "dead, with quorum"
         );
+
         let mut then = cluster(4, 2);
         then.members[0].member.name = "etcd1".to_owned();
         refused(&then, &remove_member(4), "quorum is lost");
         refused(&view, &remove_member(1), "2 other members are unhealthy");
     }
 
-    /// On a long log that may be a million entries behind.
+    /// With a long log, ninety percent may be a million entries behind the leader.
     #[test]
     fn etcd_promotes_a_learner_at_ninety_percent() {
         let mut view = cluster(3, 3);
@@ -286,6 +297,7 @@ mod defects_of_peers {
                 .expect("alive")
                 .applied_index = index;
         };
+
         index(&mut view, 0, 10_000_000);
         index(&mut view, 3, 9_900_000);
         refused(
@@ -295,10 +307,10 @@ mod defects_of_peers {
         );
     }
 
-    /// Its own check counts members that have a name, dead or not.
+    /// etcd's own check counts every member that has a name, even a dead one.
     #[test]
     fn etcd_takes_a_started_member_for_a_healthy_one() {
-        // Three voters with names, of which one is dead: without another one there is no quorum.
+        // Three started voters, of which one is dead: removing a healthy one loses the quorum.
         let view = cluster(3, 2);
         refused(&view, &remove_member(2), "2 voters would be left");
     }

@@ -1,4 +1,5 @@
-//! Facts, read now from hosts and cluster. Nothing is changed here, except that a confirmed host key is written down.
+//! Reads the facts for a membership change from the hosts and the etcd cluster. Nothing is changed,
+//! except that a confirmed host key is recorded.
 
 use super::facts::{
     CertificateSource, HostsByMember, MemberHost, MembershipFacts, MembershipIntent,
@@ -34,28 +35,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the voters may take to elect a leader; etcd's own time limit for an election is a tenth of it.
+/// The time that the voters may take to elect a leader: ten times etcd's own election timeout.
 const ELECTION: Duration = Duration::from_secs(15);
 
-/// The way into the cluster, and what came of connecting to each host.
+/// The connection to the etcd cluster, and the result of connecting to each host.
 pub(super) struct ClusterAccess {
-    /// The host whose member is added or replaced, and the host that gets the new member.
+    /// The host whose member is added or replaced.
     node: String,
+    /// The host that gets the new member.
     target: String,
     pub(super) etcd: Arc<EtcdCluster>,
     pub(super) remotes: BTreeMap<String, RemoteHost>,
-    /// Hosts that couldn't be reached.
+    /// The unreachable hosts, each with the reason.
     pub(super) closed: BTreeMap<String, StepFailure>,
-    /// The new machine shows a key that nobody has confirmed.
+    /// The host key of the new machine, if nobody has confirmed it yet.
     pub(super) new_key: Option<UnconfirmedKey>,
-    /// The machine of the new member has settings of etcd for an address that it has no more.
+    /// True if the new member's machine has etcd settings for an address that it no longer has.
     pub(super) has_moved: bool,
 }
 
-/// Connect to all hosts of the group and to the new machine.
+/// Connects to all hosts of the etcd group, to `node` and to `target`, and to etcd through them.
 pub(super) async fn connect(
     cx: &RunContext,
-    (node, target): (&str, &str),
+    node: &str,
+    target: &str,
     consent: &KeyConsent,
 ) -> Result<ClusterAccess, StepFailure> {
     let group = cx.site.inventory.group_hosts(GROUP).unwrap_or_default();
@@ -76,24 +79,28 @@ pub(super) async fn connect(
                 )));
         }
     }
+
     let names: BTreeSet<&str> = group.iter().map(AsRef::as_ref).chain([node]).collect();
-    let (mut remotes, mut closed) = (BTreeMap::new(), BTreeMap::<_, StepFailure>::new());
-    // Side by side: a host that is down costs its timeout once.
+    let mut remotes = BTreeMap::new();
+    let mut closed: BTreeMap<_, StepFailure> = BTreeMap::new();
+    // Connect concurrently, so that the timeouts of unreachable hosts don't add up.
     let others = names.iter().filter(|name| **name != target);
     let others = join_all(others.map(async |name| ((*name).to_owned(), cx.site.host(name).await)));
     let (entered, others) = join(host_key::enter(cx, target, consent), others).await;
     let (entered, new_key) = entered?;
+
     for (name, result) in others.into_iter().chain([(target.to_owned(), entered)]) {
         match result {
             Ok(remote) => drop(remotes.insert(name, remote)),
             Err(why) => drop(closed.insert(name, why.into())),
         }
     }
-    ClusterAccess::open(&cx.site, (node, target), remotes, closed, new_key).await
+
+    ClusterAccess::open(&cx.site, node, target, remotes, closed, new_key).await
 }
 
-/// Returns when a majority answers. An election is waited for: the death of the leader, which may be why we were called,
-/// is followed by one.
+/// Returns as soon as a quorum answers, and fails if the quorum is lost. Waits for a leader
+/// election, because the member that is being replaced may be a leader that has just died.
 pub(super) async fn majority(cx: &RunContext, access: &ClusterAccess) -> Result<(), StepFailure> {
     let mut wait = cx.wait().begin("etcd to elect a leader");
     loop {
@@ -109,7 +116,8 @@ pub(super) async fn majority(cx: &RunContext, access: &ClusterAccess) -> Result<
     }
 }
 
-/// Two looks at the cluster, a moment apart.
+/// Reads the cluster's state twice, a moment apart. Returns the second view, and true if the raft
+/// term and the leader were the same both times.
 async fn view(etcd: &EtcdCluster) -> Result<(ClusterView, bool), StepFailure> {
     let first = etcd.cluster_view().await?;
     engine::pause("a second look at etcd", Duration::from_millis(150)).await;
@@ -128,19 +136,24 @@ async fn view(etcd: &EtcdCluster) -> Result<(ClusterView, bool), StepFailure> {
 impl ClusterAccess {
     async fn open(
         site: &ClusterSite,
-        (node, target): (&str, &str),
+        node: &str,
+        target: &str,
         remotes: BTreeMap<String, RemoteHost>,
         closed: BTreeMap<String, StepFailure>,
         new_key: Option<UnconfirmedKey>,
     ) -> Result<Self, StepFailure> {
-        let etcd = status::open_through(&Vec::from_iter(remotes.values().cloned()))
-            .await
-            .map_err(|error| StepFailure::from_etcd(error, &Vec::from_iter(closed.clone())))?;
-        let own = etcd.gates().find(|gate| gate.host_access.host() == target);
-        let has_moved = match own.zip(remotes.get(target)) {
+        let reachable: Vec<_> = remotes.values().cloned().collect();
+        let etcd = status::open_through(&reachable).await.map_err(|error| {
+            let unreachable: Vec<_> = closed.clone().into_iter().collect();
+            StepFailure::from_etcd(error, &unreachable)
+        })?;
+
+        let target_gate = etcd.gates().find(|gate| gate.host_access.host() == target);
+        let has_moved = match target_gate.zip(remotes.get(target)) {
             Some((gate, remote)) => stored_data::has_moved(site, remote, &gate.settings).await,
             None => false,
         };
+
         Ok(Self {
             node: node.to_owned(),
             target: target.to_owned(),
@@ -152,14 +165,16 @@ impl ClusterAccess {
         })
     }
 
-    /// The way into the etcd for events, through the same hosts.
+    /// Connects to the etcd cluster for events, through the same hosts.
     pub(super) async fn open_events(&self, site: &ClusterSite) -> Result<Self, StepFailure> {
         let remotes = self.remotes.iter();
         let remotes = remotes.map(|(name, remote)| (name.clone(), events::select_host(remote)));
-        let (closed, key) = (self.closed.clone(), self.new_key.clone());
+        let closed = self.closed.clone();
+        let key = self.new_key.clone();
         Self::open(
             site,
-            (&self.node, &self.target),
+            &self.node,
+            &self.target,
             remotes.collect(),
             closed,
             key,
@@ -167,7 +182,7 @@ impl ClusterAccess {
         .await
     }
 
-    /// How many hosts have a member's settings, without the old and the new one.
+    /// Counts the hosts that have etcd settings, other than the old and the new host.
     pub(super) fn count_other_hosts(&self) -> usize {
         let hosts = self.etcd.gates().map(|gate| gate.host_access.host());
         hosts
@@ -175,7 +190,7 @@ impl ClusterAccess {
             .count()
     }
 
-    /// A healthy member's settings, from a host that isn't `excluded`.
+    /// Reads the settings and the service of a healthy member on a host that isn't `excluded`.
     async fn template_member(
         &self,
         site: &ClusterSite,
@@ -192,8 +207,9 @@ impl ClusterAccess {
             .filter(|g| !excluded.iter().any(|host| host == g.host_access.host()))
             .find(|g| healthy(g.host_access.host()))
             .ok_or_else(|| {
+                let unreachable: Vec<_> = self.closed.clone().into_iter().collect();
                 StepFailure::new("no other host with a healthy etcd member is reachable")
-                    .with_causes(&Vec::from_iter(self.closed.clone()))
+                    .with_causes(&unreachable)
             })?;
         let host = gate.host_access.host().to_owned();
         let remote = self
@@ -201,11 +217,13 @@ impl ClusterAccess {
             .get(&host)
             .cloned()
             .ok_or_else(|| StepFailure::new(format!("{host} is not connected")))?;
+
         let service = EtcdService::read(&remote).await?;
         let service =
             service.ok_or_else(|| StepFailure::new(format!("{host} no longer has an etcd")))?;
         service.check_copy(&host)?;
-        let look = inspect_machine::inspect_machine(&remote, &service).await?;
+        let inspection = inspect_machine::inspect_machine(&remote, &service).await?;
+
         let [old, new] =
             [&host, &self.target].map(|host| member_urls::inventory_addresses(site, host));
         Ok(TemplateMember {
@@ -218,11 +236,12 @@ impl ClusterAccess {
                 .zip(new)
                 .filter_map(|(old, new)| old.zip(new))
                 .collect(),
-            version: look.program,
+            version: inspection.program,
         })
     }
 
-    /// Where a host's member lives, from its own settings, from those of the others, or from the inventory.
+    /// Returns the name and the URLs of the member on `host`. They come from the host's own
+    /// settings, from those of the other members, or from the inventory.
     fn place(
         &self,
         site: &ClusterSite,
@@ -230,7 +249,8 @@ impl ClusterAccess {
         members: &[EtcdMember],
     ) -> Result<MemberHost, StepFailure> {
         let own = self.etcd.gates().find(|g| g.host_access.host() == host);
-        if let Some(gate) = own.filter(|_| !(self.has_moved && host == self.target)) {
+        let has_moved = self.has_moved && host == self.target;
+        if !has_moved && let Some(gate) = own {
             let s = &gate.settings;
             if let (Some(name), Some(peer), Some(client)) =
                 (s.name(), s.peer_urls().first(), s.client_urls().first())
@@ -243,6 +263,7 @@ impl ClusterAccess {
                 });
             }
         }
+
         let name = own.and_then(|gate| gate.settings.name()).map(str::to_owned);
         let name = name.or_else(|| {
             let known = site.addresses(host);
@@ -257,12 +278,13 @@ impl ClusterAccess {
             let name = known.etcd_member_name;
             match site.etcd_cluster {
                 EtcdClusterKind::Main => name,
-                // As kubespray calls it.
+                // This is kubespray's name for the member.
                 EtcdClusterKind::Events => {
                     Some(format!("{}-events", name.as_deref().unwrap_or(host)))
                 }
             }
         });
+
         let gates = self.etcd.gates();
         let peers = gates.map(|gate| {
             let name = gate.host_access.host();
@@ -273,14 +295,10 @@ impl ClusterAccess {
             )
         });
         let addresses = member_urls::inventory_addresses(site, host);
-        member_urls::choose_urls(
-            (host, &addresses, name),
-            members,
-            &peers.collect::<Vec<_>>(),
-        )
+        member_urls::choose_urls(host, &addresses, name, members, &peers.collect::<Vec<_>>())
     }
 
-    /// The inventory's hosts of these members, by the members' ids.
+    /// Maps the id of each member to its host in the inventory.
     fn hosts(&self, site: &ClusterSite, members: &[EtcdMember]) -> HostsByMember {
         let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
         let known = group.iter().filter_map(|host| {
@@ -290,6 +308,8 @@ impl ClusterAccess {
         HostsByMember(known.collect())
     }
 
+    /// Returns the state of the new member's machine. A machine that lacks the container runtime
+    /// for etcd, and won't get it, counts as unreachable.
     async fn machine(
         &self,
         site: &ClusterSite,
@@ -304,29 +324,33 @@ impl ClusterAccess {
                 why.unwrap_or_else(|| StepFailure::new("not connected")),
             ));
         };
+
         let service = &template_member.service;
-        let look = match inspect_machine::inspect_machine(remote, service).await {
-            Ok(look) => look,
+        let inspection = match inspect_machine::inspect_machine(remote, service).await {
+            Ok(inspection) => inspection,
             Err(why) => return Ok(MachineState::Unreachable(why)),
         };
-        if let Some(own) = &look.member {
+        if let Some(own) = &inspection.member {
             check_own_etcd(&self.target, own, template_member)?;
         }
-        // Where Kubernetes is there, the machine becomes a node of it first. Docker comes as a package.
-        let gets_runtime = look.has_runtime
+
+        // For a static pod, the machine gets its runtime when it first becomes a Kubernetes node.
+        // Docker is installed from packages.
+        let gets_runtime = inspection.has_runtime
             || service.pod && matches!(node::open_if_there(site).await, Ok(Some(_)))
             || !service.pod
                 && !find_docker_packages(&template_member.remote)
                     .await?
                     .is_empty();
         Ok(if gets_runtime {
-            look.machine()
+            inspection.machine()
         } else {
             MachineState::Unreachable(service.refuse_missing_runtime(&self.target))
         })
     }
 
-    /// Where usable certificates of the new member are.
+    /// Decides where the new member's certificates come from: the machine, a backup set (which is
+    /// returned too), or the etcd CA. `was_begun` is true if an earlier run began this change.
     async fn certificates(
         &self,
         site: &ClusterSite,
@@ -337,11 +361,12 @@ impl ClusterAccess {
         if named_paths(&template_member.settings).is_empty() {
             return Ok((CertificateSource::OnMachine, None));
         }
+
         let ca_path = template_member
             .settings
             .get("TRUSTED_CA_FILE")
             .unwrap_or(KUBESPRAY_ETCD_CA);
-        let authority = information(&template_member.remote, ca_path)
+        let authority = read_certificate(&template_member.remote, ca_path)
             .await?
             .ok_or_else(|| {
                 StepFailure::new(format!(
@@ -349,19 +374,21 @@ impl ClusterAccess {
                     template_member.host
                 ))
             })?;
-        let gate = MemberAddresses {
+        let requirements = MemberAddresses {
             settings: issue_certificates::new_member_settings(template_member, target),
             live: LiveAuthorities::read(&template_member.remote, &template_member.settings).await?,
         };
-        let mut there = None;
+
+        let mut on_machine = None;
         if let Some(remote) = self.remotes.get(&target.host) {
-            match gate.find_problem(remote).await? {
+            match requirements.find_problem(remote).await? {
                 None => return Ok((CertificateSource::OnMachine, None)),
-                why => there = why,
+                problem => on_machine = problem,
             }
         }
+
         let why = match from_backup(site, &target.host, &template_member.remote).await {
-            Ok((set, archived)) => match gate.find_problem(&archived).await? {
+            Ok((set, archived)) => match requirements.find_problem(&archived).await? {
                 None => {
                     return Ok((
                         CertificateSource::Backup(set.manifest.set.clone()),
@@ -374,13 +401,15 @@ impl ClusterAccess {
             },
             Err(why) => why,
         };
-        // Certificates that don't fit count as none: those of a backup, of the machine's old address (which an earlier run may have
-        // found), and outdated ones of this cluster. Those of another CA are not ours to overwrite.
+
+        // Unusable certificates count as missing if they are in a backup, if they were issued for
+        // the machine's old address (which an earlier run may have found), or if they are outdated
+        // ones of this cluster. Certificates of another CA must not be overwritten.
         let issued = issue_certificates::issue(site, template_member, target).await;
         if let Ok((files, names)) = &issued {
-            let may_write = match there.as_ref().zip(self.remotes.get(&target.host)) {
+            let may_write = match on_machine.as_ref().zip(self.remotes.get(&target.host)) {
                 Some((wrong, remote)) if !(self.has_moved || was_begun || wrong.absent) => {
-                    let own_ca = information(remote, ca_path).await?;
+                    let own_ca = read_certificate(remote, ca_path).await?;
                     let written = credentials::missing_files(files, remote, names).await?;
                     let is_written = |path: &String| written.iter().any(|file| file.path() == path);
                     own_ca.is_some_and(|ca| ca.spki_sha256 == authority.spki_sha256)
@@ -392,11 +421,12 @@ impl ClusterAccess {
                 return Ok((CertificateSource::New(template_member.host.clone()), None));
             }
         }
+
         Ok((
             CertificateSource::Missing(missing_certificates(
                 &target.host,
                 why,
-                there,
+                on_machine,
                 issued.err(),
             )),
             None,
@@ -404,17 +434,20 @@ impl ClusterAccess {
     }
 }
 
-/// The machine's own etcd is replaced by files of the template member. What those don't overwrite would live on.
+/// Checks that the template member's files can replace the etcd that `host` already has. Whatever
+/// these files don't overwrite would stay in effect.
 fn check_own_etcd(
     host: &str,
     own: &EtcdService,
     template_member: &TemplateMember,
 ) -> Result<(), StepFailure> {
-    let (wanted, peer) = (&template_member.service, &template_member.host);
+    let wanted = &template_member.service;
+    let peer = &template_member.host;
     own.check_stop(host)?;
     if own.pod != wanted.pod {
         return Ok(());
     }
+
     let is_left =
         |path: &String| path.contains(".service.d/") && wanted.instance.state.file(path).is_none();
     let drop_in = own.files().into_iter().find(|(path, text)| {
@@ -426,6 +459,7 @@ fn check_own_etcd(
         ))
         .hint(format!("move {path} away, then run this command again")));
     }
+
     let places = |service: &EtcdService| {
         [
             service.unit().to_owned(),
@@ -445,22 +479,22 @@ fn check_own_etcd(
     }
 }
 
-/// What the certificates of the new member have to be good for.
+/// The settings and the current CAs that the new member's certificates must match.
 struct MemberAddresses {
     settings: EtcdSettings,
     live: LiveAuthorities,
 }
 
-/// Why certificates can't be used.
+/// The reason why certificates can't be used.
 struct CertificateProblem {
     why: String,
     paths: Vec<String>,
-    /// Some aren't there: an earlier run may have been stopped while it brought them.
+    /// True if some files are missing. An earlier run may have stopped while it installed them.
     absent: bool,
 }
 
 impl MemberAddresses {
-    /// What is wrong with them, as they are behind `host_access`; none: they can be used.
+    /// Checks the certificates that `host_access` reads. Returns `None` if they can be used.
     async fn find_problem(
         &self,
         host_access: &dyn HostAccess,
@@ -472,19 +506,21 @@ impl MemberAddresses {
             &self.live,
         )
         .await?;
+
         let wrong = || all.iter().filter(|verdict| !verdict.wrong.is_empty());
-        let each: Vec<String> = wrong()
+        let reasons: Vec<String> = wrong()
             .map(|verdict| format!("{}: {}", verdict.path, verdict.wrong.join(", ")))
             .collect();
-        Ok((!each.is_empty()).then(|| CertificateProblem {
-            why: each.join("; "),
+        Ok((!reasons.is_empty()).then(|| CertificateProblem {
+            why: reasons.join("; "),
             paths: wrong().map(|verdict| verdict.path.clone()).collect(),
             absent: wrong().any(|verdict| verdict.absent),
         }))
     }
 }
 
-async fn information(
+/// Reads the certificate at `path`. Returns `None` if the file is missing or has no certificate.
+async fn read_certificate(
     remote: &RemoteHost,
     path: &str,
 ) -> Result<Option<CertificateInfo>, StepFailure> {
@@ -495,7 +531,7 @@ async fn information(
     Ok(content.and_then(|c| CertificateInfo::read(c.expose())))
 }
 
-/// The newest set that has this node, and what it has of it.
+/// Returns the newest backup set that contains `node`, and the node's archive in that set.
 async fn from_backup(
     site: &ClusterSite,
     node: &str,
@@ -516,7 +552,7 @@ async fn from_backup(
 fn missing_certificates(
     host: &str,
     why: StepFailure,
-    there: Option<CertificateProblem>,
+    on_machine: Option<CertificateProblem>,
     unissued: Option<StepFailure>,
 ) -> StepFailure {
     let unissued = unissued.map(|why| format!("; new ones can't be issued: {}", why.message));
@@ -529,15 +565,16 @@ fn missing_certificates(
     if unissued.is_some() {
         failure = failure.hint("kopsrun issues them if a healthy member has the CA's private key beside the CA's certificate");
     }
-    let there = there.iter().filter(|wrong| !wrong.absent);
-    there
+    let on_machine = on_machine.iter().filter(|wrong| !wrong.absent);
+    on_machine
         .fold(failure, |failure, wrong| failure.hint(format!("on the machine: {}", wrong.why)))
         .hint(format!(
             "without a backup: issue certificates for {host} with the etcd CA, copy them to the machine, then run this command again"
         ))
 }
 
-/// All facts, with what the steps need besides.
+/// Collects all facts for the plan. Also returns what the steps need: the template member, and the
+/// backup set if the certificates come from one.
 pub(super) async fn facts(
     cx: &RunContext,
     access: &ClusterAccess,
@@ -545,9 +582,10 @@ pub(super) async fn facts(
     let (view, term_stable) = view(&access.etcd).await?;
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
     let node = access.place(&cx.site, &access.node, &members)?;
-    let name = (super::intent_file(&cx.site), access.node.as_str());
+
+    let file = super::intent_file(&cx.site);
     let earlier = cx
-        .find_node_intent(name, |intent: &MembershipIntent| &intent.node)
+        .find_node_intent(file, &access.node, |intent: &MembershipIntent| &intent.node)
         .await?;
     if !is_member(&cx.site, &access.node) && earlier.is_none() && node.find(&members).is_none() {
         return Err(StepFailure::new(format!(
@@ -560,16 +598,16 @@ pub(super) async fn facts(
         ))
         .hint("then join the new machine in the same way as the old one (kubespray: scale.yml)"));
     }
+
     let target = access.place(&cx.site, &access.target, &members)?;
-    let (mut tried, was_begun) = (
-        vec![node.host.clone(), target.host.clone()],
-        earlier.is_some(),
-    );
+    let mut tried = vec![node.host.clone(), target.host.clone()];
+    let was_begun = earlier.is_some();
     let mut template_member = access.template_member(&cx.site, &view, &tried).await?;
     let (mut certificates, mut set) = access
         .certificates(&cx.site, &target, &template_member, was_begun)
         .await?;
-    // Any one of the members may be the only one with the CA's key.
+
+    // Try the other members too: any of them may be the only one that has the CA's key.
     tried.push(template_member.host.clone());
     while matches!(certificates, CertificateSource::Missing(_))
         && let Ok(other) = access.template_member(&cx.site, &view, &tried).await
@@ -578,10 +616,13 @@ pub(super) async fn facts(
         let found = access
             .certificates(&cx.site, &target, &other, was_begun)
             .await;
-        if let Ok(found @ (CertificateSource::New(_), _)) = found {
-            ((certificates, set), template_member) = (found, other);
+        if let Ok((source @ CertificateSource::New(_), other_set)) = found {
+            certificates = source;
+            set = other_set;
+            template_member = other;
         }
     }
+
     let machine = access.machine(&cx.site, &template_member).await?;
     let hosts = access.hosts(&cx.site, &members);
     let facts = MembershipFacts {

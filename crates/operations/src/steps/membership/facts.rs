@@ -1,4 +1,4 @@
-//! What the plan rests on. Plain data, so that every situation can be made in a test.
+//! The facts on which the plan is based. They are plain data, so a test can build any situation.
 
 use crate::engine::StepFailure;
 use crate::facts::etcd::inspect_machine::MachineState;
@@ -6,39 +6,40 @@ use kopsrun_cluster::{ClusterView, EtcdMember};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Everything that was seen, at one moment.
+/// The observed state of the etcd cluster and of the new machine at one moment.
 #[derive(Debug, Clone)]
 pub struct MembershipFacts {
     /// The node whose member is replaced.
     pub node: MemberHost,
-    /// Where the new member will live: the same node, or the one of `--with`.
+    /// The host of the new member: the same node, or the host that `--with` names.
     pub target: MemberHost,
     pub view: ClusterView,
     pub hosts: HostsByMember,
-    /// Two looks at the cluster, a moment apart, saw the same raft term.
+    /// True if the raft term and the leader were the same in two probes, a moment apart.
     pub term_stable: bool,
     /// The machine of `target`.
     pub machine: MachineState,
     pub certificates: CertificateSource,
-    /// What an interrupted run on the same node had set out to do.
+    /// The intent of an interrupted run on the same node.
     pub earlier: Option<MembershipIntent>,
-    /// What starts etcd on the other hosts. None: it is a static pod.
+    /// The systemd unit that starts etcd on the other hosts, or `None` if etcd is a static pod.
     pub unit: Option<String>,
 }
 
-/// By a member's id, the name in the inventory of the host that it lives on, as far as there is one.
+/// The inventory name of each member's host, by member id. Members without a host are left out.
 #[derive(Debug, Clone, Default)]
 pub struct HostsByMember(pub BTreeMap<u64, String>);
 
 impl HostsByMember {
-    /// What commands take: the host's name; the member's own name when no host of the inventory has it.
+    /// Returns the name to use in commands: the host's name, or the member's own name if no host of
+    /// the inventory has the member.
     pub fn host<'a>(&'a self, member: &'a EtcdMember) -> &'a str {
         self.0
             .get(&member.id)
             .map_or(member.label(), String::as_str)
     }
 
-    /// What people read: the member's name, and its host where that is named otherwise.
+    /// Returns the name to use in messages: the member's name, and its host's if that differs.
     pub fn call(&self, member: &EtcdMember) -> String {
         match (member.label(), self.host(member)) {
             (label, host) if label == host => label.to_owned(),
@@ -47,19 +48,20 @@ impl HostsByMember {
     }
 }
 
-/// A host as a place for a member.
+/// A host, with the name and the URLs of the etcd member that it has or will get.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberHost {
-    /// Name in the inventory.
+    /// The host's name in the inventory.
     pub host: String,
-    /// Name of its member.
+    /// The name of the etcd member.
     pub member: String,
     pub peer_url: String,
     pub client_url: String,
 }
 
 impl MemberHost {
-    /// The member that lives here: by its address, which is unique, and otherwise by its name.
+    /// Finds this host's member by its peer URL, which is unique, or else by its name. Returns
+    /// `None` if the host has no member.
     pub fn find<'a>(
         &self,
         members: impl IntoIterator<Item = &'a EtcdMember>,
@@ -77,24 +79,25 @@ impl MemberHost {
     }
 }
 
-/// Where the certificates of the new member come from.
+/// The source of the new member's certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum CertificateSource {
-    /// They lie on the machine already and fit.
+    /// The machine already has usable certificates.
     OnMachine,
-    /// A backup set has them, and they fit. The text names the set.
+    /// The backup set with this name has usable certificates.
     Backup(String),
-    /// The cluster's authority signs new ones; its key lies on this host.
+    /// The etcd CA signs new certificates on this host, which has the CA's key.
     New(String),
     Missing(StepFailure),
 }
 
-/// What a run set out to do, kept in its record so that a later one recognises its own traces.
+/// The change that a run set out to make. It is stored in the run record, so that a later run
+/// recognizes what is already done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipIntent {
     pub node: String,
     pub target: String,
-    /// Id of the member that was to go, in hexadecimal; none when it was gone already.
+    /// The hexadecimal id of the member to remove, or `None` if it was already gone.
     pub old: Option<String>,
     pub branch: MembershipOrder,
 }

@@ -1,4 +1,4 @@
-//! Findings that are made up, for the tests of whole plans.
+//! Made-up findings for the tests of whole plans.
 
 use super::facts::{CertificateSource, HostsByMember, MemberHost, MembershipFacts};
 use super::plan::{MembershipOverrides, plan};
@@ -20,7 +20,7 @@ fn member_host(host: &str) -> MemberHost {
 }
 
 impl MemberFindings {
-    /// `health`: as for [`view_of`]. The new machine is empty.
+    /// Builds findings in which the new machine is empty. `health` is as for [`view_of`].
     pub(crate) fn for_test(
         cluster: &TestCluster,
         request: &MembershipRequest,
@@ -40,11 +40,13 @@ impl MemberFindings {
             earlier: None,
             unit: None,
         };
+
         let overrides = MembershipOverrides {
             adds: request.adds,
             ..MembershipOverrides::default()
         };
         let plan = plan(&facts, overrides).expect("a plan");
+
         Self {
             title: title(request),
             kube: Some(cluster.kube.clone()),

@@ -1,4 +1,5 @@
-//! Certificates for a member whose host never had any, or of which no backup has them: siblings of those of a healthy member.
+//! Issues certificates for a member whose host never had any, or whose certificates are in no
+//! backup. They are modelled on those of a healthy member.
 
 use super::facts::MemberHost;
 use super::member_settings::address;
@@ -15,7 +16,8 @@ use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-/// The settings that the new member gets. They decide which files it needs, and which names its certificates carry.
+/// Returns the settings of the new member. They decide which files it needs, and which names its
+/// certificates are issued for.
 pub(super) fn new_member_settings(
     template_member: &TemplateMember,
     target: &MemberHost,
@@ -27,7 +29,8 @@ pub(super) fn new_member_settings(
     settings
 }
 
-/// The directories of etcd's files that hold nothing but certificates, and so count as a whole.
+/// Returns the directories of etcd's files that hold only certificates, and so are handled as a
+/// whole.
 pub(super) fn usual_directories(settings: &EtcdSettings) -> BTreeSet<String> {
     let named = named_paths(settings);
     let directories = named.iter().map(|path| directory_of(path));
@@ -37,7 +40,8 @@ pub(super) fn usual_directories(settings: &EtcdSettings) -> BTreeSet<String> {
         .collect()
 }
 
-/// The hosts in the template member's URLs become those in the new member's. A name can't stand in for an address.
+/// Maps the hosts in the template member's URLs to those in the new member's URLs. An IP address
+/// and a DNS name are never mapped to each other.
 fn substitution(site: &ClusterSite, [from, to]: [(&str, &EtcdSettings); 2]) -> HostSubstitution {
     let hosts = |(host, settings): (&str, &EtcdSettings)| {
         let first = |urls: Vec<String>| address(urls.first()?);
@@ -48,6 +52,7 @@ fn substitution(site: &ClusterSite, [from, to]: [(&str, &EtcdSettings); 2]) -> H
         ]
     };
     let is_address = |host: &str| host.parse::<IpAddr>().is_ok();
+
     let mut pairs: Vec<(String, String)> = Vec::new();
     for (old, new) in hosts(from)
         .into_iter()
@@ -58,11 +63,10 @@ fn substitution(site: &ClusterSite, [from, to]: [(&str, &EtcdSettings); 2]) -> H
             pairs.push((old, new));
         }
     }
+
     let mut pairs = pairs.into_iter();
-    let (first, second) = (
-        pairs.next().unwrap_or_default(),
-        pairs.next().unwrap_or_default(),
-    );
+    let first = pairs.next().unwrap_or_default();
+    let second = pairs.next().unwrap_or_default();
     let names = |name: &str, address, second_address| NodeNames {
         name: name.to_owned(),
         address,
@@ -74,10 +78,11 @@ fn substitution(site: &ClusterSite, [from, to]: [(&str, &EtcdSettings); 2]) -> H
     }
 }
 
-/// What the machine of the new member gets, and how names of the healthy one become its own.
+/// Returns the files that the new member's machine gets, and the substitution that turns the
+/// template member's names into the new member's.
 ///
 /// # Errors
-/// The healthy member's host doesn't hold the key of the authority.
+/// The template member's host doesn't have the CA's key.
 pub(super) async fn issue(
     site: &ClusterSite,
     template_member: &TemplateMember,
@@ -90,30 +95,33 @@ pub(super) async fn issue(
         ..
     } = template_member;
     let wanted = new_member_settings(template_member, target);
-    let adoption = substitution(site, [(host, settings), (&target.host, &wanted)]);
+    let names = substitution(site, [(host, settings), (&target.host, &wanted)]);
+
     let directories = usual_directories(settings);
-    let directories = Vec::from_iter(directories.iter().map(String::as_str));
+    let directories: Vec<&str> = directories.iter().map(String::as_str).collect();
     let named = EtcdFiles::read_for(remote, std::slice::from_ref(settings)).await?;
     let mut files = named.into_files_without_links();
     if !directories.is_empty() {
         files.extend(host_files::files(remote, &directories).await?);
     }
+
     let hosts = site.inventory.hosts();
     let others = hosts.iter().map(ToString::to_string);
     let others: Vec<String> = others
         .filter(|host| *host != template_member.host && *host != target.host)
         .collect();
     let required = etcd_member_certs::required_names(&wanted);
-    let shares = files_to_copy(&files, &adoption, &others, &required).map_err(StepFailure::new)?;
-    let is_shared = |path: &String| {
-        shares.iter().any(|share| {
-            share.path() == path || matches!(share, NodeFile::Sibling(new) if new.key == *path)
+    let new_files = files_to_copy(&files, &names, &others, &required).map_err(StepFailure::new)?;
+
+    let is_provided = |path: &String| {
+        new_files.iter().any(|file| {
+            file.path() == path || matches!(file, NodeFile::Sibling(new) if new.key == *path)
         })
     };
-    if let Some(path) = named_paths(&wanted).iter().find(|path| !is_shared(path)) {
+    if let Some(path) = named_paths(&wanted).iter().find(|path| !is_provided(path)) {
         return Err(StepFailure::new(format!(
             "{host} has no file from which {path} can be made"
         )));
     }
-    Ok((shares, adoption))
+    Ok((new_files, names))
 }

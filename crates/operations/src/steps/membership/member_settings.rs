@@ -1,4 +1,4 @@
-//! The settings of the new member: those of a healthy one, with its own names and addresses.
+//! The settings of the new member: those of a healthy member, with its own names and addresses.
 
 use super::facts::MemberHost;
 use crate::facts::node::rewrite_settings::{
@@ -8,13 +8,14 @@ use indexmap::IndexMap;
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 
-/// `ETCD_…` settings for `target`, made from those of the member at `template_member`.
+/// Returns the `ETCD_…` settings for `target`, derived from those of `template_member`.
 ///
-/// Timings, quota and the like have to be the same on all members, so they are taken over; names, URLs and paths of
-/// certificates become those of the new member.
+/// Timings, the quota and similar settings must be the same on all members, so they are copied.
+/// Names, URLs and certificate paths are changed to those of the new member.
 pub fn environment(
     template_member: &EtcdSettings,
-    (template_host, address_pairs): (&str, &[(String, String)]),
+    template_host: &str,
+    address_pairs: &[(String, String)],
     target: &MemberHost,
     initial_cluster: &str,
 ) -> IndexMap<String, String> {
@@ -40,7 +41,8 @@ pub fn environment(
             (format!("ETCD_{name}"), value)
         })
         .collect();
-    // Set even where the donor relied on defaults.
+
+    // Set these even if the template member relies on their defaults.
     made.insert("ETCD_NAME".into(), target.member.clone());
     made.insert("ETCD_INITIAL_CLUSTER".into(), initial_cluster.to_owned());
     made.insert("ETCD_INITIAL_CLUSTER_STATE".into(), "existing".into());
@@ -55,7 +57,8 @@ pub fn environment(
     made
 }
 
-/// Names and addresses of the template member's host, each with that of `target`: those in the members' URLs, then the inventory's.
+/// Pairs each name or address of the template member's host with that of `target`: first those in
+/// the members' URLs, then those from the inventory.
 pub fn host_pairs(
     template_member: &EtcdSettings,
     target: &MemberHost,
@@ -71,8 +74,9 @@ pub fn host_pairs(
     of_urls.chain(of_inventory.iter().cloned()).collect()
 }
 
-/// A file of the template member with the new member's names and addresses. The settings themselves are checked afterwards; this is
-/// for what stands around them, such as the name of a container, a probe, or the variables of etcdctl.
+/// Rewrites a file of the template member with the new member's names and addresses. The settings
+/// themselves are checked afterwards. This function is for the text around them, such as a
+/// container name, a probe, or the variables of etcdctl.
 pub fn rewrite_file(
     text: &str,
     hosts: [&str; 2],
@@ -92,14 +96,15 @@ pub fn rewrite_file(
         }
         .settings(&text);
     }
-    // Without a number, a name may be a word like any other: etcd, default, master.
+
+    // Skip names without a digit, which may be ordinary words: etcd, default, master.
     let names = names
         .iter()
         .filter(|[old, _]| old.contains(|letter: char| letter.is_ascii_digit()));
     names.fold(text, |text, [old, new]| replace_whole_word(&text, old, new))
 }
 
-/// `name=url` of every member that stays, and of the new one.
+/// Returns the value of `ETCD_INITIAL_CLUSTER`: `name=url` of the staying members and the new one.
 pub fn initial_cluster<'a>(
     staying: impl Iterator<Item = &'a EtcdMember>,
     target: &MemberHost,
@@ -113,13 +118,14 @@ pub fn initial_cluster<'a>(
     pairs.join(",")
 }
 
-/// The host part of a URL, without brackets.
+/// Returns the host part of a URL, without brackets, or `None` if the URL is invalid or has none.
 pub fn address(url: &str) -> Option<String> {
     let uri: http::Uri = url.parse().ok()?;
     Some(uri.host()?.trim_matches(['[', ']']).to_owned())
 }
 
-/// Every URL whose host is exactly `old` gets `new`; others (127.0.0.1) stay.
+/// Replaces the host `old` with `new` in a comma-separated list of URLs. URLs with any other host,
+/// such as 127.0.0.1, stay as they are.
 fn urls(list: &str, old: &str, new: &str) -> String {
     let bracket = |a: &str| {
         if a.contains(':') {
@@ -172,12 +178,15 @@ mod tests {
                 .map(|(k, v)| (k.to_owned(), v.to_owned())),
             ),
         };
+
         let made = environment(
             &template_member,
-            ("node1", &[]),
+            "node1",
+            &[],
             &target(),
             "etcd1=https://10.0.0.1:2380,etcd3=https://10.0.0.3:2380",
         );
+
         assert_eq!(made["ETCD_NAME"], "etcd3");
         assert_eq!(made["ETCD_HEARTBEAT_INTERVAL"], "250");
         assert_eq!(

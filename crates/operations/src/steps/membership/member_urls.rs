@@ -1,4 +1,5 @@
-//! The name and the URLs of a member on a host that has no settings. What the cluster says counts before the inventory.
+//! Chooses the name and the URLs of a member on a host that has no etcd settings. The cluster's
+//! own data takes precedence over the inventory.
 
 use super::facts::MemberHost;
 use super::member_settings::address;
@@ -10,7 +11,7 @@ use crate::facts::urls::{is_local, short_name, url_host};
 use kopsrun_cluster::EtcdMember;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 
-/// One for each kind of address that a host may have, if it is an IP address.
+/// A host's IP addresses, one entry for each kind. An entry is `None` if it is no IP address.
 pub(super) type InventoryAddresses = Vec<Option<String>>;
 
 pub(super) fn inventory_addresses(site: &ClusterSite, host: &str) -> InventoryAddresses {
@@ -21,9 +22,12 @@ pub(super) fn inventory_addresses(site: &ClusterSite, host: &str) -> InventoryAd
         .collect()
 }
 
-/// The successor of a member gets its URLs. A further member gets URLs of the form that those of `peers` have. Pure.
+/// Chooses the name and the URLs of the member on `host`. A replacement inherits the URLs of the
+/// old member. An additional member gets URLs of the same form as those of `peers`. Does no I/O.
 pub(super) fn choose_urls(
-    (host, addresses, name): (&str, &InventoryAddresses, Option<String>),
+    host: &str,
+    addresses: &InventoryAddresses,
+    name: Option<String>,
     members: &[EtcdMember],
     peers: &[(&str, InventoryAddresses, &EtcdSettings)],
 ) -> Result<MemberHost, StepFailure> {
@@ -39,7 +43,8 @@ pub(super) fn choose_urls(
     let (peer, of_peer, peer_url, client_url) = pattern.ok_or_else(|| {
         StepFailure::new("no host has etcd settings with a peer URL and a client URL")
     })?;
-    // The name or address of this host that corresponds to the one in a peer's URL.
+
+    // Finds the name or address of this host that corresponds to the one in a peer's URL.
     let counterpart = |url: &str| {
         let old = address(url)?;
         if is_named_after(&old, peer) {
@@ -57,6 +62,7 @@ pub(super) fn choose_urls(
             .or_else(|| addresses.iter().flatten().next().cloned())
     };
     let expected = counterpart(&peer_url);
+
     let listed = members.iter().flat_map(|member| {
         member
             .peer_urls
@@ -68,7 +74,7 @@ pub(super) fn choose_urls(
         .flat_map(|(.., settings)| settings.initial_cluster());
     let is_own = |(member, url): &(String, String)| {
         let at = address(url).unwrap_or_default();
-        // With the same name at another IP address, the machine has moved.
+        // The same name at another IP address means that the machine has moved: don't reuse it.
         addresses.iter().flatten().any(|own| *own == at)
             || is_named_after(&at, host)
             || *member == name && (!is_ip(&at) || expected.is_none())
@@ -84,6 +90,7 @@ pub(super) fn choose_urls(
             );
         }
     };
+
     let predecessor = members
         .iter()
         .find(|member| member.peer_urls.contains(&own_url));
@@ -101,6 +108,7 @@ pub(super) fn choose_urls(
     } else {
         counterpart(&client_url)
     };
+
     Ok(MemberHost {
         host: host.to_owned(),
         member,
@@ -112,7 +120,7 @@ pub(super) fn choose_urls(
     })
 }
 
-/// The same URL with another host.
+/// Returns `url` with its host part replaced by `host`.
 fn with_host(url: &str, host: &str) -> String {
     let old = address(url).unwrap_or_default();
     url.replacen(&url_host(&old), &url_host(host), 1)
@@ -122,7 +130,8 @@ fn with_host(url: &str, host: &str) -> String {
 mod tests {
     use super::*;
 
-    /// The peer URL of n3, whose `access_ip` is 192.0.2.3 and `ip` 10.0.0.3, beside n1 at `at`.
+    /// Returns the peer URL chosen for n3, whose `access_ip` is 192.0.2.3 and whose `ip` is
+    /// 10.0.0.3. The URLs of n1 have the host `at`. `listed` is the peer URL of an existing etcd3.
     fn choose(at: &str, listed: Option<&str>) -> String {
         let mut settings = EtcdSettings::default();
         for (name, port) in [
@@ -133,16 +142,23 @@ mod tests {
                 .values
                 .insert(name.to_owned(), format!("https://{at}:{port}"));
         }
+
         let addresses = |n: u8| vec![Some(format!("192.0.2.{n}")), Some(format!("10.0.0.{n}"))];
-        let members = Vec::from_iter(listed.map(|url| EtcdMember {
-            id: 3,
-            name: "etcd3".to_owned(),
-            peer_urls: vec![url.to_owned()],
-            client_urls: Vec::new(),
-            learner: false,
-        }));
+        let mut members = Vec::new();
+        if let Some(url) = listed {
+            members.push(EtcdMember {
+                id: 3,
+                name: "etcd3".to_owned(),
+                peer_urls: vec![url.to_owned()],
+                client_urls: Vec::new(),
+                learner: false,
+            });
+        }
+
         let chosen = choose_urls(
-            ("n3", &addresses(3), Some("etcd3".to_owned())),
+            "n3",
+            &addresses(3),
+            Some("etcd3".to_owned()),
             &members,
             &[("n1", addresses(1), &settings)],
         );

@@ -1,4 +1,4 @@
-//! What all steps share.
+//! The state that all steps of a membership change share.
 
 use super::facts::{MemberHost, MembershipOrder};
 use super::member_settings;
@@ -13,20 +13,20 @@ use kopsrun_cluster::{EtcdCluster, EtcdMember, RemoteHost, time_for_database};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How a healthy member is set up; the new one becomes the same.
+/// A healthy member whose setup is copied for the new member.
 pub(super) struct TemplateMember {
     pub(super) host: String,
     pub(super) remote: RemoteHost,
     pub(super) settings: EtcdSettings,
     pub(super) service: EtcdService,
-    /// Its host's addresses in the inventory, each with that of the new member's host.
+    /// The inventory addresses of this host, each paired with that of the new member's host.
     pub(super) address_pairs: Vec<(String, String)>,
-    /// First line of `etcd --version` there.
+    /// The first line of `etcd --version` on this host.
     pub(super) version: Option<String>,
 }
 
 impl TemplateMember {
-    /// `ETCD_…` settings of a member at `target`.
+    /// Returns the `ETCD_…` settings for a member at `target`.
     pub(super) fn environment_for(
         &self,
         target: &MemberHost,
@@ -34,7 +34,8 @@ impl TemplateMember {
     ) -> IndexMap<String, String> {
         let mut made = member_settings::environment(
             &self.settings,
-            (&self.host, &self.address_pairs),
+            &self.host,
+            &self.address_pairs,
             target,
             initial_cluster,
         );
@@ -52,31 +53,33 @@ pub(super) struct MembershipContext {
     pub(super) node: MemberHost,
     pub(super) target: MemberHost,
     pub(super) branch: MembershipOrder,
-    /// The member that goes.
+    /// The member to remove, or `None` if there is none.
     pub(super) old: Option<EtcdMember>,
-    /// Voters when all is done.
+    /// The number of voters after the last step.
     pub(super) voters: usize,
     pub(super) remote: RemoteHost,
-    /// The old machine, where it is another one and can be reached.
+    /// The connection to the old machine, if that is a different machine and is reachable.
     pub(super) old_remote: Option<RemoteHost>,
     pub(super) template_member: TemplateMember,
     pub(super) set: Option<BackupSet>,
-    /// Its certificates are signed anew.
+    /// True if new certificates are issued for the new member.
     pub(super) issues: bool,
-    /// What this run wrote into the cluster before it changed anything. None: the etcd for events holds no lock.
+    /// The value of the cluster lock, which this run wrote before it changed anything. `None` for
+    /// the etcd cluster for events, which holds no lock.
     pub(super) mark: Option<String>,
     pub(super) verified: std::sync::OnceLock<String>,
 }
 
 impl MembershipContext {
-    /// `limit`, and time for the largest database: a learner shows no progress while it gets that from the leader.
+    /// Returns `limit` plus the time to transfer the largest database. A learner shows no progress
+    /// while it receives the database from the leader.
     pub(super) async fn allow_for_database(&self, limit: Duration) -> Duration {
         let view = self.etcd.cluster_view().await;
         let size = view.ok().and_then(|view| view.largest_database());
         limit + time_for_database(size.unwrap_or(0).unsigned_abs())
     }
 
-    /// The member that lives at home now, when it isn't the old one.
+    /// Returns the member on the target host, or `None` if there is none or it is the old member.
     pub(super) async fn new_member(&self) -> Result<Option<EtcdMember>, StepFailure> {
         let members = self.etcd.members().await?;
         let found = self.target.find(members.iter()).cloned();
@@ -87,7 +90,7 @@ impl MembershipContext {
         inspect_machine::inspect_machine(&self.remote, &self.template_member.service).await
     }
 
-    /// The settings that the new member has to have now.
+    /// Returns the settings that the new member needs, given the current member list.
     pub(super) async fn environment(&self) -> Result<IndexMap<String, String>, StepFailure> {
         let members = self.etcd.members().await?;
         let leaves = |m: &EtcdMember| {
@@ -99,48 +102,51 @@ impl MembershipContext {
         Ok(self.template_member.environment_for(&self.target, &initial))
     }
 
-    /// It has no program, or one of another version. An image is its runtime's matter.
-    pub(super) fn lacks_program(&self, look: &MachineInspection) -> bool {
+    /// Returns true if the machine has no etcd binary, or one of another version. Always false if
+    /// etcd runs from an image, which the container runtime provides.
+    pub(super) fn lacks_program(&self, inspection: &MachineInspection) -> bool {
         let version = &self.template_member.version;
         self.template_member.service.image().is_none()
-            && (look.program.is_none() || (version.is_some() && look.program != *version))
+            && (inspection.program.is_none()
+                || (version.is_some() && inspection.program != *version))
     }
 
-    /// What is missing for the member to be started; none: the machine is ready.
+    /// Returns the first thing that the machine lacks to start etcd, or `None` if it is ready.
     pub(super) async fn missing_prerequisite(&self) -> Result<Option<&'static str>, StepFailure> {
-        let look = self.inspect_target().await?;
-        if self.lacks_program(&look) {
+        let inspection = self.inspect_target().await?;
+        if self.lacks_program(&inspection) {
             return Ok(Some("etcd of the same version"));
         }
-        if !self.template_member.service.pod && !look.unit {
+        if !self.template_member.service.pod && !inspection.unit {
             return Ok(Some("the service"));
         }
-        if self.template_member.service.is_in_docker() && !look.has_runtime {
+        if self.template_member.service.is_in_docker() && !inspection.has_runtime {
             return Ok(Some("Docker"));
         }
-        if !look.directory {
+        if !inspection.directory {
             return Ok(Some("the data directory"));
         }
+
         let mut wanted = self.environment().await?;
-        // etcd reads it only without data, and the members may be others by now.
-        if is_new(look.data(), self.new_member().await?.as_ref()) {
+        // etcd reads this setting only while it has no data, and the members may have changed.
+        if is_new(inspection.data(), self.new_member().await?.as_ref()) {
             wanted.shift_remove("ETCD_INITIAL_CLUSTER");
         }
-        let same = look.member.is_some_and(|own| {
-            let there = &own.instance.configured;
+        let same = inspection.member.is_some_and(|service| {
+            let configured = &service.instance.configured;
             let has_value = |(name, value): (&String, &String)| {
-                there
+                configured
                     .get(name.trim_start_matches("ETCD_"))
                     .unwrap_or_default()
                     == value
             };
-            wanted.iter().all(has_value) && !there.is_on("FORCE_NEW_CLUSTER")
+            wanted.iter().all(has_value) && !configured.is_on("FORCE_NEW_CLUSTER")
         });
         Ok((!same).then_some("the settings"))
     }
 }
 
-/// Old data, of which nothing is left to lose: of nobody who is in the member list and answers.
+/// Returns true if the data directory belongs to the new member `new`.
 pub(super) fn is_new(data: DataDirState, new: Option<&EtcdMember>) -> bool {
     matches!((data, new), (DataDirState::Of(identity), Some(m)) if identity.member == m.id)
 }

@@ -1,7 +1,8 @@
-//! An etcd member joins, and the member that it replaces leaves: the part of `add-node` and `replace-node` that is about etcd.
-//! `remove-node` shares the step by which a member leaves.
+//! Adds an etcd member, and removes the member that it replaces: the etcd part of `add-node` and
+//! `replace-node`. `remove-node` shares the step that removes a member.
 //!
-//! What can fail without the cluster noticing (the machine, its certificates) is done before the first member changes.
+//! Work that can fail without affecting the cluster (preparing the machine and its certificates) is
+//! done before the first member changes.
 
 mod collect_facts;
 mod events_member;
@@ -43,7 +44,7 @@ use planned_member::{CheckedMemberChange, PlannedMember, choose_overrides, has_h
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The file of a run that says what it set out to do.
+/// Returns the name of the file in which a run stores its intent.
 fn intent_file(site: &ClusterSite) -> &'static str {
     match site.etcd_cluster {
         EtcdClusterKind::Main => "intent.json",
@@ -58,17 +59,17 @@ pub(crate) struct MembershipRequest {
     pub(crate) node: String,
     /// Another host, never `node` itself, that gets the new member.
     pub(crate) with: Option<String>,
-    /// Nobody is replaced.
+    /// True if a member is only added, and none is replaced.
     pub(crate) adds: bool,
     pub(crate) in_place: bool,
     pub(crate) discard_data: bool,
     pub(crate) key_consent: crate::steps::host_key::KeyConsent,
-    /// How old a verified backup may be; none: there needn't be one.
+    /// The maximum age of the required verified backup, or `None` if no backup is required.
     pub(crate) backup_age: Option<Duration>,
 }
 
 impl MembershipRequest {
-    /// Where the new member will live.
+    /// Returns the host that gets the new member.
     fn target_host(&self) -> &str {
         self.with.as_deref().unwrap_or(&self.node)
     }
@@ -77,13 +78,13 @@ impl MembershipRequest {
 /// The change of a member, ready to be run.
 pub(crate) struct MemberFindings {
     pub(crate) title: String,
-    /// None: there is no Kubernetes, or it doesn't answer. Then only the member changes.
+    /// The Kubernetes client. `None` if Kubernetes is absent or unreachable: only etcd changes.
     pub(crate) kube: Option<KubeClient>,
     /// The host key of the new machine, if it is not confirmed. Then only a plan is shown.
     pub(crate) new_key: Option<UnconfirmedKey>,
-    /// The member moves away from a machine that can be reached, and that is no Kubernetes node.
+    /// True if the member moves away from a reachable machine that is not a Kubernetes node.
     pub(crate) leaves_etcd_host: bool,
-    /// Beside those of the changes.
+    /// Notes for the plan, in addition to those of `main` and `for_events`.
     notes: Vec<String>,
     main: CheckedMemberChange,
     for_events: Option<CheckedMemberChange>,
@@ -96,12 +97,18 @@ pub(crate) async fn observe(
     cx: &RunContext,
     options: &MembershipRequest,
 ) -> Result<MemberFindings, OperationStop> {
-    let hosts = (options.node.as_str(), options.target_host());
-    let access = collect_facts::connect(cx, hosts, &options.key_consent).await?;
+    let access = collect_facts::connect(
+        cx,
+        &options.node,
+        options.target_host(),
+        &options.key_consent,
+    )
+    .await?;
     collect_facts::majority(cx, &access).await?;
     let mark = cx.lock_etcd(&access.etcd).await?;
     let (facts, template_member, set) = collect_facts::facts(cx, &access).await?;
     let mut overrides = choose_overrides(options, &facts, &access);
+
     let machine = (*template_member.service.instance.machine).clone();
     let instances = EtcdInstances::from_machine(machine, EtcdClusterKind::Main);
     let for_events = match events::find_member(&instances) {
@@ -115,26 +122,29 @@ pub(crate) async fn observe(
             Some(format!("{} is left out: {}", events::NAME, why.message)),
         ),
     };
-    // A healthy member stays where only its node or the host's member for events is missing.
+
+    // Keep a healthy member if only its Kubernetes node or the host's member for events is missing.
     overrides.adds |= has_healthy_member(&facts)
         && options.with.is_none()
         && !options.in_place
         && (for_events.is_some() || node::lacks_node(&cx.site, &options.node).await);
-    let mut next = Vec::from_iter(
-        left_out
-            .iter()
-            .map(|why| format!("{why}; when that is fixed, run this command again")),
-    );
+
+    let mut next = Vec::new();
+    if let Some(why) = &left_out {
+        next.push(format!("{why}; when that is fixed, run this command again"));
+    }
     next.extend(next_steps(options, &facts));
+
     crate::facts::etcd::status::require_no_split(&access.etcd).await?;
     let planned = plan::plan(&facts, overrides);
     let mut plan = planned.map_err(|why| left_out.iter().fold(why, StepFailure::hint))?;
     plan.notes.extend(left_out);
-    let (peer_url, peer) = (&facts.target.peer_url, &template_member.host);
-    if let Some(old) = plan
-        .old
-        .as_ref()
-        .filter(|old| options.with.is_none() && !old.peer_urls.contains(peer_url))
+
+    let peer_url = &facts.target.peer_url;
+    let peer = &template_member.host;
+    if options.with.is_none()
+        && let Some(old) = &plan.old
+        && !old.peer_urls.contains(peer_url)
     {
         plan.notes.push(format!(
             "the peer URL changes from {} to {peer_url}",
@@ -146,8 +156,10 @@ pub(crate) async fn observe(
             .iter()
             .map(|text| format!("on {peer}, {text}")),
     );
+
     crate::facts::etcd::corruption::require_equal_data(&access.etcd, &facts.view).await?;
-    // A dead member is replaced with what there is; a healthy cluster is changed only when there is a way back.
+    // A dead member is replaced even without a backup. A healthy cluster is changed only if a
+    // backup allows a rollback.
     if (options.adds || plan.branch != MembershipOrder::RemoveFirst)
         && let Some(limit) = options.backup_age
     {
@@ -155,6 +167,7 @@ pub(crate) async fn observe(
         plan.notes
             .push(format!("backup set {set} is recent and verified"));
     }
+
     let main = PlannedMember {
         cx: cx.clone(),
         access,
@@ -167,7 +180,8 @@ pub(crate) async fn observe(
     Ok(MemberFindings { next, ..findings })
 }
 
-/// Finds out whether the API servers have to follow, and checks the step files. `mark`: what the cluster lock holds.
+/// Decides if the API servers have to be updated, and checks the step files. `mark` is the value of
+/// the cluster lock.
 async fn check_consequences(
     cx: &RunContext,
     options: &MembershipRequest,
@@ -175,7 +189,8 @@ async fn check_consequences(
     for_events: Option<PlannedMember>,
     mark: String,
 ) -> Result<MemberFindings, StepFailure> {
-    let (new_key, mut notes) = (main.access.new_key.clone(), Vec::new());
+    let new_key = main.access.new_key.clone();
+    let mut notes = Vec::new();
     let kube = node::open_if_there(&cx.site).await.unwrap_or_else(|why| {
         notes.push(format!(
             "Kubernetes doesn't answer, so its steps are skipped ({why}); when it answers again: kopsrun add-node {}",
@@ -183,16 +198,20 @@ async fn check_consequences(
         ));
         None
     });
+
     let may_move = main.may_move() || for_events.as_ref().is_some_and(PlannedMember::may_move);
     let has_new_address = may_move || options.with.is_some() || options.adds;
     let api_servers = kube.is_some().then(|| UpdateApiServers {
         cx: cx.clone(),
         etcd: Arc::clone(&main.access.etcd),
-        events: for_events.as_ref().map(|one| Arc::clone(&one.access.etcd)),
+        events: for_events
+            .as_ref()
+            .map(|planned| Arc::clone(&planned.access.etcd)),
         without: options.with.as_ref().map(|_| options.node.clone()),
         with: options.with.clone(),
         has_new_address,
     });
+
     let main = main.into_change(options, Some(mark));
     let for_events = for_events.map(|planned| planned.into_change(options, None));
     if main.context.is_none() && !cx.mode.plan_only {
@@ -201,6 +220,7 @@ async fn check_consequences(
             options.target_host()
         )));
     }
+
     let leaves_etcd_host = match main
         .context
         .as_ref()
@@ -209,10 +229,12 @@ async fn check_consequences(
         Some(old) => !node::is_node(old).await?,
         None => false,
     };
+
     let changes = std::iter::once(&main).chain(&for_events);
     for context in changes.filter_map(|change| change.context.as_ref()) {
         context.check_step_file().await?;
     }
+
     Ok(MemberFindings {
         leaves_etcd_host,
         title: title(options),
@@ -255,6 +277,7 @@ impl MemberFindings {
             }
             verified = context.verified.get().cloned().unwrap_or_default();
         }
+
         if let Some(events) = self
             .for_events
             .as_ref()
@@ -263,19 +286,22 @@ impl MemberFindings {
         {
             verified = format!("{verified}; {} healthy voters for events", events.voters);
         }
+
         let done = OperationReport::done(verified).hints(self.next.clone());
         ended.into_report(cx, done, "the etcd members are unchanged")
     }
 }
 
-/// What is left for the person when it is done.
+/// Returns hints about what the operator has to do after the change.
 fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<String> {
-    let mut next = Vec::from_iter(options.with.iter().map(|new| {
-        format!(
+    let mut next = Vec::new();
+    if let Some(new) = &options.with {
+        next.push(format!(
             "in the inventory, add {new} to the groups of {0}, then remove {0}",
             options.node
-        )
-    }));
+        ));
+    }
+
     let mut versions = facts.view.members.iter().filter_map(|seen| {
         seen.status
             .as_ref()?
@@ -291,7 +317,8 @@ fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<Strin
 }
 
 fn title(options: &MembershipRequest) -> String {
-    let (node, target) = (&options.node, options.target_host());
+    let node = &options.node;
+    let target = options.target_host();
     if target != node {
         format!("Replace the etcd member of {node} with one on {target}")
     } else if options.adds {

@@ -1,5 +1,5 @@
-//! A small model of cluster and machine: every plan is carried out step by step, stopped after each step and in the
-//! middle of it, and planned again from what is true then.
+//! Tests with a small model of the cluster and the machine. Every plan is carried out step by step,
+//! interrupted after each step and in the middle of it, and planned again from the resulting state.
 
 use super::{MembershipOverrides, MembershipPlan, plan};
 use crate::facts::etcd::inspect_machine::{DataDirState, MachineState};
@@ -27,12 +27,12 @@ pub struct EtcdModel {
     pub peers: Vec<ModelMember>,
     pub leader: u64,
     next: u64,
-    /// The machine of the new member.
+    /// The number of the new member's host.
     target: u64,
     pub running: bool,
     pub data: DataDirState,
     pub certified: bool,
-    /// Written down by the run that is interrupted.
+    /// The intent that the interrupted run has recorded.
     pub intent: Option<MembershipIntent>,
 }
 
@@ -46,7 +46,8 @@ fn place(n: u64) -> MemberHost {
 }
 
 impl EtcdModel {
-    /// Voters on node1, node2…; node `node` is the one to replace, dead on a wiped machine or healthy.
+    /// Builds `count` voters on node1, node2 and so on. node3 is the one to replace: it is healthy
+    /// if `node_alive` is true, otherwise dead on a wiped machine.
     pub fn new(count: u64, target: u64, node_alive: bool) -> Self {
         let node = 3;
         Self {
@@ -104,6 +105,7 @@ impl EtcdModel {
                 },
             },
         };
+
         MembershipFacts {
             node: place(3),
             target: place(self.target),
@@ -144,7 +146,7 @@ impl EtcdModel {
         self.facts().view.voters().tolerance()
     }
 
-    /// What a step leaves behind; `half`: it was killed on the way.
+    /// Applies the effect of a step to the model. `half` is true if the step was killed midway.
     pub fn carry_out(&mut self, action: &str, plan: &MembershipPlan, half: bool) {
         let old = plan.old.as_ref().map(|m| m.id);
         match action {
@@ -161,7 +163,8 @@ impl EtcdModel {
             }
             "add-learner" if !half => {
                 self.next += 1;
-                let (id, host) = (self.next, self.target);
+                let id = self.next;
+                let host = self.target;
                 self.peers.push(ModelMember {
                     id,
                     host,
@@ -174,10 +177,11 @@ impl EtcdModel {
                 self.running = true;
                 let peer = self.new_member(old);
                 if half {
-                    // The process is there, its log isn't yet.
+                    // The process runs, but hasn't written its log yet.
                     self.data = DataDirState::Unreadable;
                 } else {
-                    (peer.started, peer.alive) = (true, true);
+                    peer.started = true;
+                    peer.alive = true;
                     let id = peer.id;
                     self.data = DataDirState::Of(WalIdentity {
                         member: id,
@@ -190,11 +194,13 @@ impl EtcdModel {
         }
     }
 
-    /// Carry out what is left to do; every state on the way is looked at.
+    /// Carries out the remaining steps, with up to `interruptions` interruptions, and checks every
+    /// state on the way. `worst` records the lowest failure tolerance.
     fn finish(mut self, overrides: MembershipOverrides, interruptions: u32, worst: &mut i64) {
         let plan = plan(&self.facts(), overrides)
             .unwrap_or_else(|why| panic!("refused to go on: {why} {:?}\n{self:#?}", why.hints));
         self.intent = Some(plan.intent(&self.facts()));
+
         for step in plan.steps.iter().filter(|s| !s.done) {
             if interruptions > 0 {
                 for half in [false, true] {
@@ -203,6 +209,7 @@ impl EtcdModel {
                     killed.finish(overrides, interruptions - 1, worst);
                 }
             }
+
             self.carry_out(step.step.id, &plan, false);
             *worst = self.tolerance().min(*worst);
             assert_eq!(
@@ -211,6 +218,7 @@ impl EtcdModel {
                 "the plan foretells it: {step:?}"
             );
         }
+
         assert!(
             self.peers
                 .iter()
@@ -230,7 +238,8 @@ impl EtcdModel {
     }
 }
 
-/// Run it without interruptions, and killed twice at any two moments.
+/// Runs the plan without interruptions, and with kills at any two moments. `least` is the lowest
+/// failure tolerance that is expected.
 fn always_ends_well(
     model: &EtcdModel,
     overrides: MembershipOverrides,

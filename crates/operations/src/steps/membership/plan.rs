@@ -1,4 +1,5 @@
-//! Gates, then steps. Pure: facts and options in, a plan or a refusal out.
+//! Plans a membership change: first the safety checks, then the steps. Takes facts and options, and
+//! returns a plan or a refusal. This module does no I/O.
 
 use super::facts::{
     CertificateSource, HostsByMember, MembershipFacts, MembershipIntent, MembershipOrder,
@@ -11,17 +12,18 @@ use kopsrun_cluster::etcd::quorum::{VoterCount, may_replace};
 use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, ObservedMember};
 use kopsrun_journal::QuorumTolerance;
 
-/// Applied entries by which a voter may be behind the most advanced one; more means that it is in trouble.
+/// The number of applied entries by which a voter may be behind the most advanced one. A larger lag
+/// means that the voter has a problem.
 const MAX_LAG: u64 = 10_000;
 
-/// What the person asked for beyond the node's name.
+/// The options of the command that affect the plan.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MembershipOverrides {
-    /// Replace a healthy member on its own machine, although tolerance is lower meanwhile.
+    /// Replace a healthy member on its own machine, although the failure tolerance drops meanwhile.
     pub in_place: bool,
-    /// Data of the old member that still lie on the machine may be moved aside.
+    /// Move aside the data of the old member that is still on the machine.
     pub discard_data: bool,
-    /// Nobody is replaced: the node is new, and its member too.
+    /// Only add a member for a new node, and replace none.
     pub adds: bool,
 }
 
@@ -29,20 +31,20 @@ pub struct MembershipOverrides {
 #[derive(Debug, Clone, Copy)]
 pub struct MembershipPlanStep {
     pub(super) step: MembershipStep,
-    /// True already, as far as the facts show.
+    /// True if the facts show that the step is already done.
     pub done: bool,
     pub after: QuorumTolerance,
 }
 
-/// What will be done.
+/// The plan of a membership change.
 #[derive(Debug, Clone)]
 pub struct MembershipPlan {
     pub branch: MembershipOrder,
-    /// The member that goes; none when it is gone already.
+    /// The member to remove, or `None` if it is already gone.
     pub old: Option<EtcdMember>,
-    /// The new member as far as it exists already.
+    /// The new member, if it is already in the member list.
     pub new: Option<EtcdMember>,
-    /// Sentences for the person who decides.
+    /// Notes for the operator who confirms the plan.
     pub notes: Vec<String>,
     pub steps: Vec<MembershipPlanStep>,
 }
@@ -62,13 +64,13 @@ impl MembershipPlan {
     }
 }
 
-/// Decide. The error says why nothing is done and what can be done instead.
+/// Plans the change. The error says why nothing is done and what can be done instead.
 pub fn plan(
     facts: &MembershipFacts,
     overrides: MembershipOverrides,
 ) -> Result<MembershipPlan, StepFailure> {
     cluster_gates(facts)?;
-    let (old, new) = who_is_who(facts, overrides);
+    let (old, new) = identify_members(facts, overrides);
     others_gate(facts, old, new)?;
     let branch = branch(facts, overrides, old, new)?;
     machine_gates(facts, overrides, old, new)?;
@@ -78,6 +80,7 @@ pub fn plan(
     {
         return Err(why.clone());
     }
+
     let steps = build_steps(facts, overrides, branch, old, new)?;
     Ok(MembershipPlan {
         branch,
@@ -88,7 +91,7 @@ pub fn plan(
     })
 }
 
-/// Conditions that have nothing to do with the node.
+/// Refuses if the cluster as a whole isn't ready for a change, whichever node is to be changed.
 fn cluster_gates(facts: &MembershipFacts) -> Result<(), StepFailure> {
     let view = &facts.view;
     let voters = view.voters();
@@ -105,6 +108,7 @@ fn cluster_gates(facts: &MembershipFacts) -> Result<(), StepFailure> {
             "members are not changed during an alarm, because a new member would copy the problem",
         ));
     }
+
     if view.leader.is_none() {
         return Err(StepFailure::new(
             "a leader election is in progress: the healthy members report different leaders, or none",
@@ -119,13 +123,15 @@ fn cluster_gates(facts: &MembershipFacts) -> Result<(), StepFailure> {
                 .hint("try again when the leader is stable; slow disks and packet loss cause frequent elections"),
         );
     }
+
     versions(facts)?;
     lag(facts)
 }
 
-/// Why nothing can be done without a majority, and what can.
+/// Returns the failure for a cluster in which no quorum answers, with hints on how to recover.
 pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFailure {
-    let (voters, quorum) = (view.voters(), view.voters().quorum());
+    let voters = view.voters();
+    let quorum = voters.quorum();
     if view.quorum_is_running() {
         return StepFailure::new(format!(
             "etcd has no leader: enough of the {} voters are running, but none answers a linearizable read",
@@ -134,13 +140,16 @@ pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFail
         .hint("check the network between the members, their disks and their logs: journalctl -u etcd")
         .hint("nothing was changed; run this command again when `kopsrun etcd status` shows a leader");
     }
-    // Without a majority none answers a linearizable read; those that say their status run and only lack the others.
+
+    // Without a quorum no member answers a linearizable read. A member that reports its status is
+    // running, and only lacks its peers.
     let (running, down): (Vec<&ObservedMember>, Vec<&ObservedMember>) = view
         .members
         .iter()
         .filter(|s| !s.member.learner)
         .partition(|s| s.status.is_some());
     let missing = quorum.saturating_sub(running.len()).max(1);
+
     let mut failure = StepFailure::new(format!(
         "quorum is lost: {} of {} voters are running, {quorum} are needed, so etcd accepts no membership change",
         running.len(),
@@ -166,7 +175,7 @@ fn describe(hosts: &HostsByMember, seen: &ObservedMember) -> String {
     }
 }
 
-/// Members may be one minor version apart, which is what etcd supports during an upgrade.
+/// Refuses members that are more than one minor version apart, the limit that etcd supports.
 fn versions(facts: &MembershipFacts) -> Result<(), StepFailure> {
     let seen: Vec<(String, &str, (u64, u64))> = facts
         .view
@@ -183,9 +192,10 @@ fn versions(facts: &MembershipFacts) -> Result<(), StepFailure> {
             Some((label, version, (parts.next()??, parts.next()??)))
         })
         .collect();
-    let least = seen.iter().min_by_key(|(.., v)| *v);
-    let most = seen.iter().max_by_key(|(.., v)| *v);
-    match (least, most) {
+
+    let oldest = seen.iter().min_by_key(|(.., v)| *v);
+    let newest = seen.iter().max_by_key(|(.., v)| *v);
+    match (oldest, newest) {
         (Some((a, old, x)), Some((b, new, y))) if x.0 != y.0 || y.1 - x.1 > 1 => {
             Err(StepFailure::new(format!(
                 "{a} runs etcd {old} and {b} runs {new}: more than one minor version apart"
@@ -196,6 +206,7 @@ fn versions(facts: &MembershipFacts) -> Result<(), StepFailure> {
     }
 }
 
+/// Refuses if a healthy member is more than [`MAX_LAG`] entries behind the most advanced one.
 fn lag(facts: &MembershipFacts) -> Result<(), StepFailure> {
     let applied: Vec<(String, u64)> = facts
         .view
@@ -209,6 +220,7 @@ fn lag(facts: &MembershipFacts) -> Result<(), StepFailure> {
             ))
         })
         .collect();
+
     let most = applied.iter().map(|(_, a)| *a).max().unwrap_or_default();
     match applied.iter().find(|(_, a)| most - a > MAX_LAG) {
         Some((label, a)) => Err(StepFailure::new(format!(
@@ -220,16 +232,18 @@ fn lag(facts: &MembershipFacts) -> Result<(), StepFailure> {
     }
 }
 
-/// The old member and the new one, told apart by address and by what an earlier run wrote down.
-fn who_is_who(
+/// Returns the old member and the new one, each `None` if it isn't in the member list. They are
+/// distinguished by address and by the intent of an earlier run.
+fn identify_members(
     facts: &MembershipFacts,
     overrides: MembershipOverrides,
 ) -> (Option<&EtcdMember>, Option<&EtcdMember>) {
     let members = facts.view.members.iter().map(|s| &s.member);
-    let at_home = facts.target.find(members.clone());
+    let on_target = facts.target.find(members.clone());
     if facts.target.host != facts.node.host {
-        return (facts.node.find(members), at_home);
+        return (facts.node.find(members), on_target);
     }
+
     let is_wanted = |m: &EtcdMember| {
         overrides.adds
             || facts.earlier.as_ref().is_some_and(|e| {
@@ -237,7 +251,8 @@ fn who_is_who(
                     && e.old.as_deref() != Some(format!("{:x}", m.id).as_str())
             })
     };
-    // A learner that has started and whose data are gone can't start again under its id: it has to go like a dead voter.
+    // A learner that has started and then lost its data can't start again with the same id. It has
+    // to be removed like a dead voter.
     let lost_its_data = |m: &EtcdMember| {
         m.has_started()
             && match facts.machine {
@@ -248,10 +263,12 @@ fn who_is_who(
                 MachineState::Unreachable(_) | MachineState::NewKey => false,
             }
     };
-    match at_home {
+
+    match on_target {
         Some(m) if m.learner && lost_its_data(m) => (Some(m), None),
         Some(m) if m.learner => (None, Some(m)),
-        // What an interrupted run added and promoted is the new one, as long as it is well; and only its node may be missing.
+        // A healthy voter is the new member if an interrupted run added and promoted it, or if
+        // only its Kubernetes node is to be added.
         Some(m) if is_wanted(m) && facts.view.by_id(m.id).is_some_and(ObservedMember::healthy) => {
             (None, Some(m))
         }
@@ -259,7 +276,7 @@ fn who_is_who(
     }
 }
 
-/// Nobody but the old and the new member may be unwell or a learner.
+/// Refuses if any member other than the old and the new one is unhealthy or a learner.
 fn others_gate(
     facts: &MembershipFacts,
     old: Option<&EtcdMember>,
@@ -281,9 +298,11 @@ fn others_gate(
                 seen.member.id
             )));
         }
+
         if !seen.healthy() {
             let node = &facts.node.host;
-            // With two unhealthy members, the replacement of the other one would be refused because of this one.
+            // If the old member is unhealthy too, it would block the replacement of this member, so
+            // suggest a removal instead.
             let own = old.and_then(|member| facts.view.by_id(member.id));
             let first = if own.is_some_and(|own| !own.healthy()) {
                 format!("remove it first: kopsrun etcd remove {:x}", seen.member.id)
@@ -309,6 +328,8 @@ fn others_gate(
     Ok(())
 }
 
+/// Chooses the order of the steps. Refuses to replace a healthy member on its own host without
+/// `--in-place`.
 fn branch(
     facts: &MembershipFacts,
     overrides: MembershipOverrides,
@@ -320,6 +341,7 @@ fn branch(
     let Some(old) = old else {
         return Ok(earlier.unwrap_or(MembershipOrder::RemoveFirst));
     };
+
     let healthy = facts
         .view
         .by_id(old.id)
@@ -337,6 +359,7 @@ fn branch(
         })?;
         return Ok(MembershipOrder::InPlace);
     }
+
     Err(StepFailure::new(format!(
         "the etcd member of {node} is healthy (it answers linearizable reads); nothing was changed"
     ))
@@ -350,7 +373,8 @@ fn branch(
     )))
 }
 
-/// The machine must be there, confirmed, and free of anything that could come back as the old member.
+/// Refuses a new machine that is unreachable, or that has a process or data that could come back as
+/// the old member.
 fn machine_gates(
     facts: &MembershipFacts,
     overrides: MembershipOverrides,
@@ -369,13 +393,15 @@ fn machine_gates(
                 "start the new machine for {host} at its address, or choose another host: --with NEWNODE"
             )));
         }
-        // Shown in the plan; the run asks before anything else.
+        // The plan shows the new host key, and the run asks for confirmation before anything else.
         MachineState::NewKey => return Ok(()),
         MachineState::Reachable { running, data } => (*running, *data),
     };
+
     if overrides.discard_data || (overrides.in_place && new.is_none()) {
         return Ok(());
     }
+
     let listed = |id: u64| facts.view.by_id(id).is_some();
     match data {
         DataDirState::None if running && new.is_none() => Err(StepFailure::new(format!(
@@ -403,7 +429,7 @@ fn machine_gates(
             })
             .hint("if the data is damaged, move it aside and replace the member: --discard-data"))
         }
-        // Left by a member that was removed: nobody can ever use it again. It is moved aside, not deleted.
+        // The data of a removed member can never be used again. It is moved aside, not deleted.
         DataDirState::Of(identity)
             if !listed(identity.member) && identity.cluster == facts.view.cluster_id =>
         {
@@ -416,7 +442,8 @@ fn machine_gates(
     }
 }
 
-/// The steps of the branch, which of them are true already, and the counts after each.
+/// Returns the steps in the order of `branch`. Each says if it is already done, and has the failure
+/// tolerance after it.
 fn build_steps(
     facts: &MembershipFacts,
     overrides: MembershipOverrides,
@@ -430,7 +457,9 @@ fn build_steps(
         new,
         adds: overrides.adds,
     };
-    let (mut now, mut planned) = (facts.view.voters(), Vec::new());
+
+    let mut now = facts.view.voters();
+    let mut planned = Vec::new();
     for step in steps::in_order(branch) {
         let forecast = (step.foresee)(&input);
         match forecast {
@@ -452,7 +481,7 @@ fn build_steps(
     Ok(planned)
 }
 
-/// The counts as the plan shows them.
+/// Converts the voter counts to the form that the plan shows.
 pub fn tolerance(voters: VoterCount) -> QuorumTolerance {
     QuorumTolerance {
         voters: voters.total,
@@ -503,6 +532,7 @@ fn notes(
             "{node} is not in the member list (assumed to be already removed)"
         )),
     }
+
     if branch == MembershipOrder::InPlace {
         notes.push(
             "the old member is removed first, because the new one needs its address".to_owned(),
@@ -513,6 +543,7 @@ fn notes(
     {
         notes.push("old etcd data on the machine is moved aside, not deleted".to_owned());
     }
+
     if let (CertificateSource::Missing(why), MachineState::NewKey) =
         (&facts.certificates, &facts.machine)
     {

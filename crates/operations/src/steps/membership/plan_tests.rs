@@ -52,7 +52,7 @@ fn dead() -> MemberHealth {
     }
 }
 
-/// Three members with the third one's machine wiped; `states` are the healths of node1, node2…
+/// Builds facts in which node3's machine is wiped. `states` has the health of each node in order.
 fn facts(states: &[MemberHealth]) -> MembershipFacts {
     MembershipFacts {
         node: place(3),
@@ -108,6 +108,7 @@ fn a_dead_member_goes_first_and_comes_back_as_a_learner() {
         MembershipOverrides::default(),
     )
     .expect("a plan");
+
     assert_eq!(plan.branch, MembershipOrder::RemoveFirst);
     assert_eq!(
         actions(&plan),
@@ -123,7 +124,8 @@ fn a_dead_member_goes_first_and_comes_back_as_a_learner() {
             "verify"
         ]
     );
-    let bears: Vec<(usize, usize, i64)> = plan
+
+    let counts: Vec<(usize, usize, i64)> = plan
         .steps
         .iter()
         .filter(|s| {
@@ -134,7 +136,7 @@ fn a_dead_member_goes_first_and_comes_back_as_a_learner() {
         })
         .map(|s| (s.after.voters, s.after.learners, s.after.tolerance))
         .collect();
-    assert_eq!(bears, [(3, 0, 0), (2, 0, 0), (2, 1, 0), (3, 0, 1)]);
+    assert_eq!(counts, [(3, 0, 0), (2, 0, 0), (2, 1, 0), (3, 0, 1)]);
 }
 
 #[test]
@@ -305,6 +307,7 @@ fn every_gate_of_the_cluster_holds() {
                 CertificateSource::Missing(StepFailure::new("no backup").hint("take one"));
         }),
     ];
+
     for (words, change) in cases {
         let mut facts = facts(&[well(), well(), dead()]);
         change(&mut facts);
@@ -322,7 +325,7 @@ fn neighbouring_minor_versions_are_fine() {
     assert!(plan(&facts, MembershipOverrides::default()).is_ok());
 }
 
-/// Killed at any moment, the same command finds its own traces and goes on.
+/// After a kill at any moment, the same command recognizes what is done and resumes.
 #[test]
 fn interrupted_runs_go_on_where_they_stopped() {
     let gone = facts(&[well(), well()]);
@@ -409,16 +412,16 @@ fn a_node_that_is_added_replaces_nobody_but_its_own_lost_learner() {
     let notes = new.notes.join("\n");
     assert!(!notes.contains("already removed"), "{notes}");
 
-    // Its member is well: only its node may be missing.
-    let mut there = facts(&[well(), well(), well()]);
-    there.machine = MachineState::Reachable {
+    // The member is healthy, so only its Kubernetes node may be missing.
+    let mut healthy = facts(&[well(), well(), well()]);
+    healthy.machine = MachineState::Reachable {
         running: true,
         data: DataDirState::Of(WalIdentity {
             member: 3,
             cluster: CLUSTER,
         }),
     };
-    assert_eq!(actions(&plan(&there, adds).expect("a plan")), ["verify"]);
+    assert_eq!(actions(&plan(&healthy, adds).expect("a plan")), ["verify"]);
 }
 
 #[test]
@@ -455,8 +458,8 @@ fn health() -> impl Strategy<Value = MemberHealth> {
 }
 
 proptest! {
-    /// Whatever the cluster looks like: a plan never goes below the majority, never touches a healthy member that
-    /// nobody gave up, and ends with every voter healthy and no learner.
+    /// In any state of the cluster, a plan never loses the quorum, removes a healthy member only on
+    /// request, and ends with every voter healthy and no learner.
     #[test]
     fn plans_are_safe(
         states in prop::collection::vec(health(), 1..8),

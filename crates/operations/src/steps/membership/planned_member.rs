@@ -1,4 +1,4 @@
-//! The change of one member, from its plan to steps that can be run.
+//! Turns the plan for the change of one member into steps that can be run.
 
 use super::collect_facts::ClusterAccess;
 use super::facts::{CertificateSource, MembershipFacts, MembershipIntent};
@@ -26,7 +26,8 @@ pub(super) fn choose_overrides(
     facts: &MembershipFacts,
     access: &ClusterAccess,
 ) -> MembershipOverrides {
-    // Its own data are of a member that nobody can reach any more. Other data aren't meant.
+    // After the machine has changed its address, its data belongs to a member that is unreachable
+    // for good. This doesn't apply to the data of another cluster.
     let has_useless_data = access.has_moved
         && options.with.is_none()
         && matches!(facts.machine, MachineState::Reachable { data: DataDirState::Of(identity), .. }
@@ -38,14 +39,15 @@ pub(super) fn choose_overrides(
     }
 }
 
-/// On the host that was named.
+/// Returns true if the host that the command names has a healthy member.
 pub(super) fn has_healthy_member(facts: &MembershipFacts) -> bool {
     let mut members = facts.view.members.iter();
     members.any(|seen| seen.healthy() && seen.member.peer_urls.contains(&facts.node.peer_url))
 }
 
 impl PlannedMember {
-    /// What an earlier run has removed can't be asked for its address.
+    /// Returns true if the member's peer URL may change. That is assumed if an earlier run has
+    /// removed the old member, whose address is then unknown.
     pub(super) fn may_move(&self) -> bool {
         let old = self.plan.old.as_ref();
         old.map_or(self.facts.earlier.is_some(), |old| {
@@ -53,29 +55,36 @@ impl PlannedMember {
         })
     }
 
-    /// `mark`: what the cluster lock holds.
+    /// Adds the context that the steps need to run. `mark` is the value of the cluster lock.
     pub(super) fn into_change(
         self,
         options: &MembershipRequest,
         mark: Option<String>,
     ) -> CheckedMemberChange {
-        let (facts, plan, access) = (self.facts, self.plan, self.access);
+        let facts = self.facts;
+        let plan = self.plan;
+        let access = self.access;
         let mut change = CheckedMemberChange::new(&self.cx.site, &facts, plan.clone());
         let Some(remote) = access.remotes.get(options.target_host()).cloned() else {
             return change;
         };
-        let old_remote = access.remotes.get(&options.node);
+
+        let old_remote = if options.with.is_some() {
+            access.remotes.get(&options.node).cloned()
+        } else {
+            None
+        };
         change.context = Some(Arc::new(MembershipContext {
             cx: self.cx,
             etcd: Arc::clone(&access.etcd),
             branch: plan.branch,
             issues: matches!(facts.certificates, CertificateSource::New(_)),
             old: plan.old.clone(),
-            voters: plan.steps.last().map_or(0, |one| one.after.voters),
+            voters: plan.steps.last().map_or(0, |step| step.after.voters),
             node: facts.node,
             target: facts.target,
             remote,
-            old_remote: old_remote.filter(|_| options.with.is_some()).cloned(),
+            old_remote,
             template_member: self.template_member,
             set: self.set,
             mark,
@@ -89,9 +98,9 @@ impl PlannedMember {
 pub(super) struct CheckedMemberChange {
     names: steps::StepNames,
     pub(super) plan: MembershipPlan,
-    /// With the name of its file.
+    /// The name of the intent file, and the intent to store in it.
     intent: (&'static str, MembershipIntent),
-    /// None: the new machine isn't connected, so the steps can only be shown.
+    /// The steps' context, or `None` if the new machine isn't connected and only a plan is shown.
     pub(super) context: Option<Arc<MembershipContext>>,
 }
 
@@ -111,19 +120,18 @@ impl CheckedMemberChange {
 
     pub(super) fn plan_part(&self) -> PlanPart {
         let mut part = PlanPart::default();
-        for one in &self.plan.steps {
-            let step = (one.step.define)(&self.names);
+        for plan_step in &self.plan.steps {
+            let step = (plan_step.step.define)(&self.names);
             part.planned.push(PlannedStep {
-                done: one.done,
-                tolerance: Some(one.after),
+                done: plan_step.done,
+                tolerance: Some(plan_step.after),
                 ..step.planned.clone()
             });
-            part.steps.extend(
-                self.context
-                    .as_ref()
-                    .map(|context| step.bind_context(context)),
-            );
+            if let Some(context) = &self.context {
+                part.steps.push(step.bind_context(context));
+            }
         }
+
         let (file, intent) = &self.intent;
         part.with_intent(file, Some(&intent.node), intent)
     }

@@ -1,6 +1,7 @@
-//! Two operators replace the same dead member, each from a controller of his own, in a world that fails: their processes are killed or
-//! stand still, answers get lost, other members die for a while, the new machine loses its disk. The plan, the judgements, the engine and the
-//! record are the real ones; the cluster, its lock and the machine are a model; time is virtual.
+//! Simulates two operators who replace the same dead member from two controllers, while faults
+//! occur: their processes are killed or stall, answers get lost, other members die for a while, and
+//! the new machine loses its disk. The plan, the step rules, the engine and the run record are the
+//! real ones. The cluster, its lock and the machine are a model, and time is virtual.
 
 use super::facts::MembershipIntent;
 use super::membership_context::MembershipContext;
@@ -23,25 +24,25 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// How long the lock outlives a process that doesn't let go.
+/// The time for which the lock outlives a process that doesn't release it.
 const TTL: Duration = Duration::from_secs(30);
-/// For so long things go wrong; then the work must come to its end.
+/// The time during which faults are injected. After it, the replacement must complete.
 const STORM: Duration = Duration::from_secs(600);
 
 struct SimulatedWorld {
     dice: StdRng,
     model: EtcdModel,
     lock: Option<SimulatedLock>,
-    /// What was done to the members, and by whom.
+    /// The log of faults, and of membership changes with the run that made each.
     history: Vec<String>,
-    /// Nothing goes wrong any more.
+    /// True once no more faults are injected.
     calm: bool,
 }
 
 /// The lock of the cluster.
 struct SimulatedLock {
     run: String,
-    /// None: it is renewed.
+    /// The time at which the lock expires, or `None` while it is being renewed.
     ends: Option<Instant>,
 }
 
@@ -53,24 +54,26 @@ impl SharedWorld {
         self.0.lock().expect("nobody panicked")
     }
 
-    /// A number below `most`.
+    /// Returns a random number below `most`.
     fn roll(&self, most: u64) -> u64 {
         self.lock_world().dice.random_range(0..most)
     }
 
-    /// Some time passes, mostly little. A process that stands still for longer doesn't renew its lock meanwhile.
+    /// Sleeps for a random time, which is usually short. Rarely the process stalls for longer, and
+    /// doesn't renew its lock meanwhile.
     async fn wait(&self, run: &str) {
-        let (one, of) = (self.roll(200), self.roll(90));
-        if one > 0 {
-            return sleep(Duration::from_millis(one)).await;
+        let millis = self.roll(200);
+        let stall_secs = self.roll(90);
+        if millis > 0 {
+            return sleep(Duration::from_millis(millis)).await;
         }
-        self.keeps(run, Some(Instant::now() + TTL));
-        sleep(Duration::from_secs(of)).await;
-        self.keeps(run, None);
+        self.set_expiry(run, Some(Instant::now() + TTL));
+        sleep(Duration::from_secs(stall_secs)).await;
+        self.set_expiry(run, None);
     }
 
-    /// The lock ends then, if it is this run's; one that has ended stays so.
-    fn keeps(&self, run: &str, until: Option<Instant>) {
+    /// Sets the time at which the lock expires, if `run` holds it. An expired lock stays expired.
+    fn set_expiry(&self, run: &str, until: Option<Instant>) {
         let now = Instant::now();
         if let Some(held) = &mut self.lock_world().lock
             && held.run == run
@@ -80,13 +83,14 @@ impl SharedWorld {
         }
     }
 
-    /// Takes the lock, or makes sure that it is still ours (`Leased::take` and `confirm`). `here`: the controller, whose earlier runs are dead.
-    fn lock(&self, run: &str, here: Option<&str>) -> Result<(), StepFailure> {
+    /// Takes the lock, or confirms that `run` still holds it (`Leased::take` and `confirm`). A lock
+    /// of an earlier run on `controller` is taken over, because that run is dead.
+    fn lock(&self, run: &str, controller: Option<&str>) -> Result<(), StepFailure> {
         let mut world = self.lock_world();
         match &world.lock {
             Some(held)
                 if held.run != run
-                    && !here.is_some_and(|here| held.run.starts_with(here))
+                    && !controller.is_some_and(|name| held.run.starts_with(name))
                     && held.ends.is_none_or(|ends| ends > Instant::now()) =>
             {
                 Err(StepFailure::new(format!("the lock is {}'s", held.run)))
@@ -107,7 +111,8 @@ impl SimulatedWorld {
         self.model.facts().view.voters().has_quorum()
     }
 
-    /// A change of the members, under the rules of etcd itself: a majority agrees, there is one learner, nobody has two members.
+    /// Changes the member list under etcd's own rules: a quorum must agree, there is at most one
+    /// learner, and no host has two members.
     fn change(
         &mut self,
         who: &str,
@@ -117,46 +122,51 @@ impl SimulatedWorld {
         if !self.has_quorum() {
             return Err(StepFailure::new("etcdserver: request timed out"));
         }
+
         let peers = &self.model.peers;
-        let at_home = peers.iter().find(|peer| peer.host == 3);
+        let on_target = peers.iter().find(|peer| peer.host == 3);
         let old = plan.old.as_ref().map(|old| old.id);
         match action {
             "remove-member" if !peers.iter().any(|peer| Some(peer.id) == old) => {
                 return Ok(());
             }
             "remove-member" => assert!(
-                !at_home.is_some_and(|peer| Some(peer.id) == old && peer.alive && !peer.learner),
+                !on_target.is_some_and(|peer| Some(peer.id) == old && peer.alive && !peer.learner),
                 "a healthy member is removed"
             ),
-            "add-learner" if at_home.is_some() => {
+            "add-learner" if on_target.is_some() => {
                 return Err(StepFailure::new("Peer URLs already exists"));
             }
             "add-learner" if peers.iter().any(|peer| !peer.alive) => {
                 return Err(StepFailure::new("unhealthy cluster"));
             }
-            "promote" if at_home.is_none_or(|peer| !peer.alive) => {
+            "promote" if on_target.is_none_or(|peer| !peer.alive) => {
                 return Err(StepFailure::new(
                     "can only promote a learner member which is in sync with leader",
                 ));
             }
             _ => {}
         }
+
         self.history.push(format!("{who}: {action}"));
         self.model.carry_out(action, plan, false);
         assert!(self.has_quorum(), "the quorum is lost by a change");
         Ok(())
     }
 
-    /// Another member dies, or comes back; or the machine of the new one loses its power, or its disk.
-    fn trouble(&mut self) {
-        let one = self.dice.random_range(0..8);
-        if one < 2 {
-            return self.power();
+    /// Injects a random event: another member dies or comes back, or the new member's machine is
+    /// powered off or on, or loses its disk.
+    fn inject_fault(&mut self) {
+        let fault = self.dice.random_range(0..8);
+        if fault < 2 {
+            return self.toggle_power();
         }
+
         let others = self.model.peers.iter_mut().filter(|peer| peer.host != 3);
         let mut others: Vec<&mut ModelMember> = others.collect();
-        if one == 2 {
-            (self.model.running, self.model.data) = (false, DataDirState::None);
+        if fault == 2 {
+            self.model.running = false;
+            self.model.data = DataDirState::None;
             self.model.certified = false;
             let new = self.model.peers.iter_mut().find(|peer| peer.host == 3);
             if let Some(new) = new {
@@ -173,8 +183,8 @@ impl SimulatedWorld {
         }
     }
 
-    /// The machine goes off, or on again: a member whose data are still there comes back.
-    fn power(&mut self) {
+    /// Powers the machine off, or on again. A member whose data is still there then comes back.
+    fn toggle_power(&mut self) {
         let on = !self.model.running;
         let DataDirState::Of(identity) = self.model.data else {
             return;
@@ -192,18 +202,19 @@ impl SimulatedWorld {
             .push(format!("node3 is {}", if on { "on" } else { "off" }));
     }
 
-    fn mend(&mut self) {
+    /// Brings the other members back, powers the machine on, and marks the end of the faults.
+    fn end_faults(&mut self) {
         let others = self.model.peers.iter_mut().filter(|peer| peer.host != 3);
         others.for_each(|peer| peer.alive = true);
         if !self.model.running {
-            self.power();
+            self.toggle_power();
         }
         self.history.push("the storm is over".to_owned());
         self.calm = true;
     }
 }
 
-/// A step of the plan in this world.
+/// A step of the plan that acts on the simulated world.
 struct SimulatedStep {
     world: SharedWorld,
     run: String,
@@ -224,6 +235,7 @@ impl SimulatedStep {
         if !view.voters().has_quorum() {
             return Err(StepFailure::new("etcdserver: request timed out"));
         }
+
         let new = model
             .peers
             .iter()
@@ -238,9 +250,10 @@ impl SimulatedStep {
                 StepCheck::Needed
             }
         };
+
         Ok(match self.action {
             "stop-old" => {
-                step_rules::check_old_etcd("node3", (model.running, model.data), view, member)
+                step_rules::check_old_etcd("node3", model.running, model.data, view, member)
             }
             "certificates" => done(model.certified),
             "remove-member" => done(!model.peers.iter().any(|peer| self.is_old(peer))),
@@ -269,15 +282,16 @@ impl SimulatedStep {
         })
     }
 
-    /// As `check_removal` of the real step.
+    /// Mirrors `check_removal` of the real step.
     fn check_removal(&self) -> Result<(), StepFailure> {
         let world = self.world.lock_world();
-        let (model, view) = (&world.model, world.model.facts().view);
+        let model = &world.model;
+        let view = model.facts().view;
         let Some(old) = self.plan.old.as_ref().and_then(|old| view.by_id(old.id)) else {
             return Ok(());
         };
         step_rules::removal("node3", self.plan.branch, &view, old)?;
-        match step_rules::check_old_etcd("node3", (model.running, model.data), &view, None) {
+        match step_rules::check_old_etcd("node3", model.running, model.data, &view, None) {
             StepCheck::Done(_) => Ok(()),
             _ => Err(StepFailure::new("an earlier etcd has appeared again")),
         }
@@ -285,39 +299,41 @@ impl SimulatedStep {
 
     async fn act(&self) -> Result<(), StepFailure> {
         let id = &self.run;
-        let members = matches!(self.action, "remove-member" | "add-learner" | "promote");
+        let changes_members = matches!(self.action, "remove-member" | "add-learner" | "promote");
         if self.action == "remove-member" {
             self.check_removal()?;
         }
-        if members {
+        if changes_members {
             self.world.lock(id, None)?;
         }
+
         self.world.wait(id).await;
-        // A request that gets lost, and one whose answer does.
+        // 0 loses the request, 1 loses the answer, and 2 also interrupts a step on the machine.
         let fate = self.world.roll(40);
         if fate == 0 {
             return Err(StepFailure::new("connection refused"));
         }
+
         {
             let mut world = self.world.lock_world();
             match self.action {
-                _ if members => world.change(id, self.action, &self.plan)?,
+                _ if changes_members => world.change(id, self.action, &self.plan)?,
                 "start" => {
-                    let there = world
+                    let is_listed = world
                         .model
                         .peers
                         .iter()
                         .any(|peer| peer.host == 3 && !self.is_old(peer));
-                    if !there {
+                    if !is_listed {
                         return Err(StepFailure::new("it didn't join"));
                     }
-                    // A learner that was started before has lost its data: it can't start again under its id.
+                    // A learner that has started and lost its data can't restart with the same id.
                     let lost = world.model.data == DataDirState::None;
                     let new = world.model.peers.iter().find(|peer| peer.host == 3);
                     if lost && new.is_some_and(|new| new.started) {
                         return Err(StepFailure::new("it didn't join"));
                     }
-                    // One that has its data only goes on with them.
+                    // A learner that has its data just continues, so it can't be half started.
                     let half = lost && fate == 2;
                     world.model.carry_out(self.action, &self.plan, half);
                 }
@@ -325,6 +341,7 @@ impl SimulatedStep {
                 action => world.model.carry_out(action, &self.plan, fate == 2),
             }
         }
+
         self.world.wait(id).await;
         match fate {
             1 | 2 => Err(StepFailure::new("connection lost")),
@@ -332,7 +349,7 @@ impl SimulatedStep {
         }
     }
 
-    /// As `undo` of the steps `add_learner` and `start`.
+    /// Mirrors `undo` of the steps `add_learner` and `start`.
     async fn undo(&self) -> Result<String, StepFailure> {
         let mut world = self.world.lock_world();
         let learner = |peer: &ModelMember| peer.host == 3 && peer.learner && !self.is_old(peer);
@@ -341,7 +358,8 @@ impl SimulatedStep {
             "add-learner" => world.model.peers.retain(|peer| !learner(peer)),
             _ if world.model.peers.iter().any(voter) => {}
             _ => {
-                (world.model.running, world.model.data) = (false, DataDirState::None);
+                world.model.running = false;
+                world.model.data = DataDirState::None;
                 world
                     .model
                     .peers
@@ -358,7 +376,7 @@ impl SimulatedStep {
         self.check_model()
     }
 
-    /// The engine treats it as it treats the `real` step.
+    /// Builds a step that the engine treats like the `real` step.
     fn bind(self, real: &StepDefinition<MembershipContext>) -> SharedStep {
         let mut step = StepDefinition::new(self.action, Self::check, Self::act)
             .undo(Self::undo)
@@ -369,11 +387,12 @@ impl SimulatedStep {
     }
 }
 
-/// A person at a controller, who types the same command until it says that all is well.
+/// An operator at a controller, who repeats the same command until it succeeds.
 struct SimulatedOperator {
     world: SharedWorld,
     name: &'static str,
-    /// Where runs are recorded, in some of the histories: to write and read them takes most of the time.
+    /// The directory of the run records. Only some histories have one, because writing and reading
+    /// records takes most of the time.
     runs: Option<PathBuf>,
     intent: Option<MembershipIntent>,
     overrides: MembershipOverrides,
@@ -381,7 +400,7 @@ struct SimulatedOperator {
 }
 
 impl SimulatedOperator {
-    /// The run that was killed, or a new one, with its name.
+    /// Reopens the previous run or creates a new one. Returns the run's id and its event sink.
     fn record(&mut self) -> (String, Box<dyn EventSink>) {
         let id = |typed| format!("{}-{typed}", self.name);
         let Some(runs) = &self.runs else {
@@ -400,8 +419,8 @@ impl SimulatedOperator {
         (id(self.typed), Box::new(run))
     }
 
-    /// True when there is nothing left to do.
-    async fn types(&mut self) -> bool {
+    /// Runs the command once. Returns true if nothing is left to do.
+    async fn run_command(&mut self) -> bool {
         let (id, record) = self.record();
         let end = self.attempt(&id, record.as_ref()).await;
         let finished = RunEvent::RunFinished {
@@ -419,10 +438,10 @@ impl SimulatedOperator {
         if self.world.lock(run, Some(self.name)).is_err() {
             return RunEnd::Refused;
         }
-        // Dropped when the process is killed: then the lock ends by itself.
+        // This guard is dropped if the process is killed, and the lock then expires by itself.
         let kept = HeldLock(self.world.clone(), run.to_owned());
         let end = self.replace(run, record).await;
-        self.world.keeps(&kept.1, Some(Instant::now()));
+        self.world.set_expiry(&kept.1, Some(Instant::now()));
         end
     }
 
@@ -433,15 +452,17 @@ impl SimulatedOperator {
         let all_well =
             |model: &EtcdModel| model.peers.iter().all(|peer| peer.alive && !peer.learner);
         self.world.wait(run).await;
+
         let plan = match plan(&facts, self.overrides) {
             Ok(plan) => Arc::new(plan),
-            // The other one was faster.
+            // The other operator has already finished the replacement.
             Err(_) if all_well(&model) && model.peers.iter().any(|peer| peer.host == 3) => {
                 return RunEnd::Done;
             }
             Err(_) => return RunEnd::Refused,
         };
         self.intent = Some(plan.intent(&facts));
+
         let steps = plan.steps.iter().map(|planned| {
             let step = SimulatedStep {
                 world: self.world.clone(),
@@ -452,6 +473,7 @@ impl SimulatedOperator {
             step.bind(&(planned.step.define)(&steps::StepNames::default()))
         });
         let steps: Vec<SharedStep> = steps.collect();
+
         let planned: Vec<PlannedStep> = steps
             .iter()
             .map(|step| engine::planned_step(step.as_ref(), false))
@@ -462,6 +484,7 @@ impl SimulatedOperator {
             steps: planned,
         });
         shown.expect("recorded");
+
         let ended = engine::run(&steps, record, &CancellationToken::new()).await;
         ended.expect("recorded").end
     }
@@ -469,12 +492,12 @@ impl SimulatedOperator {
     async fn member_change(mut self) {
         loop {
             let calm = self.world.lock_world().calm;
-            // Killed in the middle of it, as long as things go wrong.
+            // While faults are injected, most runs are killed after a random time.
             let life = Duration::from_millis(self.world.roll(60_000));
             let done = if !calm && self.world.roll(3) > 0 {
-                timeout(life, self.types()).await.unwrap_or(false)
+                timeout(life, self.run_command()).await.unwrap_or(false)
             } else {
-                self.types().await
+                self.run_command().await
             };
             if done && calm {
                 return;
@@ -485,12 +508,12 @@ impl SimulatedOperator {
     }
 }
 
-/// The lock of a process that lives.
+/// The lock of a live process. When this guard is dropped, the lock expires after [`TTL`].
 struct HeldLock(SharedWorld, String);
 
 impl Drop for HeldLock {
     fn drop(&mut self) {
-        self.0.keeps(&self.1, Some(Instant::now() + TTL));
+        self.0.set_expiry(&self.1, Some(Instant::now() + TTL));
     }
 }
 
@@ -504,6 +527,7 @@ async fn history(seed: u64, directory: &Path) -> SharedWorld {
         history: Vec::new(),
         calm: false,
     })));
+
     let begin = Instant::now();
     let operators = ["first", "second"].map(|name| {
         let operator = SimulatedOperator {
@@ -519,14 +543,16 @@ async fn history(seed: u64, directory: &Path) -> SharedWorld {
         };
         operator.member_change()
     });
+
     let storm = async {
         while begin.elapsed() < STORM {
             let pause = world.roll(60);
             sleep(Duration::from_secs(1 + pause)).await;
-            world.lock_world().trouble();
+            world.lock_world().inject_fault();
         }
-        world.lock_world().mend();
+        world.lock_world().end_faults();
     };
+
     let all = futures::future::join(storm, futures::future::join_all(operators));
     timeout(STORM * 3, all).await.unwrap_or_else(|_| {
         let world = world.lock_world();
@@ -544,7 +570,7 @@ fn two_operators_in_a_storm_lose_nothing_and_come_to_an_end() {
 }
 
 fn simulate_seed(seed: u64) {
-    // Not on a disk: thousands of records are synced.
+    // Use memory instead of a disk, because thousands of records are synced.
     let directory = tempfile::tempdir_in("/dev/shm").expect("a directory");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -552,9 +578,10 @@ fn simulate_seed(seed: u64) {
         .build()
         .expect("a runtime");
     let world = runtime.block_on(history(seed, directory.path()));
+
     let world = world.lock_world();
     let peers = &world.model.peers;
-    let well = peers
+    let all_healthy = peers
         .iter()
         .all(|peer| peer.alive && peer.started && !peer.learner);
     let new = peers
@@ -562,10 +589,11 @@ fn simulate_seed(seed: u64) {
         .filter(|peer| peer.host == 3 && peer.id >= 200)
         .count();
     assert!(
-        well && new == 1,
+        all_healthy && new == 1,
         "seed {seed}: {:#?}\n{peers:#?}",
         world.history
     );
+
     for name in ["first", "second"] {
         for run in kopsrun_journal::list(&directory.path().join(name)).expect("runs") {
             let id = &run.meta.id;

@@ -1,4 +1,5 @@
-//! The parts of the step file: checked before anything is changed, run one at a time on one host.
+//! Runs the tagged parts of the step file, one at a time on one host, and checks them before
+//! anything is changed.
 
 use super::member_settings::{host_pairs, rewrite_file};
 use super::membership_context::MembershipContext;
@@ -15,7 +16,8 @@ use std::time::Duration;
 /// The name of the step file.
 const STEP_FILE: &str = "replace-node.yml";
 
-/// A kubelet needs some time to stop a pod.
+/// The poll interval and the time limit when waiting for etcd to stop. A kubelet needs some time to
+/// stop a pod.
 const ENDING: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(120));
 
 impl MembershipContext {
@@ -23,7 +25,7 @@ impl MembershipContext {
         self.cx.step_file(STEP_FILE)
     }
 
-    /// Run one part of the step file on one host.
+    /// Runs one part of the step file on one host.
     pub(super) async fn run_playbook_tag(
         &self,
         host: &str,
@@ -34,7 +36,7 @@ impl MembershipContext {
         self.parts().run(host, part, vars).await
     }
 
-    /// Find what is wrong with the step file while nothing has been changed yet.
+    /// Checks the step file, so that errors in it are found before anything is changed.
     pub(super) async fn check_step_file(&self) -> Result<(), StepFailure> {
         let vars = self.vars(&[]).await?;
         for part in ["stop-old", "aside", "prepare", "start"] {
@@ -46,7 +48,7 @@ impl MembershipContext {
     /// Stops whatever member the host has, waits until its process is gone, and moves the data aside.
     pub(super) async fn stop_old_etcd(&self, remote: &RemoteHost) -> Result<(), StepFailure> {
         let mut all = self.vars(&[]).await?;
-        // Its own unit and container may be called otherwise than the template member's.
+        // The host's unit and container may have other names than the template member's.
         let own = read_instances(remote).await?.member.map(EtcdService::new);
         let names = own
             .iter()
@@ -56,6 +58,7 @@ impl MembershipContext {
         self.parts()
             .run(&remote.name, "stop-old", all.clone())
             .await?;
+
         let has_ended = async || {
             let instances = read_instances(remote).await?;
             Ok(if instances.may_run() {
@@ -65,7 +68,7 @@ impl MembershipContext {
                 Ok(())
             })
         };
-        let late = |_| {
+        let on_timeout = |_| {
             StepFailure::new(format!(
                 "etcd is still running on {} two minutes after the stop request",
                 remote.name
@@ -80,13 +83,15 @@ impl MembershipContext {
                 &format!("etcd on {} to stop", remote.name),
                 ENDING,
                 has_ended,
-                late,
+                on_timeout,
             )
             .await?;
+
         self.parts().run(&remote.name, "aside", all).await
     }
 
-    /// The template member's unit, drop-ins and settings, or its manifest, as the new member gets them.
+    /// Returns the path and the text of each file of the new member. They are derived from the
+    /// template member's unit, drop-ins and settings, or from its manifest.
     pub(super) async fn member_files(&self) -> Result<Vec<(String, String)>, StepFailure> {
         let template = &self.template_member;
         let pairs = host_pairs(&template.settings, &self.target, &template.address_pairs);
@@ -103,10 +108,12 @@ impl MembershipContext {
         } else {
             &names
         };
+
         let files = template.service.files().into_iter();
         let files = files
             .map(|(path, text)| (path, rewrite_file(&text, hosts, names, &pairs)))
             .collect();
+
         let environment = self.environment().await?;
         let settings = environment
             .iter()
@@ -114,14 +121,15 @@ impl MembershipContext {
         template.service.edit_files(&template.host, files, settings)
     }
 
-    /// The variables of the step file. Text from hosts: data, never templated.
+    /// Returns the variables for the step file. Text that comes from hosts is passed as data, and
+    /// is never rendered as a template.
     async fn vars(&self, more: &[(&str, Json)]) -> Result<IndexMap<String, Value>, StepFailure> {
         let service = &self.template_member.service;
         let files = self.member_files().await?;
-        let manifest = files
-            .first()
-            .filter(|_| service.pod)
-            .map_or("", |(_, text)| text);
+        let manifest = match files.first() {
+            Some((_, text)) if service.pod => text.as_str(),
+            _ => "",
+        };
         let stamp = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S");
         let known = [
             ("etcd_aside_suffix", json!(format!("replaced-{stamp}"))),

@@ -1,4 +1,5 @@
-//! What steps decide by, without any request: so a simulation can try it against thousands of histories.
+//! The rules by which the steps decide. They do no I/O, so that a simulation can test them against
+//! thousands of histories.
 
 use super::facts::MembershipOrder;
 use super::membership_context::is_new;
@@ -6,21 +7,24 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::facts::etcd::inspect_machine::DataDirState;
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember, etcd::quorum};
 
-/// Done: nothing of an earlier member runs or lies on the machine of the new one, `target`.
+/// Returns `Done` if `target`, the new member's machine, has neither a process nor data of an
+/// earlier member. `running` is true if an etcd process runs there.
 pub(super) fn check_old_etcd(
     target: &str,
-    (running, data): (bool, DataDirState),
+    running: bool,
+    data: DataDirState,
     view: &ClusterView,
     new: Option<&EtcdMember>,
 ) -> StepCheck {
     if is_new(data, new) {
         return StepCheck::Done("the data belongs to the new member".to_owned());
     }
+
     match data {
         DataDirState::None if !running => {
             StepCheck::Done("no etcd runs, its data directory is clear".to_owned())
         }
-        // It was started a moment ago and hasn't written its log yet.
+        // The new member was started a moment ago and hasn't written its log yet.
         DataDirState::None | DataDirState::Unreadable if running && new.is_some() => {
             StepCheck::Done("the new member is starting".to_owned())
         }
@@ -38,7 +42,7 @@ pub(super) fn check_old_etcd(
     }
 }
 
-/// Whether the old member, of `node`, may be removed now; else why not.
+/// Checks that `seen`, the old member of `node`, may be removed now.
 pub(super) fn removal(
     node: &str,
     branch: MembershipOrder,

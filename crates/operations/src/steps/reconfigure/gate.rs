@@ -1,4 +1,4 @@
-//! Whether the cluster can do without the components of one host for a while.
+//! Checks that the cluster can do without the components of one host for a while.
 
 use super::{PAUSE, Reconfigure};
 use crate::engine::{StepFailure, groups};
@@ -11,32 +11,35 @@ use kopsrun_cluster::{ClusterView, ObservedMember};
 use kopsrun_journal::EventSink;
 use std::time::Duration;
 
-/// How long the cluster may take to recover from the host before this one.
+/// The time that the cluster may take to recover from the change of the previous host.
 const SETTLE: Duration = Duration::from_secs(60);
 
-/// What must hold before a component stops.
+/// The condition that must hold before a component stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GateRule {
-    /// etcd keeps its quorum, and another API server is ready. A cluster with only one of either has no choice.
+    /// etcd keeps its quorum, and another API server is ready. A cluster with only one member, or
+    /// only one API server, is exempt from that part.
     KeepServing,
-    /// For a new etcd version on the member with this id: all others are healthy, and there is no alarm
-    /// (<https://etcd.io/docs/latest/upgrades/>). Of two members one may restart, which takes seconds.
+    /// For an etcd upgrade of the member with this id: all other members are healthy, and there is
+    /// no alarm (<https://etcd.io/docs/latest/upgrades/>). One of only two members may restart too,
+    /// which takes seconds.
     AllMembersHealthy(u64),
-    /// Nothing: the other hosts may be down because they need the same change. An outage gets a warning.
+    /// No condition, because the other hosts may be down until they get the same change. An outage
+    /// only causes a warning.
     Repair,
 }
 
-/// What has to serve again after the change.
+/// The components that were serving before the change, and so must serve again after it.
 #[derive(Default)]
 pub(super) struct ServingBefore {
     /// The id of the host's etcd member, if that is healthy.
     pub(super) member: Option<u64>,
-    /// The host's API server is ready.
+    /// True if the host's API server is ready.
     pub(super) has_api_server: bool,
 }
 
 impl Reconfigure<'_> {
-    /// Waits until the rule holds, and takes the etcd leadership away from the host.
+    /// Waits until the rule holds, and transfers the etcd leadership away from the host.
     pub(super) async fn pass_gate(&self) -> Result<ServingBefore, StepFailure> {
         if self.gate == GateRule::Repair {
             if let Ok(Some(why)) = self.find_obstacle().await {
@@ -44,14 +47,19 @@ impl Reconfigure<'_> {
                 self.cx.warn(Some(self.host), text);
             }
         } else {
-            let look = async || {
+            let probe = async || {
                 let obstacle = self.find_obstacle().await;
-                Ok((obstacle.unwrap_or_else(|error| Some(error.message))).map_or(Ok(()), Err))
+                let obstacle = obstacle.unwrap_or_else(|error| Some(error.message));
+                Ok(obstacle.map_or(Ok(()), Err))
             };
-            let late = |why| StepFailure::new(why).hint("see what to do: kopsrun doctor");
+            let on_timeout = |why| StepFailure::new(why).hint("see what to do: kopsrun doctor");
             let what = format!("the cluster to allow a restart on {}", self.host);
-            (self.cx.wait().until(&what, (PAUSE, SETTLE), look, late)).await?;
+            self.cx
+                .wait()
+                .until(&what, (PAUSE, SETTLE), probe, on_timeout)
+                .await?;
         }
+
         let mut before = ServingBefore::default();
         let restarts_etcd = self.restarts.contains(&ComponentKind::Etcd);
         if restarts_etcd {
@@ -62,19 +70,21 @@ impl Reconfigure<'_> {
                 before.member = Some(own.member.id);
             }
         }
-        // An API server may know no other member than the one beside it.
+
+        // A restart of etcd affects the API server too, which may know only the local member.
         before.has_api_server = (restarts_etcd
             || self.restarts.contains(&ComponentKind::ApiServer))
             && api::answers(&self.cx.site, self.host).await;
         Ok(before)
     }
 
-    /// Why the components may not stop now; none: they may.
+    /// Returns the reason why the components may not stop now, or `None` if they may.
     ///
     /// # Errors
-    /// etcd can't be asked.
+    /// etcd is unreachable.
     pub(crate) async fn find_obstacle(&self) -> Result<Option<String>, StepFailure> {
-        // etcd comes first, as the cause: API servers stall for a while after a member has fallen silent.
+        // Check etcd first, since it may be the cause: API servers stall for a while after a member
+        // has become unreachable.
         if self.restarts.contains(&ComponentKind::Etcd) {
             let (etcd, _) = status::open(&self.cx.site).await?;
             let view = etcd.cluster_view().await?;
@@ -82,12 +92,14 @@ impl Reconfigure<'_> {
                 return Ok(Some(why));
             }
         }
+
         let is_last =
             self.restarts.contains(&ComponentKind::ApiServer) && self.is_last_api_server().await;
         Ok(is_last.then(|| "no other API server is ready".to_owned()))
     }
 
-    /// One that is down already takes nothing away.
+    /// Returns true if the cluster has several API servers, and only this host's is ready. Stopping
+    /// an API server that is already down does no harm.
     async fn is_last_api_server(&self) -> bool {
         let site = &self.cx.site;
         let mut others = groups::control_plane_hosts(site);
@@ -108,7 +120,8 @@ impl Reconfigure<'_> {
     }
 }
 
-/// Why the member `own` may not stop. None for `own`: it is not known which one that is.
+/// Returns the reason why the member `own` may not stop, or `None` if it may. `own` is `None` if
+/// the host's member is unknown.
 fn find_etcd_obstacle(
     view: &ClusterView,
     own: Option<&ObservedMember>,
@@ -120,6 +133,7 @@ fn find_etcd_obstacle(
         let down = down.map(|seen| format!("etcd member {} is down", seen.member.label()));
         return down.or(view.alarms.first().cloned());
     }
+
     let voters = view.voters();
     let is_needed = own.is_none_or(ObservedMember::healthy) && voters.tolerance() < 1;
     (voters.total > 1 && is_needed).then(|| {
@@ -135,13 +149,13 @@ mod tests {
     use super::*;
     use crate::test_cluster::view_of;
 
-    /// `health`: a `+` or `-` for each member. The first one restarts.
+    /// Returns true if the first member may restart. `health` has a `+` or `-` for each member.
     fn may_restart(health: &str, rule: GateRule) -> bool {
         let view = view_of(health);
         find_etcd_obstacle(&view, view.by_id(1), rule).is_none()
     }
 
-    /// k0sctl goes from controller to controller when their API servers answer, and doesn't look at etcd.
+    /// k0sctl moves on to the next control-plane node when the API server answers, ignoring etcd.
     #[test]
     fn k0sctl_upgrades_a_controller_while_etcd_bears_no_loss() {
         for health in ["+++", "++++-", "+", "-++"] {

@@ -1,7 +1,9 @@
-//! The course for one host of every change that restarts components: gate, change, restart, wait, verify.
+//! The sequence on one host for every change that restarts components: check that they may stop
+//! (the gate), change, restart, wait, verify.
 //!
-//! `upgrade`, `patch`, `etcd upgrade`, `certs renew`, `certs rotate` and the changes of `--etcd-servers` and of the API endpoint all take it, one host
-//! after the other. [`rolling`](super::rolling) puts hooks and a drain around it.
+//! `upgrade`, `patch`, `etcd upgrade`, `certs renew`, `certs rotate` and the changes of
+//! `--etcd-servers` and of the API endpoint all use it, one host after the other.
+//! [`rolling`](super::rolling) adds hooks and a drain around it.
 
 mod gate;
 pub(crate) mod replace_files;
@@ -21,23 +23,24 @@ use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// How one host is changed.
+/// The parameters for the change of one host.
 pub(crate) struct Reconfigure<'a> {
     pub(crate) cx: &'a RunContext,
     pub(crate) host: &'a str,
-    /// Whether etcd or the API server may stop for a while. The gate follows from it, and what served before must serve again.
+    /// The components that may stop for a while. If etcd or the API server is among them, the gate
+    /// checks it, and it must serve again afterwards if it did before.
     pub(crate) restarts: Vec<ComponentKind>,
     pub(crate) gate: GateRule,
-    /// How long each wait after the change may take.
+    /// The time limit of each wait after the change.
     pub(crate) limit: Duration,
-    /// For those waits.
+    /// Controls the waits after the change.
     pub(crate) wait: WaitControl<'a>,
-    /// The host's node, by its name. With it, a kubelet that is restarted must send a heartbeat.
+    /// A client and the name of the host's node. If set, a restarted kubelet must send a heartbeat.
     pub(crate) node: Option<(&'a KubeClient, &'a str)>,
 }
 
 impl<'a> Reconfigure<'a> {
-    /// For a change that stops neither etcd nor the API server. Ctrl-C ends its waits.
+    /// Returns the defaults, which stop neither etcd nor the API server. Ctrl-C ends the waits.
     pub(crate) fn new(cx: &'a RunContext, host: &'a str) -> Self {
         Self {
             cx,
@@ -52,11 +55,13 @@ impl<'a> Reconfigure<'a> {
 }
 
 impl Reconfigure<'_> {
-    /// Awaits `change` when the gate allows it. It returns the components that have to be restarted, as they were before it. What it has
-    /// restarted itself, as a step file or a reboot does, is not among them.
+    /// Awaits `change` when the gate allows it, and then restarts components. `change` returns the
+    /// components to restart, in their state before the change. It leaves out those that it has
+    /// restarted itself, as a step file or a reboot does.
     ///
     /// # Errors
-    /// The gate stays closed, and `change` was not begun. Or the change fails, or the host doesn't serve again within the limit.
+    /// The gate's rule doesn't hold in time, and `change` was not begun. Or the change fails, or
+    /// the host doesn't serve again within the limit.
     pub(crate) async fn run(
         &self,
         change: impl Future<Output = Result<Vec<ComponentState>, StepFailure>>,
@@ -67,22 +72,24 @@ impl Reconfigure<'_> {
             self.restart(&stale).await?;
         }
         if let Some((kube, node)) = self.node
-            && stale.iter().any(|one| one.kind == ComponentKind::Kubelet)
+            && stale
+                .iter()
+                .any(|state| state.kind == ComponentKind::Kubelet)
         {
             self.wait_for_heartbeat(kube, node).await?;
         }
         Box::pin(self.wait_until_serving(before)).await
     }
 
-    /// The old kubelet has ended, so the next one is from the new kubelet.
+    /// Waits for the node's next heartbeat. The old kubelet has exited, so the new one sends it.
     async fn wait_for_heartbeat(&self, kube: &KubeClient, node: &str) -> Result<(), StepFailure> {
         let before = kube.heartbeat(node).await?;
-        let look = async || {
+        let probe = async || {
             Ok((kube.heartbeat(node).await? != before)
                 .then_some(())
                 .ok_or(String::new()))
         };
-        let late = |_| {
+        let on_timeout = |_| {
             StepFailure::new(format!(
                 "the kubelet on {node} sends no heartbeat {} s after its restart",
                 self.limit.as_secs()
@@ -90,24 +97,34 @@ impl Reconfigure<'_> {
             .hint("check the log on the node: journalctl -u kubelet")
         };
         let what = format!("a heartbeat of {node}");
-        (self.wait.until(&what, (PAUSE, self.limit), look, late)).await
+        self.wait
+            .until(&what, (PAUSE, self.limit), probe, on_timeout)
+            .await
     }
 
-    /// Returns when the old processes have ended: until then they would answer that all is well.
+    /// Restarts the components, and waits until their old processes have exited. Until then, the
+    /// old processes would pass the health checks.
     async fn restart(&self, stale: &[ComponentState]) -> Result<(), StepFailure> {
         let remote = self.cx.site.host(self.host).await?;
         supervise::restart(self.cx, &remote, stale).await?;
-        let look = async || {
+
+        let probe = async || {
             let now = read_machine(&remote).await?;
-            let supervised = now.components.iter().filter_map(|one| one.process.as_ref());
-            let pids = Vec::from_iter(supervised.chain(&now.unsupervised).map(|one| one.pid));
+            let supervised = now
+                .components
+                .iter()
+                .filter_map(|state| state.process.as_ref());
+            let processes = supervised.chain(&now.unsupervised);
+            let pids: Vec<_> = processes.map(|process| process.pid).collect();
             let is_left = |old: &&ComponentState| {
-                (old.process.as_ref()).is_some_and(|process| pids.contains(&process.pid))
+                old.process
+                    .as_ref()
+                    .is_some_and(|process| pids.contains(&process.pid))
             };
             let left = stale.iter().find(is_left);
             Ok(left.map_or(Ok(()), |old| Err(old.kind.program().to_owned())))
         };
-        let late = |program| {
+        let on_timeout = |program| {
             StepFailure::new(format!(
                 "{}: the old {program} still runs {} s after its restart was requested",
                 self.host,
@@ -116,12 +133,15 @@ impl Reconfigure<'_> {
             .hint("check the log of its systemd unit, or for a static pod: journalctl -u kubelet")
         };
         let what = format!("the restart on {}", self.host);
-        (self.wait.until(&what, (PAUSE, self.limit), look, late)).await
+        self.wait
+            .until(&what, (PAUSE, self.limit), probe, on_timeout)
+            .await
     }
 
-    /// `id`: none for whichever member the host has. An interrupted run may have left that down, so that the gate has not seen it.
+    /// Waits until the member `id` is healthy. If `id` is `None`, waits for whichever member the
+    /// host has: an interrupted run may have left it down, so that the gate has not recorded it.
     async fn wait_for_member(&self, id: Option<u64>) -> Result<(), StepFailure> {
-        let look = async || {
+        let probe = async || {
             let view = match status::etcd(&self.cx.site).await {
                 Ok(now) => now.view,
                 Err(why) => return Ok(Err(why.message)),
@@ -133,21 +153,22 @@ impl Reconfigure<'_> {
             Ok(is_back.then_some(()).ok_or("it is not healthy".to_owned()))
         };
         let what = format!("the etcd member on {}", self.host);
-        let late = |why| {
+        let on_timeout = |why| {
             let waited = self.limit.as_secs();
             StepFailure::new(format!("{what} isn't back after {waited} s: {why}"))
                 .hint("check the members: kopsrun etcd status")
         };
-        (self.wait.until(&what, (PAUSE, self.limit), look, late)).await
+        self.wait
+            .until(&what, (PAUSE, self.limit), probe, on_timeout)
+            .await
     }
 
     async fn wait_until_serving(&self, before: ServingBefore) -> Result<(), StepFailure> {
-        let (site, host) = (&self.cx.site, self.host);
         if before.member.is_some() {
             self.wait_for_member(before.member).await?;
         }
         if before.has_api_server {
-            api::wait_for_apiserver(site, host, self.limit, self.wait).await?;
+            api::wait_for_apiserver(&self.cx.site, self.host, self.limit, self.wait).await?;
         }
         Ok(())
     }

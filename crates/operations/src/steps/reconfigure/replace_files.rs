@@ -1,6 +1,8 @@
-//! Files that belong together, such as a certificate and its key, are replaced at once. Then their readers restart.
+//! Replaces files that belong together, such as a certificate and its key, at once, and then
+//! restarts the components that read them.
 //!
-//! The host notes the restarts before the first rename, so any later run finishes them.
+//! The due restarts are recorded on the host before the first rename, so that any later run can
+//! finish them.
 
 use super::Reconfigure;
 use crate::engine::fan_out::join_hosts;
@@ -20,9 +22,10 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Has the name of the change, and the programs. A reboot restarts them all, and empties `/run`.
+/// The file with the name of the change and the programs that are due for a restart. A reboot
+/// restarts them all, and also empties `/run`.
 const RESTARTS_DUE: &str = "/run/kopsrun-restarts";
-/// Where a system keeps the CAs that were added to it, and the program that makes its bundle from them.
+/// Each directory for CAs that are added to a system, with the program that rebuilds its bundle.
 const TRUST_STORES: [(&str, &str); 2] = [
     (
         "/usr/local/share/ca-certificates/",
@@ -30,22 +33,24 @@ const TRUST_STORES: [(&str, &str); 2] = [
     ),
     ("/etc/pki/ca-trust/", "update-ca-trust"),
 ];
-/// How long a restarted kubelet may take to renew its lease.
+/// The time that a restarted kubelet may take to renew its lease.
 const KUBELET_LIMIT: Duration = Duration::from_secs(120);
 
 /// One change on one host.
 pub(crate) struct FileReplacement<'a> {
     pub(crate) cx: &'a RunContext,
     pub(crate) remote: &'a RemoteHost,
-    /// One word. Only this change finishes its restarts, unless another writes files too: that may be their repair.
+    /// The name of the change, as one word. Only this change finishes its due restarts, unless
+    /// another change writes files too, which may be their repair.
     pub(crate) name: &'a str,
     /// The host's name in Kubernetes.
     pub(crate) node: Option<&'a str>,
-    /// The cluster is down until all hosts are changed, so nothing is waited for.
+    /// True if the cluster is down until all hosts are changed, so no restart is waited for.
     pub(crate) is_cluster_down: bool,
 }
 
-/// The name of the change that waits for restarts, and their programs. Empty: none does.
+/// Returns the name of the change that has due restarts, followed by the programs to restart.
+/// Returns an empty list if no restart is due.
 pub(crate) async fn read_due_restarts(remote: &RemoteHost) -> Result<Vec<String>, StepFailure> {
     let note = remote
         .read(RESTARTS_DUE)
@@ -59,6 +64,8 @@ pub(crate) async fn read_due_restarts(remote: &RemoteHost) -> Result<Vec<String>
         .collect())
 }
 
+/// Checks that kopsrun can restart the components `kinds`.
+///
 /// # Errors
 /// One of these components runs, and kopsrun can't restart it.
 pub(crate) fn check_restarts(
@@ -66,16 +73,19 @@ pub(crate) fn check_restarts(
     machine: &MachineModel,
     kinds: &BTreeSet<ComponentKind>,
 ) -> Result<(), StepFailure> {
-    // That of a DaemonSet has no supervisor on the host, and reads none of its files.
-    let kinds = kinds
+    // A kube-proxy from a DaemonSet has no supervisor on the host, and reads no files of the host.
+    let kinds: Vec<_> = kinds
         .iter()
         .copied()
-        .filter(|kind| *kind != ComponentKind::KubeProxy);
-    refuse_obstacles(host, machine.unsupervised_obstacles(&Vec::from_iter(kinds)))
+        .filter(|kind| *kind != ComponentKind::KubeProxy)
+        .collect();
+    refuse_obstacles(host, machine.unsupervised_obstacles(&kinds))
 }
 
-/// The first host alone, then a tenth at a time. A kubelet's restart stops no pod, but one that fails takes its node away.
-/// `before_wave` may refuse to go on. A wave is finished also where one of its hosts fails.
+/// Changes the first host alone, and then a tenth of the hosts at a time. A kubelet's restart stops
+/// no pod, but a kubelet that fails makes its node unavailable.
+///
+/// `before_wave` may refuse to continue. A wave is finished even if one of its hosts fails.
 pub(crate) async fn change_in_waves(
     hosts: &[String],
     before_wave: impl AsyncFn() -> Result<(), StepFailure>,
@@ -98,7 +108,7 @@ impl FileReplacement<'_> {
             .is_some_and(|name| name == self.name))
     }
 
-    /// `files` are renamed in their order.
+    /// Installs `files`, renaming them in the given order, and restarts the components `readers`.
     pub(crate) async fn run(
         &self,
         files: &[FileUpdate],
@@ -110,15 +120,17 @@ impl FileReplacement<'_> {
                 .into_iter()
                 .filter(|kind| due.iter().any(|word| word == kind.program())),
         );
-        // They are noted like restarts: once the files are in place, nothing else shows that a bundle is old.
+        // Trust store updates are recorded like restarts: once the files are in place, nothing else
+        // shows that a bundle is outdated.
         let stores = TRUST_STORES.into_iter().filter(|(directory, program)| {
             due.iter().any(|word| word == program)
                 || files.iter().any(|file| file.path.starts_with(directory))
         });
-        let updaters = Vec::from_iter(stores.map(|(_, program)| program));
+        let updaters: Vec<_> = stores.map(|(_, program)| program).collect();
+
         if !files.is_empty() {
             let programs = readers.iter().map(|kind| kind.program());
-            let programs = Vec::from_iter(programs.chain(updaters.iter().copied()));
+            let programs: Vec<_> = programs.chain(updaters.iter().copied()).collect();
             self.install_files(files, &programs).await?;
         }
         if !updaters.is_empty() {
@@ -128,16 +140,17 @@ impl FileReplacement<'_> {
                 .run(&self.remote.name, "trust", variables)
                 .await?;
         }
+
         if self.is_cluster_down {
             let mut all = read_machine(self.remote).await?.components;
-            all.retain(|one| readers.contains(&one.kind) && one.is_in_use());
-            // The start of etcd's unit ends only when it has a quorum.
-            for unit in all.iter().filter_map(|one| one.supervisor.unit()) {
+            all.retain(|state| readers.contains(&state.kind) && state.is_in_use());
+            // Don't block: the start of etcd's unit completes only when etcd has a quorum.
+            for unit in all.iter().filter_map(|state| state.supervisor.unit()) {
                 self.remote
                     .command(&["systemctl", "restart", "--no-block", "--", unit])
                     .await?;
             }
-            all.retain(|one| one.is_pod());
+            all.retain(|state| state.is_pod());
             supervise::restart(self.cx, self.remote, &all).await?;
         } else {
             if readers.contains(&ComponentKind::Etcd) {
@@ -145,6 +158,7 @@ impl FileReplacement<'_> {
             }
             Box::pin(self.restart_kubernetes(&readers)).await?;
         }
+
         Ok(self.remote.remove(RESTARTS_DUE).await?)
     }
 
@@ -155,7 +169,7 @@ impl FileReplacement<'_> {
     ) -> Result<(), StepFailure> {
         let stage = files.iter().map(async |file| {
             let (directory, name) = file.path.rsplit_once('/').unwrap_or_default();
-            // A kubelet takes no hidden file for a manifest.
+            // Stage under a hidden name, which a kubelet doesn't read as a manifest.
             let staged = format!("{directory}/.{name}.kopsrun");
             if let Some(content) = &file.after {
                 let [mode, owner, group] = &file.rights;
@@ -168,6 +182,7 @@ impl FileReplacement<'_> {
                 file.path.clone(),
             ])
         });
+
         let renames = try_join_all(stage).await?.concat();
         let programs = due_programs.join(" ");
         let variables = vars([
@@ -205,25 +220,27 @@ impl FileReplacement<'_> {
         Ok(())
     }
 
-    /// The kubelet comes last: it starts the static pods, and may know no other API server than the one beside it.
+    /// Restarts the Kubernetes components among `readers`. The kubelet comes last, because it
+    /// starts the static pods, and may know only the local API server.
     async fn restart_kubernetes(
         &self,
         readers: &BTreeSet<ComponentKind>,
     ) -> Result<(), StepFailure> {
-        let (cx, host) = (self.cx, self.remote.name.as_str());
+        let cx = self.cx;
+        let host = self.remote.name.as_str();
         let select = async |kinds: &[ComponentKind]| {
             let mut all = read_machine(self.remote).await?.components;
-            all.retain(|one| {
-                kinds.contains(&one.kind) && readers.contains(&one.kind) && one.is_in_use()
+            all.retain(|state| {
+                kinds.contains(&state.kind) && readers.contains(&state.kind) && state.is_in_use()
             });
             Ok::<_, StepFailure>(all)
         };
-        let restarts = Vec::from_iter(
-            select(&ComponentKind::CONTROL_PLANE)
-                .await?
-                .iter()
-                .map(|one| one.kind),
-        );
+
+        let restarts: Vec<_> = select(&ComponentKind::CONTROL_PLANE)
+            .await?
+            .iter()
+            .map(|state| state.kind)
+            .collect();
         if !restarts.is_empty() {
             let reconfigure = Reconfigure {
                 restarts,
@@ -235,8 +252,11 @@ impl FileReplacement<'_> {
             supervise::start_and_wait(self.remote, supervise::START_LIMIT, cx.wait()).await?;
             supervise::wait_until_stable(&cx.site, host, supervise::START_LIMIT, cx.wait()).await?;
         }
+
         let of_node = select(&[ComponentKind::Kubelet, ComponentKind::KubeProxy]).await?;
-        if let Some(name) = self.node.filter(|_| !of_node.is_empty()) {
+        if !of_node.is_empty()
+            && let Some(name) = self.node
+        {
             let kube = node::open(&cx.site).await?;
             let reconfigure = Reconfigure {
                 node: Some((&kube, name)),

@@ -1,5 +1,5 @@
-//! The member of etcd that a leaving node is. It goes by its id, after its pods and before anything of it is stopped, and only when the
-//! others keep their quorum without it.
+//! The etcd member of a node that leaves. The member is removed by its id, after the drain and
+//! before anything on the node is stopped, and only if the others keep their quorum without it.
 
 use super::RemoveContext;
 use crate::engine::cluster_site::ClusterSite;
@@ -11,19 +11,22 @@ use crate::steps::membership::remove_member::MemberRemoval;
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::sync::Arc;
 
-/// A way into etcd, and the id of the member; none: an earlier run has removed it, and has not updated the API servers yet.
+/// The connection to etcd, and the member to remove.
 pub(super) struct EtcdMembership {
     pub(super) etcd: Arc<EtcdCluster>,
+    /// The member's id, or `None` if an earlier run has removed the member but has not updated the
+    /// API servers yet.
     pub(super) id: Option<u64>,
 }
 
-/// The same in the etcd for events.
+/// The host's membership in the etcd cluster for events.
 pub(super) struct EventsMembership {
     pub(super) membership: EtcdMembership,
     cx: RunContext,
 }
 
-/// The member of this host, and while it is one, what its removal means.
+/// Finds the host's member, and checks that it may be removed. Also returns the notes on its
+/// removal, or `None` if the host is no longer a member.
 pub(super) async fn membership(
     site: &ClusterSite,
     host: &str,
@@ -50,7 +53,7 @@ impl MemberRemoval for RemoveContext {
         &self.cx
     }
 
-    /// Others may have died since the plan was made.
+    /// Checks the rules again, because other members may have failed since the plan was made.
     fn check_removal(
         &self,
         view: &ClusterView,
@@ -60,7 +63,8 @@ impl MemberRemoval for RemoveContext {
     }
 }
 
-/// None: the cluster has no etcd for events.
+/// Finds the host's member for events, and checks that it may be removed. Returns `None` if the
+/// cluster has no etcd for events.
 pub(super) async fn events_membership(
     cx: &RunContext,
     host: &str,

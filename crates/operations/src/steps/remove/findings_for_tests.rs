@@ -1,4 +1,4 @@
-//! Findings that are made up, for the tests of whole plans.
+//! Made-up findings for the tests of whole plans.
 
 use super::etcd_membership::EtcdMembership;
 use super::{RemoveContext, RemoveFacts, RemoveFindings, RemoveOptions};
@@ -7,7 +7,7 @@ use crate::test_cluster::TestCluster;
 use std::sync::Arc;
 
 impl RemoveFacts {
-    /// A Ready worker with three pods.
+    /// Returns the facts of a Ready worker node with three pods.
     pub(crate) fn for_test(node: &str) -> Self {
         Self {
             node: node.to_owned(),
@@ -47,6 +47,7 @@ impl RemoveFindings {
         } else {
             RouteFindings::default()
         };
+
         Self {
             facts,
             options,

@@ -1,4 +1,5 @@
-//! What the applications lose when a node leaves: pods without another node, and data that live on its machine.
+//! The losses of applications when a node leaves: pods that no other node can take, and data that
+//! is stored on the node's machine.
 
 use super::{RemoveFacts, RemoveGoal, RemoveOptions};
 use crate::engine::{PlanEffects, StepFailure};
@@ -14,24 +15,36 @@ use kopsrun_cluster::kube::{KubeClient, Node, Pod, controller, node_of};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeLosses {
     pub(super) stranded: Vec<StrandedPod>,
-    /// Empty for a drain.
+    /// The volumes with data on the node's machine. Empty for a drain.
     pub(super) volumes: Vec<LocalVolume>,
     /// Volumes that have a VolumeAttachment for the node.
     pub(super) attachments: Vec<String>,
-    /// Of the evictions, a sentence each.
+    /// The side effects of the evictions, one sentence each.
     pub(super) side_effects: Vec<String>,
     /// The hostPath volumes of DaemonSet pods. Every node has its own, so they need no consent.
     pub(super) daemon_volumes: Vec<String>,
-    /// Those that are no part of Kubernetes.
+    /// The node's static pods that are not part of Kubernetes itself.
     pub(super) static_pods: Vec<String>,
+}
+
+/// A node that is drained or removed, with its pods.
+#[derive(Clone, Copy)]
+pub(super) struct LeavingNode<'a> {
+    pub(super) name: &'a str,
+    /// The connection to the node's own machine, if the node is removed and that is reachable.
+    pub(super) machine: Option<&'a RemoteHost>,
+    /// All pods on the node. Empty for a drain.
+    pub(super) own_pods: &'a [Pod],
+    /// The pods that leave the node.
+    pub(super) evicted: &'a [Pod],
 }
 
 fn is_of_kind(pod: &Pod, wanted: &str) -> bool {
     controller(pod).is_some_and(|(kind, _)| kind == wanted)
 }
 
-/// Files and directories with data of pods that may have run on this machine, also of those that an earlier drain has moved away,
-/// and of workloads that have no pod now.
+/// Finds the files and directories on the machine with data of pods that may have run there. This
+/// includes pods that an earlier drain has moved away, and workloads that have no pod now.
 async fn find_left_behind(
     kube: &KubeClient,
     remote: &RemoteHost,
@@ -39,18 +52,24 @@ async fn find_left_behind(
     volumes: &ClaimedVolumes,
 ) -> Result<Vec<LocalVolume>, StepFailure> {
     let idle = read_idle_templates(kube, &|pod| volumes.has_unpinned(pod)).await?;
-    let mut candidates = volumes.list_unpinned(&Vec::from_iter(pods.iter().chain(&idle)));
-    // No other word may reach `find`, which would take it for an expression.
+    let all_pods: Vec<_> = pods.iter().chain(&idle).collect();
+    let mut candidates = volumes.list_unpinned(&all_pods);
+    // Pass only absolute paths to `find`, which could take any other word for an expression.
     candidates.retain(|(path, _)| path.starts_with('/'));
     if candidates.is_empty() {
         return Ok(Vec::new());
     }
-    // A path that is missing fails `find` too. The root is always found, so it shows that `find` has worked.
+
+    // A missing path makes `find` fail too, so its exit status says nothing. The root directory is
+    // always found, so it shows that `find` has worked.
     let mut argv = vec!["find", "-H", "/"];
     argv.extend(candidates.iter().map(|(path, _)| *path));
     argv.extend(r"-maxdepth 0 -type d,f ! -empty -printf =%p\n".split(' '));
-    let found = remote.query(&argv).await?.output;
-    let found = Vec::from_iter(found.lines().filter_map(|line| line.strip_prefix('=')));
+    let output = remote.query(&argv).await?.output;
+    let found: Vec<_> = output
+        .lines()
+        .filter_map(|line| line.strip_prefix('='))
+        .collect();
     if !found.contains(&"/") {
         let host = &remote.name;
         return Err(StepFailure::new(format!(
@@ -60,31 +79,41 @@ async fn find_left_behind(
             "install GNU findutils on {host}, then run this command again"
         )));
     }
+
     candidates.retain(|(path, _)| found.contains(path));
     Ok(candidates.into_iter().map(|(_, volume)| volume).collect())
 }
 
-/// Under this name, with the labels, taints and size of `like`.
+/// Returns an uncordoned node called `name`, with the labels, taints and capacity of `like`.
 fn rename_node(like: Option<&Node>, name: &str) -> Node {
     let mut node = like.cloned().unwrap_or_default();
     node.metadata.name = Some(name.to_owned());
-    (node.metadata.labels.get_or_insert_default()).insert(HOSTNAME.to_owned(), name.to_lowercase());
+    node.metadata
+        .labels
+        .get_or_insert_default()
+        .insert(HOSTNAME.to_owned(), name.to_lowercase());
     node.spec.get_or_insert_default().unschedulable = None;
     node
 }
 
 impl NodeLosses {
-    /// `evicted`: the pods that leave the node `name`; `own_pods`: all that it has. `machine`: the node's, if it leaves and can be asked.
+    /// Reads the cluster's pods and the node's machine, and returns the losses if the node leaves.
     ///
     /// # Errors
     /// The cluster or the machine can't be read.
     pub(super) async fn read(
         kube: &KubeClient,
         options: &RemoveOptions,
-        (name, machine): (&str, Option<&RemoteHost>),
-        (nodes, volumes): (&[Node], &ClaimedVolumes),
-        (own_pods, evicted): (&[Pod], &[Pod]),
+        leaving: LeavingNode<'_>,
+        nodes: &[Node],
+        volumes: &ClaimedVolumes,
     ) -> Result<Self, StepFailure> {
+        let LeavingNode {
+            name,
+            machine,
+            own_pods,
+            evicted,
+        } = leaving;
         let has_joined = |host: &&String| {
             nodes
                 .iter()
@@ -94,8 +123,10 @@ impl NodeLosses {
         let successor = options.successor.as_ref().filter(|host| !has_joined(host));
         let successor = successor.map(|host| rename_node(own, host));
         let mut placement = PodPlacement::new(nodes.iter().chain(&successor), volumes);
-        // The search needs all pods of the cluster, and a machine that stays loses nothing.
-        let machine = machine.filter(|_| !comes_back(options));
+
+        // Don't search a machine that stays: it loses nothing, and the search needs all pods of the
+        // cluster.
+        let machine = if comes_back(options) { None } else { machine };
         let mut with_data = Vec::new();
         if !evicted.is_empty() || machine.is_some() {
             let mut visit = |pod: Pod| {
@@ -107,42 +138,42 @@ impl NodeLosses {
                     with_data.push(pod);
                 }
             };
-            kube.for_each_pod(None, |one| visit(one.take_to_hold_up()))
+            kube.for_each_pod(None, |pod| visit(pod.take_to_hold_up()))
                 .await?;
         }
-        let mut found = Self::find(
-            options,
-            name,
-            (nodes, own_pods, volumes),
-            &placement,
-            evicted,
-        );
+
+        let mut losses = Self::find(options, name, nodes, own_pods, volumes, &placement, evicted);
         if options.goal == RemoveGoal::Remove {
-            found.attachments = kube.attached_volumes(name).await?;
+            losses.attachments = kube.attached_volumes(name).await?;
         }
         if let Some(remote) = machine {
-            found.add_volumes(find_left_behind(kube, remote, &with_data, volumes).await?);
+            losses.add_volumes(find_left_behind(kube, remote, &with_data, volumes).await?);
         }
-        Ok(found)
+        Ok(losses)
     }
 
-    /// `pods`: at least those of the node `name`. `evicted`: those that leave it.
+    /// Computes the losses without I/O. `pods` includes at least those of the node `name`, and
+    /// `evicted` are those that leave it.
     pub(super) fn find(
         options: &RemoveOptions,
         name: &str,
-        (nodes, pods, volumes): (&[Node], &[Pod], &ClaimedVolumes),
+        nodes: &[Node],
+        pods: &[Pod],
+        volumes: &ClaimedVolumes,
         placement: &PodPlacement<'_>,
         evicted: &[Pod],
     ) -> Self {
         let own = nodes.iter().find(|one| node::name(one) == name);
-        let mut found = Self {
+        let mut losses = Self {
             stranded: placement.find_stranded(evicted, name, options.goal == RemoveGoal::Drain),
             ..Self::default()
         };
+
         if options.goal == RemoveGoal::Remove {
             // An earlier run may have deleted the node.
             let own = own.cloned().unwrap_or_else(|| rename_node(None, name));
-            found.volumes = volumes.find_local(&own, nodes, evicted);
+            losses.volumes = volumes.find_local(&own, nodes, evicted);
+
             let is_of_system = |pod: &Pod| {
                 let class = pod
                     .spec
@@ -151,23 +182,23 @@ impl NodeLosses {
                 pod.metadata.namespace.as_deref() == Some("kube-system")
                     || class == Some("system-node-critical")
             };
-            let mut staying = Vec::from_iter(
-                pods.iter()
-                    .filter(|pod| node_of(pod) == Some(name) && !is_of_system(pod)),
-            );
+            let mut staying: Vec<_> = pods
+                .iter()
+                .filter(|pod| node_of(pod) == Some(name) && !is_of_system(pod))
+                .collect();
             staying.retain(|pod| is_of_kind(pod, "DaemonSet") || is_of_kind(pod, "Node"));
-            found.daemon_volumes = Vec::from_iter(
-                list_host_paths(&staying)
-                    .into_iter()
-                    .map(|(_, one)| one.description),
-            );
+            losses.daemon_volumes = list_host_paths(&staying)
+                .into_iter()
+                .map(|(_, volume)| volume.description)
+                .collect();
             staying.retain(|pod| is_of_kind(pod, "Node"));
-            found.static_pods = staying.into_iter().map(pod_label).collect();
+            losses.static_pods = staying.into_iter().map(pod_label).collect();
         }
-        found
+        losses
     }
 
-    /// Their pods run elsewhere, so they keep their claims and have to stay Ready.
+    /// Adds the volumes that pods have left behind on the machine, without claims and workloads.
+    /// These pods run on other nodes, so they keep their claims and have to stay Ready.
     fn add_volumes(&mut self, left_behind: Vec<LocalVolume>) {
         for volume in left_behind {
             if !self.volumes.iter().any(|known| known.name == volume.name) {
@@ -181,22 +212,22 @@ impl NodeLosses {
     }
 
     fn list_volumes(&self) -> String {
-        list_some(self.volumes.iter().map(|one| &one.description))
+        list_some(self.volumes.iter().map(|volume| &volume.description))
     }
 }
 
-/// The node comes back under its name.
+/// Returns true if the node is replaced by one with the same name.
 pub(super) fn comes_back(options: &RemoveOptions) -> bool {
     options.replaced && options.successor.is_none()
 }
 
 impl RemoveFacts {
-    /// The machine's disks leave the cluster, or are lost already.
+    /// Returns true if the machine's disks leave the cluster, or are already lost.
     fn loses_disks(&self, options: &RemoveOptions) -> bool {
         !comes_back(options) || self.machine_is_gone()
     }
 
-    /// Those that stay Pending for another reason than their volume.
+    /// Returns the pods that stay Pending for another reason than a lost volume.
     fn list_stranded(&self, options: &RemoveOptions) -> Vec<&StrandedPod> {
         let loses_data = |pod: &StrandedPod| {
             self.loses_disks(options)
@@ -204,7 +235,7 @@ impl RemoveFacts {
                     .at_stake
                     .volumes
                     .iter()
-                    .any(|one| one.workloads.contains(&pod.workload))
+                    .any(|volume| volume.workloads.contains(&pod.workload))
         };
         self.at_stake
             .stranded
@@ -213,9 +244,11 @@ impl RemoveFacts {
             .collect()
     }
 
-    /// What is lost already needs no consent. A machine that is only powered off, or has another address, still has its disks.
+    /// Refuses losses that the operator has not agreed to. Data that is already lost needs no
+    /// consent, but a machine that is only powered off, or has a new address, still has its disks.
     pub(super) fn check_losses(&self, options: &RemoveOptions) -> Result<(), StepFailure> {
-        let (node, at_stake) = (&self.node, &self.at_stake);
+        let node = &self.node;
+        let at_stake = &self.at_stake;
         let has_disks = self.there && (!self.other_machine || self.former_address.is_some());
         if !at_stake.volumes.is_empty()
             && self.loses_disks(options)
@@ -228,6 +261,7 @@ impl RemoveFacts {
             ))
             .hint("copy the data that you need; then, to give the volumes up: --abandon-volumes"));
         }
+
         let stranded = self.list_stranded(options);
         if stranded.is_empty()
             || comes_back(options)
@@ -238,14 +272,17 @@ impl RemoveFacts {
         }
         Err(StepFailure::new(format!(
             "no other node can take these pods of {node}: {}",
-            list_some(stranded.iter().map(|one| &one.description))
+            list_some(stranded.iter().map(|pod| &pod.description))
         ))
         .hint("add or uncordon a node that they can run on; to check the nodes: kopsrun status")
         .hint(DOWNTIME_HINT))
     }
 
     pub(super) fn describe_losses(&self, options: &RemoveOptions) -> Vec<String> {
-        let (node, at_stake, mut notes) = (&self.node, &self.at_stake, Vec::new());
+        let node = &self.node;
+        let at_stake = &self.at_stake;
+        let mut notes = Vec::new();
+
         let stranded = self.list_stranded(options);
         if !stranded.is_empty() {
             let until = if comes_back(options) {
@@ -255,9 +292,10 @@ impl RemoveFacts {
             };
             notes.push(format!(
                 "DOWNTIME: no other node can take these pods, so they are Pending{until}: {}",
-                list_some(stranded.iter().map(|one| &one.description))
+                list_some(stranded.iter().map(|pod| &pod.description))
             ));
         }
+
         if !at_stake.volumes.is_empty() {
             let fate = if self.loses_disks(options) {
                 format!("LOST: the data of these volumes, which are on the old machine of {node}")
@@ -266,6 +304,7 @@ impl RemoveFacts {
             };
             notes.push(format!("{fate}: {}", at_stake.list_volumes()));
         }
+
         notes.extend(at_stake.side_effects.iter().cloned());
         if !at_stake.daemon_volumes.is_empty() && self.loses_disks(options) {
             notes.push(format!(
@@ -286,37 +325,42 @@ impl RemoveFacts {
     }
 
     pub(super) fn list_effects(&self, options: &RemoveOptions) -> PlanEffects {
-        let (node, at_stake, mut effects) = (&self.node, &self.at_stake, PlanEffects::default());
+        let node = &self.node;
+        let at_stake = &self.at_stake;
+        let mut effects = PlanEffects::default();
+
         if !comes_back(options) {
             effects.stranded_workloads = at_stake
                 .stranded
                 .iter()
-                .map(|one| one.workload.clone())
+                .map(|pod| pod.workload.clone())
                 .collect();
         }
         if options.goal == RemoveGoal::Drain {
             return effects;
         }
+
         if !comes_back(options) {
             effects.removed_nodes.push(node.clone());
             effects.retired_hosts.push(options.node.clone());
         }
-        for volume in at_stake
-            .volumes
-            .iter()
-            .filter(|_| self.loses_disks(options))
-        {
-            effects
-                .stranded_workloads
-                .extend(volume.workloads.iter().cloned());
-            let again = volume.claim.iter().map(|(namespace, name)| {
-                format!(", or start without it: kubectl delete pvc -n {namespace} {name} --wait=false, then delete its pods; without a provisioner, also create a new PersistentVolume")
-            });
-            let (what, again) = (&volume.description, String::from_iter(again));
-            effects.left_to_do.push(format!(
-                "{what} has lost its data: restore that from the application's backup{again}"
-            ));
+
+        if self.loses_disks(options) {
+            for volume in &at_stake.volumes {
+                effects
+                    .stranded_workloads
+                    .extend(volume.workloads.iter().cloned());
+                let alternative = volume.claim.iter().map(|(namespace, name)| {
+                    format!(", or start without it: kubectl delete pvc -n {namespace} {name} --wait=false, then delete its pods; without a provisioner, also create a new PersistentVolume")
+                });
+                let alternative: String = alternative.collect();
+                let what = &volume.description;
+                effects.left_to_do.push(format!(
+                    "{what} has lost its data: restore that from the application's backup{alternative}"
+                ));
+            }
         }
+
         if self.machine_is_gone() && !at_stake.attachments.is_empty() {
             effects.left_to_do.push(format!(
                 "check that {} got detached from the old machine: kubectl get volumeattachment",

@@ -1,6 +1,8 @@
-//! The histories of `make chaos` on a model. kopsrun's own rules refuse, advise, and choose the exit code. The model's scheduler is its own.
+//! Plays the histories of `make chaos` on a model of a cluster. The real rules of kopsrun decide
+//! on refusals, hints and exit codes. The model has its own scheduler.
 //!
-//! It has the two workers and their pods. Hosts, etcd and certificates are not in it, and no check that asks a live cluster.
+//! The model has the two workers and their pods. It has no hosts, etcd or certificates, and it
+//! skips every check that needs a live cluster.
 
 use super::losses::NodeLosses;
 use super::plan::check_rules;
@@ -24,11 +26,14 @@ use std::sync::LazyLock;
 
 const APPS: [&str; 2] = ["db", "web"];
 
-/// By worker. Parsing them for each command would take most of the time.
+/// For each worker, its node without and with a taint. These objects are built once, because
+/// parsing them for each command would take most of the test's time.
 static NODES: LazyLock<[[Node; 2]; 2]> = LazyLock::new(|| {
     let tainted = json!({ "taints": [{ "key": "chaos", "effect": "NoSchedule" }] });
     WORKERS.map(|name| [json!({}), tainted.clone()].map(|spec| make_node(name, spec)))
 });
+
+/// For each worker, one pod of each application, in the order of `APPS`.
 static PODS: LazyLock<[[Pod; 2]; 2]> = LazyLock::new(|| {
     WORKERS.map(|name| {
         [
@@ -37,10 +42,12 @@ static PODS: LazyLock<[[Pod; 2]; 2]> = LazyLock::new(|| {
         ]
     })
 });
+
 static VOLUMES: LazyLock<ClaimedVolumes> = LazyLock::new(|| {
     ClaimedVolumes::new(vec![make_volume(
         json!({ "local": { "path": "/srv/db" } }),
-        (HOSTNAME, WORKERS[0]),
+        HOSTNAME,
+        WORKERS[0],
     )])
 });
 
@@ -50,7 +57,7 @@ static VOLUMES: LazyLock<ClaimedVolumes> = LazyLock::new(|| {
     reason = "faults don't depend on each other"
 )]
 struct ModelWorker {
-    /// How often it has joined.
+    /// The number of times that the worker has joined the cluster again.
     generation: u32,
     is_removed: bool,
     is_cordoned: bool,
@@ -67,12 +74,12 @@ impl ModelWorker {
 
 struct ClusterModel {
     workers: [ModelWorker; 2],
-    /// Indices of application and worker. None: Pending.
+    /// For each pod, the indices of its application and its worker (`None` while it is Pending).
     pods: Vec<(usize, Option<usize>)>,
     can_start_pods: bool,
-    /// The first worker has the database's directory.
+    /// True if the first worker has the database's directory.
     has_data: bool,
-    /// A defect of kopsrun, to see that the histories find it.
+    /// A simulated defect of kopsrun that the histories must find, or empty for no defect.
     defect: &'static str,
 }
 
@@ -88,7 +95,8 @@ impl ClusterModel {
     }
 
     fn schedule(&mut self) {
-        let is_open = |one: ModelWorker| one.is_ready() && !one.is_cordoned && !one.is_tainted;
+        let is_open =
+            |worker: ModelWorker| worker.is_ready() && !worker.is_cordoned && !worker.is_tainted;
         for (app, at) in self
             .pods
             .iter_mut()
@@ -116,51 +124,62 @@ impl ClusterModel {
         self.schedule();
     }
 
-    fn is_running(&self, (app, at): (usize, Option<usize>)) -> bool {
+    fn is_running(&self, app: usize, at: Option<usize>) -> bool {
         at.is_some_and(|at| self.workers[at].is_ready()) && (app != 0 || self.has_data)
     }
 
     fn list_objects(&self) -> (Vec<Node>, Vec<Pod>) {
-        let there = self
+        let registered = self
             .workers
             .iter()
             .enumerate()
-            .filter(|(_, one)| !one.is_removed);
-        let nodes = there.map(|(index, one)| {
-            let mut node = NODES[index][usize::from(one.is_tainted)].clone();
-            node.spec.get_or_insert_default().unschedulable = Some(one.is_cordoned);
-            node.status = node.status.filter(|_| one.is_ready());
+            .filter(|(_, worker)| !worker.is_removed);
+        let nodes = registered.map(|(index, worker)| {
+            let mut node = NODES[index][usize::from(worker.is_tainted)].clone();
+            node.spec.get_or_insert_default().unschedulable = Some(worker.is_cordoned);
+            if !worker.is_ready() {
+                node.status = None;
+            }
             node
         });
+
         let pods = self.pods.iter().map(|&(app, at)| {
             let mut pod = PODS[at.unwrap_or(0)][app].clone();
-            pod.status = pod.status.filter(|_| self.is_running((app, at)));
+            if !self.is_running(app, at) {
+                pod.status = None;
+            }
             let spec = pod.spec.get_or_insert_default();
-            spec.node_name = spec.node_name.take().filter(|_| at.is_some());
+            if at.is_none() {
+                spec.node_name = None;
+            }
             pod
         });
+
         (nodes.collect(), pods.collect())
     }
 
     fn read_health(&self) -> ClusterHealth {
         let (nodes, pods) = self.list_objects();
-        let there = WORKERS
+        let registered = WORKERS
             .iter()
             .zip(self.workers)
-            .filter(|(_, one)| !one.is_removed);
+            .filter(|(_, worker)| !worker.is_removed);
         ClusterHealth {
-            nodes: there
-                .map(|(name, one)| ((*name).to_owned(), one.is_ready()))
+            nodes: registered
+                .map(|(name, worker)| ((*name).to_owned(), worker.is_ready()))
                 .collect(),
             workloads: WorkloadSet::count_pods(&pods, &Default::default(), &nodes),
             ..ClusterHealth::default()
         }
     }
 
-    /// What kopsrun's rules say to a drain, a removal or a replacement.
+    /// Applies the real rules to a drain, a removal or a replacement. Returns the effects of the
+    /// plan, or the refusal.
     fn plan_leaving(&self, index: usize, words: &[String]) -> Result<PlanEffects, StepFailure> {
-        let has = |word: &str| words.iter().any(|own| own == word);
-        let (name, own) = (WORKERS[index], self.workers[index]);
+        let name = WORKERS[index];
+        let worker = self.workers[index];
+
+        let has = |word: &str| words.iter().any(|given| given == word);
         let mut options = RemoveOptions {
             node: name.to_owned(),
             goal: if has("drain") {
@@ -175,52 +194,50 @@ impl ClusterModel {
         };
         options.drain.allow_downtime =
             has("--allow-downtime") || self.defect == "consent is assumed";
+
         let (nodes, pods) = self.list_objects();
         let own_pods = pods
             .iter()
             .filter(|pod| kopsrun_cluster::kube::node_of(pod) == Some(name));
-        let evicted = Vec::from_iter(own_pods.cloned());
+        let evicted: Vec<_> = own_pods.cloned().collect();
         let placement = PodPlacement::with_pods(&nodes, &pods, &VOLUMES);
         let leaves = options.goal == RemoveGoal::Remove;
         let facts = RemoveFacts {
-            there: !own.is_removed,
-            ready: if own.is_ready() { "True" } else { "Unknown" }.to_owned(),
-            unreachable: (leaves && own.is_off).then(|| StepFailure::new("no route")),
-            other_machine: leaves && own.is_lost && !own.is_off,
+            there: !worker.is_removed,
+            ready: if worker.is_ready() { "True" } else { "Unknown" }.to_owned(),
+            unreachable: (leaves && worker.is_off).then(|| StepFailure::new("no route")),
+            other_machine: leaves && worker.is_lost && !worker.is_off,
             at_stake: NodeLosses::find(
-                &options,
-                name,
-                (&nodes, &pods, &VOLUMES),
-                &placement,
-                &evicted,
+                &options, name, &nodes, &pods, &VOLUMES, &placement, &evicted,
             ),
             ..RemoveFacts::for_test(name)
         };
+
         check_rules(&facts, &options)?;
         Ok(facts.list_effects(&options))
     }
 
-    /// `steps`: how many are done before kopsrun is killed.
+    /// Applies the command in `words` to one worker. `steps` is the number of steps that finish
+    /// before kopsrun is killed.
     fn change_worker(
         &mut self,
         index: usize,
         words: &[String],
         steps: usize,
     ) -> Result<PlanEffects, StepFailure> {
-        let (own, verb) = (
-            self.workers[index],
-            words[usize::from(words[0] == "node")].as_str(),
-        );
+        let worker = self.workers[index];
+        let verb = words[usize::from(words[0] == "node")].as_str();
+
         let mut effects = PlanEffects::default();
         match verb {
             "uncordon" => self.workers[index].is_cordoned = false,
-            "add-node" if own.is_removed && !own.is_off => self.join(index),
-            "patch" if own.is_ready() => {
+            "add-node" if worker.is_removed && !worker.is_off => self.join(index),
+            "patch" if worker.is_ready() => {
                 self.evict(index);
-                self.workers[index].is_cordoned = own.is_cordoned || steps < 2;
+                self.workers[index].is_cordoned = worker.is_cordoned || steps < 2;
             }
             "drain" | "remove-node" | "replace-node"
-                if !(own.is_removed || verb == "replace-node" && own.is_off) =>
+                if !(worker.is_removed || verb == "replace-node" && worker.is_off) =>
             {
                 self.workers[index].is_cordoned |=
                     self.defect == "the cordon comes before the rules";
@@ -233,6 +250,7 @@ impl ClusterModel {
             }
             _ => return Err(StepFailure::new("the worker is in no state for that")),
         }
+
         self.schedule();
         Ok(effects)
     }
@@ -242,7 +260,7 @@ fn to_outcome(code: u8, why: StepFailure) -> ChaosOutcome {
     let hints = find_commands(&why.hints).into_iter();
     ChaosOutcome {
         code: code.into(),
-        hints: hints.map(|one| vec![one.argv]).collect(),
+        hints: hints.map(|command| vec![command.argv]).collect(),
         text: why.message,
     }
 }
@@ -252,11 +270,13 @@ impl ChaosWorld for ClusterModel {
         let Some(index) = WORKERS.iter().position(|name| *name == host) else {
             return;
         };
+
         let worker = &mut self.workers[index];
         match fault {
             ChaosFault::PowerOff | ChaosFault::Cable => worker.is_off = true,
             ChaosFault::LostMachine => {
-                (worker.is_lost, self.has_data) = (true, self.has_data && index != 0);
+                worker.is_lost = true;
+                self.has_data &= index != 0;
             }
             ChaosFault::SleepingFlag | ChaosFault::DeadWebhook => self.can_start_pods = false,
             ChaosFault::Cordon => worker.is_cordoned = true,
@@ -264,14 +284,18 @@ impl ChaosWorld for ClusterModel {
             ChaosFault::ScaleUp => self.pods.push((1, None)),
             _ => {}
         }
+
         self.schedule();
     }
 
     fn repair_by_hand(&mut self) {
         for worker in &mut self.workers {
-            (worker.is_off, worker.is_cordoned, worker.is_tainted) = (false, false, false);
+            worker.is_off = false;
+            worker.is_cordoned = false;
+            worker.is_tainted = false;
         }
-        (self.can_start_pods, self.has_data) = (true, true);
+        self.can_start_pods = true;
+        self.has_data = true;
         self.schedule();
     }
 
@@ -285,13 +309,14 @@ impl ChaosWorld for ClusterModel {
             .position(|name| words.iter().any(|word| word == name))
         else {
             for index in 0..WORKERS.len() {
-                let own = self.workers[index];
-                if words[0] == "recover" && !own.is_off && !own.is_ready() {
+                let worker = self.workers[index];
+                if words[0] == "recover" && !worker.is_off && !worker.is_ready() {
                     self.join(index);
                 }
             }
             return Some(ChaosOutcome::default());
         };
+
         let before = self.read_health();
         let effects = match self.change_worker(index, words, kill_at_step.unwrap_or(usize::MAX)) {
             Ok(_) if kill_at_step.is_some() => return None,
@@ -303,8 +328,11 @@ impl ChaosWorld for ClusterModel {
                 return Some(to_outcome(5, why));
             }
         };
+
         let mut worse = self.read_health().find_regressions(&before, &effects);
-        worse.retain(|_| self.defect != "the steps are believed");
+        if self.defect == "the steps are believed" {
+            worse.clear();
+        }
         let report = report_outcome(OperationReport::done(""), worse, Vec::new());
         Some(to_outcome(report.exit_code, report.to_failure()))
     }
@@ -314,12 +342,13 @@ impl ChaosWorld for ClusterModel {
         let count = |app| {
             self.pods
                 .iter()
-                .filter(|pod| pod.0 == app && self.is_running(**pod))
+                .filter(|pod| pod.0 == app && self.is_running(pod.0, pod.1))
                 .count()
         };
+
         ClusterSample {
             ready_nodes: workers()
-                .filter(|(_, one)| one.is_ready())
+                .filter(|(_, worker)| worker.is_ready())
                 .map(|(name, _)| (*name).to_owned())
                 .collect(),
             ready_pods: APPS
@@ -334,13 +363,15 @@ impl ChaosWorld for ClusterModel {
     }
 
     fn check_whole(&mut self) -> Result<(), String> {
-        let is_whole = self.pods.iter().all(|pod| self.is_running(*pod));
-        is_whole
-            .then_some(())
-            .ok_or_else(|| format!("{:?} on {:?}", self.pods, self.workers))
+        if self.pods.iter().all(|&(app, at)| self.is_running(app, at)) {
+            Ok(())
+        } else {
+            Err(format!("{:?} on {:?}", self.pods, self.workers))
+        }
     }
 }
 
+/// Plays the history of `seed`. If it breaks a rule, returns the shrunk history and the reason.
 fn find_failure(seed: u64, defect: &'static str) -> Option<(Vec<ChaosEvent>, String)> {
     let play = |history: &[ChaosEvent]| play_history(&mut ClusterModel::new(defect), history).err();
     let history = generate_history(seed);

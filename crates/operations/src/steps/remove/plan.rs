@@ -1,4 +1,5 @@
-//! From facts to steps: first what forbids it, then the order. Pure, so that every situation can be made in a test.
+//! Turns the facts about a node into a plan: first the rules that refuse it, then the order of the
+//! steps. The code does no I/O, so that a test can set up any situation.
 
 use super::losses::NodeLosses;
 use super::{REMOVE, RemoveContext, RemoveFindings, RemoveOptions, steps};
@@ -20,60 +21,65 @@ use std::sync::Arc;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RemoveGoal {
-    /// It stays a node, without pods.
+    /// Evict the pods, but keep the node in the cluster.
     #[default]
     Drain,
     Remove,
 }
 
-/// Everything that was seen, at one moment.
+/// Everything that was observed about the node before planning.
 #[derive(Debug, Clone, Default)]
 pub struct RemoveFacts {
     pub node: String,
-    /// Kubernetes knows the node.
+    /// True if the Node object exists.
     pub there: bool,
-    /// `True`, `False`, or `Unknown`: its kubelet is silent.
+    /// The status of the Ready condition: `True`, `False`, or `Unknown` (no kubelet reports).
     pub ready: String,
-    /// By the inventory it is of the control plane, or a member of etcd.
+    /// True if the inventory lists the host as a control-plane node.
     pub plane: bool,
+    /// True if the inventory lists the host as an etcd member.
     pub member: bool,
-    /// It is a member of etcd and leaves that too; what that means.
+    /// Notes on the removal of the node's etcd member, or `None` if this plan removes no member.
     pub membership: Option<Vec<String>>,
-    /// How many other control planes answer.
+    /// The number of other control-plane nodes whose API server is ready.
     pub other_planes: usize,
     pub in_inventory: bool,
-    /// Why its machine can't be reached.
+    /// The reason why the machine is unreachable, if it is.
     pub unreachable: Option<StepFailure>,
-    /// Its fence device will power it off, so nobody has to confirm that.
+    /// True if a fence device will power the machine off, so that `--fenced` is not needed.
     pub will_be_fenced: bool,
-    /// At its address is another machine than the one that Kubernetes knows.
+    /// True if the host's address leads to another machine than the one that Kubernetes knows.
     pub other_machine: bool,
-    /// The node's own address, where that other machine doesn't have it. The old machine may still run there.
+    /// The node's address, if that other machine doesn't have it. The old machine may still run at
+    /// this address.
     pub former_address: Option<String>,
     pub cordoned: Option<NodeCordon>,
-    /// Who else works on the nodes, a sentence each.
+    /// Maintenance that others are doing on the nodes, one sentence each.
     pub others_at_work: Vec<String>,
     pub evict: usize,
     pub stay: usize,
     /// Pods without a controller, or with local data, that nobody has agreed to lose.
     pub losses: Vec<String>,
-    /// Budgets that allow nothing at the moment.
+    /// Notes on the PodDisruptionBudgets that allow no eviction at the moment.
     pub blocked: Vec<String>,
     pub(crate) at_stake: NodeLosses,
 }
 
 impl RemoveFacts {
-    /// Nothing of the node runs any more, and nobody can be asked there.
+    /// Returns true if the node's machine is unreachable, or if another machine has its address and
+    /// its kubelet no longer reports.
     pub fn machine_is_gone(&self) -> bool {
         self.unreachable.is_some() || self.other_machine && self.is_unreachable()
     }
 
-    /// Kubernetes hears nothing of its kubelet. One that says that it isn't ready runs, and so do its pods.
+    /// Returns true if no kubelet reports for the node. A kubelet that reports NotReady is still
+    /// running, and so are its pods.
     fn is_unreachable(&self) -> bool {
         !self.there || self.ready == "Unknown"
     }
 }
 
+/// Refuses a drain or a removal that is unsafe, or that lacks the operator's consent.
 pub(super) fn check_rules(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), StepFailure> {
     if options.goal == RemoveGoal::Remove {
         may_be_removed(facts, options)?;
@@ -91,6 +97,7 @@ fn list_notes(facts: &RemoveFacts) -> Vec<String> {
     notes.extend(facts.membership.iter().flatten().cloned());
     notes.extend(facts.others_at_work.iter().cloned());
     notes.extend(facts.blocked.iter().cloned());
+
     if let Some(cordon) = &facts.cordoned {
         notes.push(format!("{node} is already cordoned by {cordon}"));
     }
@@ -110,25 +117,30 @@ fn list_notes(facts: &RemoveFacts) -> Vec<String> {
             facts.losses.join(", ")
         ));
     }
+
     notes
 }
 
 impl RemoveFindings {
-    /// The steps by which the node leaves.
+    /// Returns the notes, effects and steps of the drain or removal.
     pub(crate) fn plan_part(&self) -> PlanPart {
-        let (facts, removal) = (&self.facts, &self.context);
-        let (cx, node, host) = (&removal.cx, &facts.node, &removal.host);
-        let (is_gone, leaves) = (
-            facts.machine_is_gone(),
-            self.options.goal == RemoveGoal::Remove,
-        );
+        let facts = &self.facts;
+        let removal = &self.context;
+        let cx = &removal.cx;
+        let node = &facts.node;
+        let host = &removal.host;
+        let is_gone = facts.machine_is_gone();
+        let leaves = self.options.goal == RemoveGoal::Remove;
         let leaves_machine = leaves && self.has_machine();
-        let hook = |moment| hooks::plan_part(&self.options.hooks, moment, cx, (REMOVE, host));
+
+        let hook = |moment| hooks::plan_part(&self.options.hooks, moment, cx, REMOVE, host);
         let step = |is_needed: bool, step: StepDefinition<RemoveContext>| {
             is_needed.then(|| step.bind_context(removal))
         };
         let events_member = self.for_events.as_ref();
-        let events_member = events_member.map(|one| remove_member::step(node).bind_context(one));
+        let events_member =
+            events_member.map(|member| remove_member::step(node).bind_context(member));
+
         PlanPart::from_notes(
             [
                 list_notes(facts),
@@ -139,7 +151,7 @@ impl RemoveFindings {
         )
         .with_effects(facts.list_effects(&self.options))
         .followed_by(hook(HookMoment::Before))
-        // Before its address leaves nobody may go there any more.
+        // Clients must stop using the node's address before it goes away.
         .followed_by(self.routes.move_clients())
         .ends_with(self.update_balancers().map(UpdateBalancers::step))
         .followed_by(
@@ -183,7 +195,10 @@ impl RemoveFindings {
         Some(UpdateApiServers {
             cx: self.context.cx.clone(),
             etcd: Arc::clone(&self.context.membership.as_ref()?.etcd),
-            events: (self.for_events.as_ref()).map(|one| Arc::clone(&one.membership.etcd)),
+            events: self
+                .for_events
+                .as_ref()
+                .map(|member| Arc::clone(&member.membership.etcd)),
             without: Some(self.context.host.clone()),
             with: None,
             has_new_address: true,
@@ -191,6 +206,7 @@ impl RemoveFindings {
     }
 }
 
+/// Refuses a removal that leaves no API server, or that the old kubelet or its pods could outlive.
 fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), StepFailure> {
     let node = &facts.node;
     if facts.plane && facts.other_planes == 0 && !options.replaced {
@@ -199,18 +215,21 @@ fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), St
         ))
         .hint("add another control-plane node first: kopsrun add-node NODE"));
     }
+
     if !options.drain.selector.is_empty() {
         return Err(StepFailure::new(format!(
             "--pod-selector can't be used here: removing {node} removes all its pods"
         ))
         .hint("run the command without --pod-selector"));
     }
+
     if !facts.in_inventory && !facts.is_unreachable() {
         return Err(StepFailure::new(format!(
             "{node} is not in the inventory, so its kubelet can't be stopped and would register the node again"
         ))
         .hint("add the host to the inventory, or stop its kubelet by hand first"));
     }
+
     if facts.other_machine && !facts.is_unreachable() {
         return Err(StepFailure::new(format!(
             "a different machine now has the address of {node}, but the old kubelet still reports to the cluster"
@@ -218,16 +237,20 @@ fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), St
         .hint("if the old machine runs at another address, power it off first")
         .hint("if it was just powered off, try again in a minute, when Kubernetes has noticed"));
     }
+
     // Only a machine that has taken the old one's address shows that the old one is gone.
-    if let Some(address) = facts.former_address.as_ref().filter(|_| !options.fenced) {
+    if !options.fenced
+        && let Some(address) = &facts.former_address
+    {
         return Err(StepFailure::new(format!(
             "the inventory leads to a new machine for {node}, but the old one may still run at {address}"
         ))
         .hint("its containers may still write to volumes, and its kubelet could register the node again")
         .hint(format!("power it off, then confirm that: kopsrun {} {node} --fenced", if options.replaced { "replace-node" } else { "remove-node" })));
     }
+
     match &facts.unreachable {
-        // Its kubelet speaks to the API server, so the machine runs, whatever anybody says.
+        // The kubelet still reports, so the machine is running, even if `--fenced` was given.
         Some(why) if !facts.is_unreachable() => Err(StepFailure::new(format!(
             "{node} is still running, but unreachable over SSH: {}",
             why.message

@@ -60,13 +60,13 @@ fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
         fenced: true,
         ..remove()
     };
-    // No budget guards what is lost already.
+    // The pods are already lost, so PodDisruptionBudgets don't apply.
     assert_eq!(
         steps(&dead, &fenced),
         ["cordon", "forget-pods", "volumes", "delete-node"]
     );
 
-    // Whoever says that it is off is wrong: it speaks to the API server.
+    // `--fenced` is not believed while the kubelet reports to the API server.
     for says in ["True", "False"] {
         let alive = RemoveFacts {
             ready: says.to_owned(),
@@ -81,6 +81,7 @@ fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
         };
         assert!(refused(&moved, &fenced).contains("a different machine"));
     }
+
     let unknown = RemoveFacts {
         in_inventory: false,
         ..worker()
@@ -98,11 +99,13 @@ fn new_machine_at_another_address_needs_the_old_one_fenced() {
     };
     let notes = plan(&same_address, &remove()).expect("a plan").notes;
     assert!(notes.iter().any(|note| note.contains("default/bare")));
+
     let moved = RemoveFacts {
         former_address: Some("10.0.0.14".to_owned()),
         ..same_address
     };
     assert!(refused(&moved, &remove()).contains("may still run at 10.0.0.14"));
+
     let fenced = RemoveOptions {
         fenced: true,
         ..remove()
@@ -133,8 +136,9 @@ fn control_planes_and_full_clusters_are_refused() {
         ..worker()
     };
     assert!(refused(&plane, &remove()).contains("control-plane node"));
-    // It may be drained: what belongs to it stays.
+    // A control-plane node may be drained: its control-plane components stay.
     assert!(plan(&plane, &RemoveOptions::default()).is_ok());
+
     let mut alone = worker();
     alone.at_stake.stranded.push(StrandedPod {
         workload: "Deployment default/web".to_owned(),
@@ -159,6 +163,7 @@ fn data_that_still_exist_are_given_up_only_with_consent() {
         claim: Some(("default".to_owned(), "data".to_owned())),
         workloads: BTreeSet::new(),
     });
+
     let is_lost = |facts: &RemoveFacts, options: &RemoveOptions| {
         let part = plan(facts, options).expect("a plan");
         assert!(
@@ -171,6 +176,7 @@ fn data_that_still_exist_are_given_up_only_with_consent() {
             .iter()
             .any(|hint| hint.contains("kubectl delete pvc -n default data"))
     };
+
     assert!(refused(&facts, &remove()).contains("PersistentVolume db"));
     assert!(is_lost(
         &facts,
@@ -179,14 +185,19 @@ fn data_that_still_exist_are_given_up_only_with_consent() {
             ..remove()
         }
     ));
+
     let same_name = RemoveOptions {
         replaced: true,
         ..remove()
     };
     assert!(!is_lost(&facts, &same_name), "in place");
-    (facts.ready, facts.other_machine) = ("Unknown".to_owned(), true);
+
+    facts.ready = "Unknown".to_owned();
+    facts.other_machine = true;
     assert!(is_lost(&facts, &same_name), "the disks are gone already");
-    (facts.unreachable, facts.other_machine) = (Some(StepFailure::new("off")), false);
+
+    facts.unreachable = Some(StepFailure::new("off"));
+    facts.other_machine = false;
     assert!(
         refused(
             &facts,
@@ -201,7 +212,7 @@ fn data_that_still_exist_are_given_up_only_with_consent() {
 
 #[test]
 fn what_stays_on_the_node_is_named_and_needs_no_consent() {
-    let own = |app: &str, kind: &str| {
+    let owned_pod = |app: &str, kind: &str| {
         let spec = json!({
             "volumes": [{ "name": "data", "hostPath": { "path": format!("/srv/{app}") } }],
             "containers": [{ "name": app, "volumeMounts": [{ "name": "data", "mountPath": "/data" }] }],
@@ -210,17 +221,14 @@ fn what_stays_on_the_node_is_named_and_needs_no_consent() {
         kind.clone_into(&mut pod.metadata.owner_references.as_mut().expect("an owner")[0].kind);
         pod
     };
-    let (nodes, volumes) = ([make_node("node4", json!({}))], ClaimedVolumes::default());
-    let pods = [own("agent", "DaemonSet"), own("router", "Node")];
+
+    let nodes = [make_node("node4", json!({}))];
+    let volumes = ClaimedVolumes::default();
+    let pods = [owned_pod("agent", "DaemonSet"), owned_pod("router", "Node")];
     let mut facts = worker();
     let placement = PodPlacement::with_pods(&nodes, &pods, &volumes);
-    facts.at_stake = NodeLosses::find(
-        &remove(),
-        "node4",
-        (&nodes, &pods, &volumes),
-        &placement,
-        &[],
-    );
+    facts.at_stake = NodeLosses::find(&remove(), "node4", &nodes, &pods, &volumes, &placement, &[]);
+
     let notes = plan(&facts, &remove()).expect("a plan").notes.join("\n");
     for wanted in [
         "hostPath /srv/agent",
@@ -231,7 +239,7 @@ fn what_stays_on_the_node_is_named_and_needs_no_consent() {
     }
 }
 
-/// A drain may be of some pods; who removes a node loses the others too, without a word.
+/// A drain may select pods. A removal may not, because the other pods would be lost without notice.
 #[test]
 fn a_node_is_removed_with_all_its_pods() {
     let mut some = remove();

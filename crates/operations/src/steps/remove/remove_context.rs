@@ -1,4 +1,4 @@
-//! What several steps need.
+//! Helpers that several steps of a node removal share.
 
 use super::{RemoveContext, RemoveGoal, RemoveOptions};
 use crate::engine::tagged_playbook::{StepFileRun, vars};
@@ -17,7 +17,8 @@ use serde_json::json;
 use std::time::Duration;
 
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
-/// Services of a control plane. A worker has the first; the others may be static pods.
+/// The services of a control-plane node. A worker has only the first. The others may run as static
+/// pods.
 const PLANE: &[&str] = &[
     "kubelet",
     "kube-apiserver",
@@ -26,18 +27,26 @@ const PLANE: &[&str] = &[
     "etcd",
 ];
 
-/// Those of etcd and kube-proxy, whatever they are called, without `.service`.
+/// Returns the names of the systemd units that run the host's etcd members and kube-proxy, without
+/// `.service`.
 pub(super) fn list_own_units(
     instances: &EtcdInstances,
     is_member: bool,
     with_events: bool,
 ) -> Vec<String> {
-    let for_events = events::find_member(instances).filter(|_| with_events);
-    let members = instances.member.iter().chain(for_events);
-    let members = members.filter(|_| is_member).map(|one| &one.state);
-    let components = members.chain(instances.machine.component(ComponentKind::KubeProxy));
-    let units = components.filter_map(|one| one.supervisor.unit()?.strip_suffix(".service"));
-    // A backslash would mean something to the shell.
+    let mut components = Vec::new();
+    if is_member {
+        components.extend(instances.member.iter().map(|member| &member.state));
+        if with_events && let Some(member) = events::find_member(instances) {
+            components.push(&member.state);
+        }
+    }
+    components.extend(instances.machine.component(ComponentKind::KubeProxy));
+
+    let units = components
+        .into_iter()
+        .filter_map(|component| component.supervisor.unit()?.strip_suffix(".service"));
+    // The shell would interpret a backslash.
     units
         .filter(|unit| !unit.contains('\\'))
         .map(str::to_owned)
@@ -45,7 +54,8 @@ pub(super) fn list_own_units(
 }
 
 impl RemoveContext {
-    /// Clients must stop using the host's address. A replacement looks after that itself.
+    /// Returns true if clients must stop using the host's address. Returns false for a replacement,
+    /// which moves the clients itself.
     pub(super) fn takes_address_away(&self, options: &RemoveOptions) -> bool {
         self.plane && options.goal == RemoveGoal::Remove && !options.replaced
     }
@@ -54,7 +64,7 @@ impl RemoveContext {
         self.cx.step_file(STEP_FILE)
     }
 
-    /// Run one part of the step file on the machine.
+    /// Runs the tasks of the step file that have the tag `part` on the machine.
     pub(super) async fn run_playbook_tag(&self, part: &str) -> Result<(), StepFailure> {
         let kubeconfig = read_machine(self.machine()?).await?.kubelet_kubeconfig();
         let variables = vars([
@@ -79,7 +89,7 @@ impl RemoveContext {
         if self.plane { &PLANE[1..] } else { &[] }
     }
 
-    /// What ends with the node.
+    /// Returns the services that are stopped when the node is removed.
     pub(super) fn services(&self) -> Vec<&str> {
         let usual = if self.plane { PLANE } else { &PLANE[..1] };
         let own = self.own_units.iter().map(String::as_str);
@@ -87,7 +97,7 @@ impl RemoveContext {
         usual.iter().copied().chain(own).collect()
     }
 
-    /// Find what is wrong with the step file while nothing has been changed yet.
+    /// Checks the step file, so that its errors are found before anything is changed.
     pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
         if self.remote.is_some() {
             for part in [
@@ -114,7 +124,8 @@ impl RemoveContext {
     }
 }
 
-/// Before an undo. An earlier run, or somebody else, may have requested the deletion: the node would take pods and vanish with them.
+/// Fails if the node's deletion was requested, by an earlier run or by somebody else. An undo needs
+/// this check: the node would accept pods again and then disappear with them.
 pub(super) fn require_no_deletion(node: &Node) -> Result<(), StepFailure> {
     match node.metadata.deletion_timestamp {
         Some(_) => Err(finalizer_failure(node::name(node), &finalizers(node))),
@@ -141,7 +152,8 @@ pub(super) fn already_gone() -> StepCheck {
     StepCheck::Done("the node no longer exists".to_owned())
 }
 
-/// Looked at again before what can't be taken back: a machine that was off may have been switched on.
+/// Fails if the kubelet is reporting again. The check is repeated before a step that can't be
+/// undone, because the machine may have been powered on since planning.
 pub(super) async fn require_unreachable(removal: &RemoveContext) -> Result<(), StepFailure> {
     match removal.node().await? {
         Some(node) if !is_unreachable(&node) => Err(StepFailure::new(format!(

@@ -1,5 +1,5 @@
-//! A change of all nodes, a few at a time, while what runs on them goes on: for `upgrade`, `patch` and changed settings.
-//! Each node is drained, and then takes the course of [`Reconfigure`].
+//! Changes all nodes, a few at a time, while the workloads keep running. It is used by `upgrade`,
+//! `patch` and changes of settings. Each node is drained and then goes through [`Reconfigure`].
 
 mod preflight;
 mod sliding_window;
@@ -27,40 +27,41 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// What the person asked for, whatever the change is.
+/// Options that all rolling changes share.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RollingOptions {
-    /// Hosts of the inventory that are meant.
+    /// The selected hosts of the inventory.
     pub hosts: Vec<String>,
 
     pub drain: drain::DrainSettings,
     pub budget: DisruptionLimit,
     pub hooks: HookFiles,
-    /// How old a proven backup may be; none: there needn't be one.
+    /// The maximum age of the latest verified backup, or `None` if no backup is required.
     pub backup_age: Option<Duration>,
-    /// How long a node is watched at work before the next one.
+    /// The time that a changed node is back in service before its health is checked again.
     pub soak: Duration,
-    /// Between nodes.
+    /// The pause between nodes.
     pub pause: Duration,
-    /// How long a node may take until it is fit for work.
+    /// The maximum time that a node may take to become healthy.
     pub ready_timeout: readiness::ReadyTimeout,
-    /// Hours in which a node may be begun.
+    /// The maintenance window: the hours in which work on a node may start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub window: Option<WeeklyHours>,
-    /// URL of a Prometheus, and a query: no node is begun while it has a result.
+    /// A Prometheus URL and a query. No node is started while the query returns a result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gate: Option<(String, String)>,
     pub confirm_each: bool,
     pub despite_others: bool,
 }
 
-/// What the estimate assumes for a node: a drain with the default grace period, a restart, and the proofs.
+/// The estimated time for one node: a drain with the default grace period, a restart, and checks.
 const MINUTES_PER_NODE: u64 = 3;
 
 impl RollingOptions {
-    /// The nodes of each step. Waves of several workers become one step, in which a node begins as soon as the budget has room.
-    /// A pause and a question need a moment without a running node, so with them the waves stay apart.
+    /// Returns the nodes of each step. Waves of several workers are joined into one step, in which
+    /// a node starts as soon as the budget allows. With a pause or a confirmation the waves stay
+    /// apart, because both need a moment in which no node is being changed.
     pub(crate) fn join_waves(
         &self,
         waves: impl IntoIterator<Item = Vec<RollingTarget>>,
@@ -77,11 +78,12 @@ impl RollingOptions {
         steps
     }
 
-    /// A note for a plan with so many waves, counted before they are joined. None for a single wave.
+    /// Returns a note with the estimated time, or `None` for fewer than two waves. `waves` is their
+    /// number before [`Self::join_waves`].
     pub(crate) fn estimate_time(&self, waves: usize) -> Option<String> {
-        let each = (MINUTES_PER_NODE * 60) as f64 + self.soak.as_secs_f64();
+        let per_wave = (MINUTES_PER_NODE * 60) as f64 + self.soak.as_secs_f64();
         let pauses = waves.checked_sub(1).filter(|pauses| *pauses > 0)?;
-        let seconds = each * waves as f64 + self.pause.as_secs_f64() * pauses as f64;
+        let seconds = per_wave * waves as f64 + self.pause.as_secs_f64() * pauses as f64;
         Some(format!(
             "estimated time: {} for {waves} waves, if a node takes {MINUTES_PER_NODE} minutes",
             format_duration(seconds)
@@ -89,16 +91,17 @@ impl RollingOptions {
     }
 }
 
-/// A machine that is worked on.
+/// A machine that a rolling change is applied to.
 #[derive(Clone)]
 pub(crate) struct RollingTarget {
-    /// In Kubernetes, and in the inventory.
+    /// The node's name in Kubernetes.
     pub(crate) name: String,
+    /// The host's name in the inventory.
     pub(crate) host: String,
     /// False for a host that only runs etcd, and for a node whose pods stay where they are.
     pub(crate) is_node: bool,
     pub(crate) plane: bool,
-    /// What has to be true of it afterwards.
+    /// The conditions that the node must meet after the change.
     pub(crate) ready: readiness::ReadinessConditions,
 }
 
@@ -108,9 +111,9 @@ pub(crate) fn names(targets: &[RollingTarget]) -> Vec<&str> {
 
 pub(crate) type ChangeResult<'a, T> = LocalBoxFuture<'a, Result<T, StepFailure>>;
 
-/// What is done to the machines. Each call may be repeated.
+/// The change that is applied to the machines. Each method may be called more than once.
 pub(crate) trait NodeChange: Send + Sync {
-    /// Brings what is needed to all machines. Changes nothing that runs.
+    /// Puts everything that the change needs on all machines. Changes nothing that is running.
     fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()>;
 
     fn is_applied<'a>(
@@ -119,19 +122,19 @@ pub(crate) trait NodeChange: Send + Sync {
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, bool>;
 
-    /// On a node that is drained.
+    /// Applies the change to a node that is already drained.
     fn apply<'a>(
         &'a self,
         rollout: &'a RollingContext,
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, ()>;
 
-    /// The hosts on which it needs the package manager.
+    /// Lists the hosts on which the change needs the package manager.
     fn list_package_hosts(&self) -> Vec<&str> {
         Vec::new()
     }
 
-    /// The machine goes out of service, or is back.
+    /// Records that the machine goes out of service, or is back in service.
     fn note_service(
         &self,
         _rollout: &RollingContext,
@@ -141,22 +144,22 @@ pub(crate) trait NodeChange: Send + Sync {
         Ok(())
     }
 
-    /// The components that it restarts on a host. None: anything there may stop.
+    /// Lists the components that the change restarts on a host, or `None` if anything may stop.
     fn list_restarts(&self, _host: &str) -> Option<Vec<ComponentKind>> {
         None
     }
 
-    /// It has failed on the host, and has left it as it was.
+    /// Returns true if the change failed on the host and was rolled back there.
     fn has_rolled_back(&self, _host: &str) -> bool {
         false
     }
 
-    /// It is meant for nodes that don't work.
+    /// Returns true if the change is a rollback, which is meant for nodes that don't work.
     fn is_rollback(&self) -> bool {
         false
     }
 
-    /// A hint for hosts on which it failed.
+    /// Returns a hint for the hosts on which the change failed.
     fn rollback_hint(&self, _hosts: &[&str]) -> Option<String> {
         None
     }
@@ -164,7 +167,7 @@ pub(crate) trait NodeChange: Send + Sync {
 
 pub(crate) struct RollingContext {
     pub(crate) command: &'static str,
-    /// Ends the ids of its steps, where a plan has several changes.
+    /// The suffix of the step ids. It tells the changes apart if a plan has several.
     pub(crate) step_suffix: String,
     pub(crate) cx: RunContext,
     pub(crate) kube: KubeClient,
@@ -176,26 +179,27 @@ pub(crate) struct RollingContext {
 
 #[derive(Default)]
 pub(crate) struct RolloutProgress {
-    /// Whether a test pod worked before the first node was begun; empty until then.
+    /// True if a test pod worked before the first node was started. Unset until then.
     probe_worked: OnceLock<bool>,
-    /// By node: the workloads that had pods there, until they were seen to be back.
+    /// For each drained node, the workloads that had pods on it and were not yet seen to recover.
     moved: tokio::sync::Mutex<BTreeMap<String, BTreeSet<String>>>,
-    /// The names of the workers that were changed and proven, and not begun again.
+    /// The names of the workers that were changed and verified, and not started again since.
     finished: tokio::sync::Mutex<BTreeSet<String>>,
 }
 
 impl RollingContext {
-    /// Before a download and before a drain: a node that waits for apt afterwards is out of service for nothing.
+    /// Waits until the package managers are free. This runs before a download and before a drain,
+    /// so that no node is out of service only to wait for apt.
     async fn wait_for_package_managers(
         &self,
-        is_meant: impl Fn(&str) -> bool,
+        is_selected: impl Fn(&str) -> bool,
     ) -> Result<(), StepFailure> {
         let mut hosts = self.change.list_package_hosts();
-        hosts.retain(|host| is_meant(host));
-        let each = hosts.into_iter().map(async |host| {
+        hosts.retain(|host| is_selected(host));
+        let waits = hosts.into_iter().map(async |host| {
             package_manager::wait_until_free(&self.cx.site.host(host).await?, self.cx.wait()).await
         });
-        try_join_hosts(Vec::from_iter(each)).await.map(drop)
+        try_join_hosts(waits.collect::<Vec<_>>()).await.map(drop)
     }
 
     fn probe<'a>(&'a self, wait: WaitControl<'a>) -> PodProbe<'a> {
@@ -206,14 +210,15 @@ impl RollingContext {
         }
     }
 
-    /// A test pod works on the host's node, if it did on others before.
+    /// Verifies that a test pod works on the host's node, if one worked on other nodes before.
     pub(crate) async fn verify_pods(&self, host: &str, limit: Duration) -> Result<(), StepFailure> {
         let worked = self.progress.probe_worked.get().copied();
         let probe = self.probe(self.cx.wait().uninterruptible());
         probe.verify_node(host, limit, worked).await
     }
 
-    /// What was begun is brought to its end, also when the operator stops the run.
+    /// Prepares the restart of the target's components. Once started, it finishes even if the
+    /// operator stops the run.
     fn reconfigure<'a>(&'a self, target: &'a RollingTarget) -> Reconfigure<'a> {
         let is_member = groups::is_member(&self.cx.site, &target.host);
         let restarts = [
@@ -221,7 +226,9 @@ impl RollingContext {
             target.plane.then_some(ComponentKind::ApiServer),
         ];
         Reconfigure {
-            restarts: (self.change.list_restarts(&target.host))
+            restarts: self
+                .change
+                .list_restarts(&target.host)
                 .unwrap_or_else(|| restarts.into_iter().flatten().collect()),
             limit: self.options.ready_timeout.0,
             wait: self.cx.wait().uninterruptible(),
@@ -246,10 +253,10 @@ impl RollingContext {
     }
 }
 
-/// What is true when a rolling change was undone.
+/// The message that describes the cluster after a rolling change was undone.
 pub(crate) const UNDONE: &str = "completed nodes keep the change, the others are unchanged";
 
-/// The nodes that the budget counts: all but those of the hosts `servers`.
+/// Returns the nodes that the budget counts: all except those of the hosts in `servers`.
 pub(crate) fn budget_nodes(
     site: &ClusterSite,
     nodes: &[Node],
@@ -259,8 +266,9 @@ pub(crate) fn budget_nodes(
     let servers = servers
         .iter()
         .filter_map(|host| node::find(site, nodes, host));
-    let servers = Vec::from_iter(servers.map(node::name));
-    let waiting = BTreeSet::from_iter(waiting.iter().copied());
+    let servers: Vec<_> = servers.map(node::name).collect();
+    let waiting: BTreeSet<_> = waiting.iter().copied().collect();
+
     nodes
         .iter()
         .filter(|node| !servers.contains(&node::name(node)))
@@ -273,24 +281,32 @@ pub(crate) fn budget_nodes(
         .collect()
 }
 
-/// One alone, to see how it goes, unless that `is_tried`; then as many as the budget lets.
+/// Splits the waiting workers into waves. The first is a single canary node, unless the change
+/// `is_tried` on a worker already. The other waves are as large as the budget allows.
 pub(crate) fn worker_waves(
     mut workers: Vec<BudgetNode>,
     budget: DisruptionLimit,
     is_tried: bool,
 ) -> Result<Vec<Vec<String>>, StepFailure> {
-    let one = DisruptionLimit {
+    let single_node = DisruptionLimit {
         total: BudgetShare::Nodes(1),
         ..budget
     };
-    // None when others are out of service: whether the budget bears them is judged below.
-    let first = one.wave(&workers).into_iter().next().filter(|_| !is_tried);
+    let first = if is_tried {
+        None
+    } else {
+        // This is `None` if other nodes are out of service. `waves` checks the budget for them.
+        single_node.wave(&workers).into_iter().next()
+    };
+
     for worker in workers
         .iter_mut()
         .filter(|worker| Some(&worker.name) == first.as_ref())
     {
-        (worker.serves, worker.waits) = (true, false);
+        worker.serves = true;
+        worker.waits = false;
     }
+
     Ok(first
         .into_iter()
         .map(|name| vec![name])
@@ -317,13 +333,19 @@ mod tests {
             ];
             let waves =
                 waves.map(|wave| wave.split(' ').map(|host| cluster.target(host)).collect());
-            Vec::from_iter(options.join_waves(waves).iter().map(Vec::len))
+            options
+                .join_waves(waves)
+                .iter()
+                .map(Vec::len)
+                .collect::<Vec<_>>()
         };
+
         let mut options = RollingOptions::default();
         assert_eq!(sizes(&options), [1, 1, 5, 1]);
         options.confirm_each = true;
         assert_eq!(sizes(&options), [1, 1, 2, 2, 1, 1]);
-        (options.confirm_each, options.pause) = (false, Duration::from_secs(1));
+        options.confirm_each = false;
+        options.pause = Duration::from_secs(1);
         assert_eq!(sizes(&options), [1, 1, 2, 2, 1, 1]);
     }
 

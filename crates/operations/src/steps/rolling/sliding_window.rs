@@ -1,14 +1,17 @@
-//! The order in time of nodes that share a budget: the next one begins when any other has ended, so a slow node keeps only its own place.
+//! Schedules nodes that share a budget. The next node starts as soon as any other has finished, so
+//! a slow node blocks only its own slot.
 
 use crate::engine::StepFailure;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
 use std::pin::pin;
 
-/// Runs `change` once for each node of `0..count`. After a failure no node begins, and those that have begun are brought to their end.
+/// Runs `change` once for each node in `0..count`. After a failure no further node starts, but the
+/// running ones finish.
 ///
-/// `admit` gets the waiting nodes and the running ones, and returns those that begin now: at least one, if none is running. Its refusal
-/// counts only while none is running, because the running nodes may be its reason.
+/// `admit` gets the waiting and the running nodes, and returns the nodes that start now: at least
+/// one, if no node is running. Its refusal counts only while no node is running, because the
+/// running nodes may be the reason for it.
 ///
 /// # Errors
 /// The first failure of `change`, or the refusal.
@@ -17,8 +20,11 @@ pub(super) async fn change_nodes(
     admit: impl AsyncFn(&BTreeSet<usize>, &BTreeSet<usize>) -> Result<Vec<usize>, StepFailure>,
     change: impl AsyncFn(usize) -> Result<(), StepFailure>,
 ) -> Result<(), StepFailure> {
-    let (mut waiting, mut window) = (BTreeSet::from_iter(0..count), WindowState::default());
-    let (mut changes, change) = (FuturesUnordered::new(), &change);
+    let mut waiting: BTreeSet<_> = (0..count).collect();
+    let mut window = WindowState::default();
+    let mut changes = FuturesUnordered::new();
+    let change = &change;
+
     while window.failure.is_none() && !waiting.is_empty() {
         let earlier = window.running.clone();
         let admitted = {
@@ -26,11 +32,12 @@ pub(super) async fn change_nodes(
             loop {
                 tokio::select! {
                     biased;
-                    Some(end) = changes.next() => window.note_end(end),
+                    Some((node, result)) = changes.next() => window.note_end(node, result),
                     admitted = &mut admission => break admitted,
                 }
             }
         };
+
         let has_room = window.running != earlier;
         match admitted {
             _ if window.failure.is_some() => {}
@@ -40,20 +47,21 @@ pub(super) async fn change_nodes(
                     window.running.insert(node);
                     changes.push(async move { (node, change(node).await) });
                 }
-                if !has_room && let Some(end) = changes.next().await {
-                    window.note_end(end);
+                if !has_room && let Some((node, result)) = changes.next().await {
+                    window.note_end(node, result);
                 }
             }
             Err(why) if earlier.is_empty() => return Err(why),
             Err(_) => {
-                while let Some(end) = changes.next().await {
-                    window.note_end(end);
+                while let Some((node, result)) = changes.next().await {
+                    window.note_end(node, result);
                 }
             }
         }
     }
-    while let Some(end) = changes.next().await {
-        window.note_end(end);
+
+    while let Some((node, result)) = changes.next().await {
+        window.note_end(node, result);
     }
     window.failure.map_or(Ok(()), Err)
 }
@@ -65,7 +73,7 @@ struct WindowState {
 }
 
 impl WindowState {
-    fn note_end(&mut self, (node, result): (usize, Result<(), StepFailure>)) {
+    fn note_end(&mut self, node: usize, result: Result<(), StepFailure>) {
         self.running.remove(&node);
         self.failure = self.failure.take().or(result.err());
     }
@@ -78,7 +86,8 @@ mod tests {
     use std::time::Duration;
     use tokio::time::sleep;
 
-    /// Two nodes at a time, on tokio's paused clock. An admission takes 5 s. Returns the events: `+0` for a start, `-0` for an end.
+    /// Changes two nodes at a time, on tokio's paused clock. An admission takes 5 s. Returns the
+    /// events, such as `+0` for the start of node 0 and `-0` for its end.
     async fn trace(
         seconds: &[u64],
         failing: Option<usize>,
@@ -87,7 +96,7 @@ mod tests {
         let events = RefCell::new(Vec::new());
         let admit = async |waiting: &BTreeSet<usize>, running: &BTreeSet<usize>| {
             sleep(Duration::from_secs(5)).await;
-            let next = Vec::from_iter(waiting.iter().copied().take(2 - running.len()));
+            let next: Vec<_> = waiting.iter().copied().take(2 - running.len()).collect();
             if refuses(next[0], running.len()) {
                 return Err(StepFailure::new("refused"));
             }
@@ -102,6 +111,7 @@ mod tests {
             }
             Ok(())
         };
+
         let result = change_nodes(seconds.len(), admit, change).await;
         let mut events = events.take();
         events.extend(result.err().map(|why| why.message));

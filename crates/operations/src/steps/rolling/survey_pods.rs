@@ -1,4 +1,4 @@
-//! What runs on the nodes that will be drained.
+//! Surveys the pods on the nodes that will be drained.
 
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::volumes::ClaimedVolumes;
@@ -11,10 +11,11 @@ use kopsrun_cluster::kube::{DisruptionBudget, KubeClient, Pod, pod_is_ready};
 use kopsrun_journal::EventSink;
 use std::collections::BTreeSet;
 
-/// How many nodes are looked at at once.
+/// The number of nodes that are surveyed at the same time.
 pub(crate) const AT_ONCE: usize = 16;
 
-/// Pods with the same key add the same to a plan, unless they have data on their node.
+/// Returns the key by which pods are sampled. Pods with the same key add the same notes to a plan,
+/// unless they have data on their node.
 fn sample_key<'a>(pod: &Pod, budgets: &'a [DisruptionBudget]) -> (String, [bool; 2], Vec<&'a str>) {
     let guards = budgets.iter().filter(|budget| budget.guards(pod));
     (
@@ -24,7 +25,8 @@ fn sample_key<'a>(pod: &Pod, budgets: &'a [DisruptionBudget]) -> (String, [bool;
     )
 }
 
-/// Refuses what nobody has agreed to lose, and pods that the cluster couldn't start again. Says what will hold the drains up.
+/// Refuses losses that nobody has agreed to, and pods that the cluster couldn't start again.
+/// Returns notes on what will delay the drains, on their side effects, and on downtime.
 pub(crate) async fn survey_pods(
     cx: &RunContext,
     kube: &KubeClient,
@@ -35,13 +37,16 @@ pub(crate) async fn survey_pods(
     let budgets = budgets.take_to_show();
     let volumes = ClaimedVolumes::read(kube).await?;
     let mut placement = PodPlacement::new(&nodes, &volumes);
-    let (mut whole, mut sampled) = (PodSurvey::default(), BTreeSet::new());
-    let (mut stranded, mut losses) = (Vec::new(), Vec::new());
+
+    let mut whole = PodSurvey::default();
+    let mut sampled = BTreeSet::new();
+    let mut stranded = Vec::new();
+    let mut losses = Vec::new();
     cx.progress("checking the pods of the nodes".to_owned());
-    for some in targets.chunks(AT_ONCE) {
-        let surveys = try_join_all(some.iter().map(|t| settings.survey(kube, &t.name))).await?;
-        for (target, survey) in some.iter().zip(surveys) {
-            // The first pod that has to move.
+    for chunk in targets.chunks(AT_ONCE) {
+        let surveys = try_join_all(chunk.iter().map(|t| settings.survey(kube, &t.name))).await?;
+        for (target, survey) in chunk.iter().zip(surveys) {
+            // Read all pods of the cluster only when the first pod has to move.
             if sampled.is_empty() && !survey.evict.is_empty() {
                 kube.for_each_pod(None, |pod| placement.add_pod(&pod.take_to_show()))
                     .await?;
@@ -54,17 +59,20 @@ pub(crate) async fn survey_pods(
         }
     }
     cx.progress(String::new());
+
     drain::refuse_losses(&losses)?;
-    // A node that an earlier run has left out of service comes first, and may be what repairs the cluster.
+    // A node that an earlier run left out of service goes first, and its change may repair the
+    // cluster.
     if !crate::steps::maintenance_cordon::has_half_done_node(&cx.site, &nodes) {
-        drain::check_admission(kube, (&whole.evict, settings), cx.wait()).await?;
+        drain::check_admission(kube, &whole.evict, settings, cx.wait()).await?;
     }
+
     let mut notes: Vec<String> = whole.blocking_budgets(&budgets).collect();
     notes.extend(whole.describe_side_effects(&volumes));
     if !stranded.is_empty() {
         notes.push(format!(
             "DOWNTIME: no other node can take these pods, so they are Pending until their node is back: {}",
-            list_some(stranded.iter().map(|one| &one.description))
+            list_some(stranded.iter().map(|pod| &pod.description))
         ));
     }
     Ok(notes)

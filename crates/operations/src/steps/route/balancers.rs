@@ -1,5 +1,6 @@
-//! The local balancers by which nodes reach the API servers (kubespray's nginx or haproxy): they follow the control plane. Otherwise
-//! each control plane that moves takes a way from all workers, until none is left.
+//! Updates the local load balancers (kubespray's nginx or haproxy) through which nodes reach the
+//! API servers. Without this, the workers would lose one backend with each control-plane node that
+//! moves, until none is left.
 
 use super::STEP_FILE;
 use crate::engine::step::StepDefinition;
@@ -21,27 +22,28 @@ use std::time::Duration;
 
 /// <https://github.com/kubernetes-sigs/kubespray/tree/master/roles/kubernetes/node/templates/loadbalancer>
 const FILES: &[&str] = &["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
-/// How long a balancer may take until it answers with its new settings.
+/// The maximum time that a load balancer may take to answer with its new configuration.
 const ANSWERS: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
 pub(crate) struct UpdateBalancers {
     pub(crate) cx: RunContext,
-    /// A host that is none of the control plane when it is over, and one that has become one.
+    /// The host that is no longer a control-plane node afterwards.
     pub(crate) without: Option<String>,
+    /// The host that has become a control-plane node.
     pub(crate) with: Option<String>,
     /// A host that doesn't serve yet: its line is neither added nor removed.
     pub(crate) later: Option<String>,
-    /// Addresses that a control-plane node had, and the inventory has no more.
+    /// Former addresses of a control-plane node, which are no longer in the inventory.
     pub(crate) former: BTreeSet<String>,
 }
 
-/// A control plane as balancers may know it.
+/// A control-plane node, with the addresses by which a load balancer may know it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct BackendHost {
     name: String,
-    /// One for each kind of address, then its name; empty: it has none of that kind.
+    /// One entry for each kind of address, then the host's name. Empty for a kind that it lacks.
     addresses: Vec<String>,
 }
 
@@ -56,14 +58,16 @@ struct OutdatedFile {
 /// A line that names a server: `server ADDRESS:PORT …` of nginx, `server NAME ADDRESS:PORT …` of haproxy.
 struct ServerLine<'a> {
     words: Vec<&'a str>,
-    /// Which word the address is, its port, and of which kind it is.
+    /// The index of the address in `words`.
     at: usize,
     port: &'a str,
+    /// The index of the address in `plane.addresses`.
     kind: usize,
     plane: &'a BackendHost,
 }
 
-/// New settings lie here until the balancer has reloaded them, so that a later run reloads it if this one is killed.
+/// Returns the path at which a new configuration stays until the load balancer has reloaded it.
+/// If this run is killed, a later run finds the file and repeats the reload.
 fn pending_path(path: &str) -> String {
     format!("{path}.kopsrun")
 }
@@ -73,23 +77,28 @@ fn is_api_port(word: &str) -> bool {
 }
 
 impl<'a> ServerLine<'a> {
+    /// Parses a line. Returns `None` unless it is a server line for one of the `known` hosts.
     fn read(line: &'a str, known: &'a [BackendHost]) -> Option<Self> {
         let words: Vec<&str> = line.split_whitespace().collect();
         if words.first() != Some(&"server") {
             return None;
         }
+
         [1, 2].into_iter().find_map(|at| {
             let (address, port) = words.get(at)?.rsplit_once(':')?;
             let address = address.trim_matches(['[', ']']);
-            // By name, other programs on the same hosts are meant as often.
+            // A host name with another port often means another program on the same host.
             if address.parse::<IpAddr>().is_err() && !is_api_port(port) {
                 return None;
             }
-            let found = known.iter().find_map(|plane| {
-                let kind = plane.addresses.iter().position(|own| own == address)?;
+            if address.is_empty() {
+                return None;
+            }
+
+            let (plane, kind) = known.iter().find_map(|plane| {
+                let kind = plane.addresses.iter().position(|other| other == address)?;
                 Some((plane, kind))
-            });
-            let (plane, kind) = found.filter(|_| !address.is_empty())?;
+            })?;
             Some(Self {
                 words: words.clone(),
                 at,
@@ -100,11 +109,12 @@ impl<'a> ServerLine<'a> {
         })
     }
 
-    /// The same line for another control plane, with the same kind of address where it has one. Never with a name: a balancer
-    /// doesn't start if it can't resolve one.
+    /// Returns this line for another control-plane node, with the same kind of address if it has
+    /// one. Returns `None` if it has no IP address: a load balancer doesn't start if it can't
+    /// resolve a name, so names are never used.
     fn line_for_node(&self, plane: &BackendHost) -> Option<String> {
-        let own = plane.addresses.get(self.kind);
-        let mut addresses = own.into_iter().chain(&plane.addresses);
+        let same_kind = plane.addresses.get(self.kind);
+        let mut addresses = same_kind.into_iter().chain(&plane.addresses);
         let address = addresses.find(|address| address.parse::<IpAddr>().is_ok())?;
         let place = format!("{}:{}", url_host(address), self.port);
         let mut words = self.words.clone();
@@ -116,23 +126,31 @@ impl<'a> ServerLine<'a> {
     }
 }
 
-/// The settings with a server for each control plane of these names, made as the last one is; none: they have those already, or are
-/// about something else. `known` are control planes that there are or were.
+/// Returns the configuration with a server line for each host in `wanted`. New lines are modeled on
+/// the last existing one. `known` has the current and former control-plane nodes.
+///
+/// Returns `None` if nothing changes, if the text names no known host, or if no server would be
+/// left.
 fn rewrite_upstreams(
     text: &str,
     known: &[BackendHost],
     wanted: &BTreeSet<String>,
 ) -> Option<String> {
     let lines: Vec<&str> = text.split_inclusive('\n').collect();
-    let mut servers: BTreeMap<usize, ServerLine<'_>> = (lines.iter().enumerate())
+    let mut servers: BTreeMap<usize, ServerLine<'_>> = lines
+        .iter()
+        .enumerate()
         .filter_map(|(index, line)| Some((index, ServerLine::read(line, known)?)))
         .collect();
     // The same hosts may be behind other ports too, for an ingress.
     if servers.values().any(|server| is_api_port(server.port)) {
         servers.retain(|_, server| is_api_port(server.port));
     }
-    // The line of a host that is gone may be marked `backup` or `down`.
-    let named = (servers.iter()).rfind(|(_, server)| !server.plane.name.is_empty());
+
+    // Prefer a current host as the model: the line of one that is gone may say `backup` or `down`.
+    let named = servers
+        .iter()
+        .rfind(|(_, server)| !server.plane.name.is_empty());
     let (&last, model) = named.or(servers.last_key_value())?;
     let stays = |server: &ServerLine<'_>| wanted.contains(&server.plane.name);
     let is_there = |plane: &BackendHost| servers.values().any(|server| server.plane == plane);
@@ -141,6 +159,7 @@ fn rewrite_upstreams(
         .filter(|plane| wanted.contains(&plane.name) && !is_there(plane))
         .filter_map(|plane| model.line_for_node(plane))
         .collect();
+
     let mut made = String::new();
     for (index, line) in lines.iter().enumerate() {
         if servers.get(&index).is_none_or(stays) {
@@ -156,6 +175,7 @@ fn rewrite_upstreams(
             }
         }
     }
+
     let has_server = !new.is_empty() || servers.values().any(stays);
     (made != text && has_server).then_some(made)
 }
@@ -177,7 +197,8 @@ impl UpdateBalancers {
             .bind_context(&Arc::new(self))
     }
 
-    /// A member of etcd has moved, for good: the API server beside the old one may have ended with it.
+    /// Returns true if the replaced host is an etcd member. Its move can't be undone, and the API
+    /// server beside the old member may have stopped with it.
     fn follows_member(&self) -> bool {
         let moved = self.with.as_ref().and(self.without.as_ref());
         moved.is_some_and(|old| crate::engine::groups::is_member(&self.cx.site, old))
@@ -193,18 +214,19 @@ impl UpdateBalancers {
         Ok("previous API server list restored".to_owned())
     }
 
-    /// Control planes that there are or were, and the names of those that there are in the end.
+    /// Returns the current and former control-plane nodes, and the names of those that remain.
     fn control_plane_hosts(&self) -> (Vec<BackendHost>, BTreeSet<String>) {
         let mut hosts: BTreeSet<String> = groups::control_plane_hosts(&self.cx.site)
             .into_iter()
             .collect();
         hosts.extend(self.with.iter().chain(&self.without).cloned());
         hosts.retain(|host| Some(host) != self.later.as_ref());
+
         let known = hosts.iter().map(|host| {
             let known = self.cx.site.addresses(host);
             let addresses = known.by_kind().into_iter().map(|address| {
                 address
-                    .filter(|own| !is_loopback(own))
+                    .filter(|address| !is_loopback(address))
                     .unwrap_or_default()
                     .to_owned()
             });
@@ -214,34 +236,38 @@ impl UpdateBalancers {
             }
         });
         let known = known.collect();
+
         hosts.retain(|host| Some(host) != self.without.as_ref());
         (known, hosts)
     }
 
-    /// Balancers that are behind, and warnings.
+    /// Returns the load balancer files that are outdated, and warnings for the operator.
     async fn outdated_balancers(&self) -> (Vec<OutdatedFile>, Vec<String>) {
         let (mut known, wanted) = self.control_plane_hosts();
         let mut hosts = wanted.clone();
         hosts.extend(groups::workers(&self.cx.site));
         hosts.retain(|host| Some(host) != self.without.as_ref());
+
         let look = hosts.iter().map(async |host| {
             let route = NodeRoute::read(self.cx.site.host(host).await?).await?;
-            let pending = Vec::from_iter(FILES.iter().copied().map(pending_path));
-            let paths = Vec::from_iter(
-                pending
-                    .iter()
-                    .map(String::as_str)
-                    .chain(FILES.iter().copied()),
-            );
+            let pending: Vec<_> = FILES.iter().copied().map(pending_path).collect();
+            let paths: Vec<_> = pending
+                .iter()
+                .map(String::as_str)
+                .chain(FILES.iter().copied())
+                .collect();
             let files = host_files::files(&route.remote, &paths).await?;
             Ok::<_, StepFailure>((route, files))
         });
-        let (mut routes, mut files, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+
+        let mut routes = Vec::new();
+        let mut files = Vec::new();
+        let mut warnings = Vec::new();
         for (host, looked) in hosts.iter().zip(join_all(look).await) {
             match looked {
-                Ok((route, own)) => {
+                Ok((route, files_of_host)) => {
                     routes.push(route);
-                    files.push(own);
+                    files.push(files_of_host);
                 }
                 Err(why) => warnings.push(format!(
                     "a local load balancer can't be checked and may be outdated: {host}: {}",
@@ -249,15 +275,17 @@ impl UpdateBalancers {
                 )),
             }
         }
+
         let dead = former_address::dead_backends(&self.cx.site, &routes).await;
         warnings.extend(dead.difference(&self.former).map(|address| {
             format!("{address} is removed from the local load balancers: no host or node has it, and nothing answers there")
         }));
         known.extend(self.former.union(&dead).map(|address| BackendHost {
             name: String::new(),
-            // In the place of `ip`.
+            // The address takes the position of the inventory's `ip`.
             addresses: vec![String::new(), address.clone()],
         }));
+
         let mut behind = Vec::new();
         for (route, mut files) in routes.iter().zip(files) {
             behind.extend(FILES.iter().filter_map(|&path| {
@@ -289,7 +317,7 @@ impl UpdateBalancers {
         for text in warnings {
             self.cx.warn(None, text);
         }
-        // One after the other: a mistake costs one node its way, and the others keep theirs.
+        // Update one node at a time, so that a mistake cuts off only that node.
         for outdated in behind {
             outdated.update(&self.cx).await?;
         }
@@ -298,14 +326,18 @@ impl UpdateBalancers {
 }
 
 impl OutdatedFile {
+    /// Installs the new file. Restores the old one if a route that worked no longer does.
     async fn update(&self, cx: &RunContext) -> Result<(), StepFailure> {
         let worked = self.route.answers().await;
         self.put(cx, self.text.as_bytes()).await?;
+
         let host = &self.route.remote.name;
         let look = async || {
-            Ok((!worked || self.route.answers().await)
-                .then_some(())
-                .ok_or_else(String::new))
+            Ok(if !worked || self.route.answers().await {
+                Ok(())
+            } else {
+                Err(String::new())
+            })
         };
         let late = |_| {
             StepFailure::new(format!(
@@ -320,19 +352,22 @@ impl OutdatedFile {
             .uninterruptible()
             .until(&what, (PAUSE, ANSWERS), look, late)
             .await;
+
         if answered.is_err() {
             self.put(cx, self.file.bytes.expose()).await?;
         }
         answered
     }
 
-    /// New settings, which the balancer reads at once.
+    /// Writes the configuration file and makes the load balancer reload it.
     async fn put(&self, cx: &RunContext, text: &[u8]) -> Result<(), StepFailure> {
-        let (remote, new) = (&self.route.remote, pending_path(&self.path));
+        let remote = &self.route.remote;
+        let new = pending_path(&self.path);
         let [mode, owner, group] = &self.file.rights();
         remote
             .write(&new, text, [mode, owner, group], false)
             .await?;
+
         let files = vars([
             ("route_balancer_file", json!(self.path)),
             ("route_balancer_new_file", json!(new)),
@@ -340,7 +375,8 @@ impl OutdatedFile {
         cx.step_file(STEP_FILE)
             .run(&remote.name, "balancer", files)
             .await?;
-        // On this signal to their first process both read their settings, and keep their connections.
+
+        // On this signal to its main process, each program reloads and keeps its connections.
         let (program, mounted_at, signal) = if self.path == FILES[0] {
             ("nginx", FILES[0], ProcessSignal::Hup)
         } else {
@@ -405,10 +441,11 @@ mod tests {
     fn balancers_follow_the_control_plane() {
         let nginx = "upstream kube_apiserver {\n  least_conn;\n  server 10.0.0.1:6443;\n  server 10.0.0.2:6443;\n}\n\
                      server {\n  listen 127.0.0.1:6443;\n  proxy_pass kube_apiserver;\n}\n";
-        // nginx ends the address with a semicolon, which is the port's.
+        // In nginx the line ends with a semicolon, which is parsed as part of the port.
         let moved = rewrite_upstreams(nginx, &control_plane_hosts(&[1, 2, 12]), &names(&[1, 12]))
             .expect("a change");
         assert_eq!(moved, nginx.replace("10.0.0.2:", "10.0.0.12:"));
+
         assert_eq!(
             rewrite_upstreams(nginx, &control_plane_hosts(&[1, 2]), &names(&[1, 2])),
             None
@@ -425,6 +462,7 @@ mod tests {
             ),
             None
         );
+
         let public = "  server 1.1.1.1:6443;\n";
         assert_eq!(
             rewrite_upstreams(public, &control_plane_hosts(&[1, 3]), &names(&[3])).as_deref(),
@@ -439,6 +477,7 @@ mod tests {
             .as_deref(),
             Some("server [fd00::3]:6443;\n")
         );
+
         for name in ["cp1", "master1", "10.0.0.1"] {
             let haproxy = format!("backend api\n  server {name} 10.0.0.1:6443 check verify none\n");
             assert_eq!(

@@ -1,4 +1,5 @@
-//! What has to follow a control-plane node that leaves or comes, and what forbids that. Changes nothing.
+//! Finds the clients that must be updated when a control-plane node leaves or joins, and what
+//! forbids the change. Changes nothing.
 
 use super::keepalived_peers::PeerChange;
 use super::move_endpoint::EndpointMove;
@@ -14,14 +15,18 @@ use kopsrun_cluster::kube::{self, KubeClient};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// Collects what must change in the routes to the API servers. `coming` is the host that joins.
+///
 /// # Errors
 /// A node would lose the last address that it knows.
 pub(crate) async fn observe(
     cx: &RunContext,
     kube: &KubeClient,
-    (leaving, coming): (Option<LeavingPlane<'_>>, Option<&str>),
+    leaving: Option<LeavingPlane<'_>>,
+    coming: Option<&str>,
 ) -> Result<RouteFindings, StepFailure> {
     let (routes, closed) = read_all(&cx.site, leaving.map(|plane| plane.host)).await;
+
     let mut notes = Vec::new();
     let successor = coming.and_then(|host| node::address(&cx.site, host));
     let old = leaving
@@ -43,6 +48,7 @@ pub(crate) async fn observe(
             ));
         }
     }
+
     let control_plane_hosts = groups::control_plane_hosts(&cx.site);
     let has_keepalived = routes.iter().any(|route| {
         route.holder == Some(AddressHolder::Keepalived)
@@ -50,6 +56,7 @@ pub(crate) async fn observe(
     });
     let peers = PeerChange::new(cx, leaving, coming);
     let keepalived = peers.is_needed().await.then(|| Arc::new(peers));
+
     let Some(plane) = leaving else {
         return Ok(RouteFindings {
             notes,
@@ -58,20 +65,24 @@ pub(crate) async fn observe(
             ..RouteFindings::default()
         });
     };
-    let (leaving, change) = (plane.host, EndpointChange::away_from(&cx.site, plane).await);
+
+    let leaving = plane.host;
+    let change = EndpointChange::away_from(&cx.site, plane).await;
     if let Some(why) = cut_off(&cx.site, kube, plane, &routes, change.is_some()).await? {
-        // With an API server that is dead, nobody has anything left to lose.
+        // If its API server is already down, the clients have nothing left to lose.
         if api::answers(&cx.site, leaving).await {
             return Err(why);
         }
         notes.push(format!("{}: {}", why.message, why.hints.join("; ")));
     }
+
     if !closed.is_empty() {
         notes.push(format!(
             "these unreachable hosts may keep using the address of {leaving}: {}",
             closed.join(", ")
         ));
     }
+
     let endpoint = change.map(|change| EndpointMove {
         cx: cx.clone(),
         kube: kube.clone(),
@@ -82,7 +93,7 @@ pub(crate) async fn observe(
     let virtual_address = if plane.former.is_empty() {
         virtual_address::observe(cx, leaving, routes).await?
     } else {
-        // The machine that has its name is the successor.
+        // The host's name now leads to the new machine, so there is nothing to stop.
         None
     };
     Ok(RouteFindings {
@@ -94,7 +105,8 @@ pub(crate) async fn observe(
     })
 }
 
-/// Those that nodes use and kopsrun can't change. An `old` name of the node that leaves is none.
+/// Describes the load balancers that nodes use and that kopsrun can't change. The names in `old`
+/// belong to the leaving node, so they don't count as load balancers.
 fn foreign_balancers(
     site: &ClusterSite,
     routes: &[NodeRoute],
@@ -112,6 +124,7 @@ fn foreign_balancers(
     {
         balancers.push("the external load balancer".to_owned());
     }
+
     let hosts: Vec<&str> = routes
         .iter()
         .filter(|route| route.has_unknown_balancer(site))
@@ -123,7 +136,7 @@ fn foreign_balancers(
     balancers
 }
 
-/// Who would be left without an API server.
+/// Returns a refusal if a node would, or might, be left without an API server.
 async fn cut_off(
     site: &ClusterSite,
     kube: &KubeClient,
@@ -131,7 +144,8 @@ async fn cut_off(
     routes: &[NodeRoute],
     can_move: bool,
 ) -> Result<Option<StepFailure>, StepFailure> {
-    let (leaving, old) = (plane.host, plane.names(site));
+    let leaving = plane.host;
+    let old = plane.names(site);
     if node::address(site, leaving).is_none() && routes.iter().any(|route| route.is_external(site))
     {
         return Ok(Some(
@@ -141,6 +155,7 @@ async fn cut_off(
             .hint("set `ip` for all control-plane nodes"),
         ));
     }
+
     for route in routes.iter().filter(|route| !route.has_balancer) {
         let Some((host, _)) = &route.kubelet else {
             continue;
@@ -160,6 +175,7 @@ async fn cut_off(
             ))));
         }
     }
+
     let endpoint = cluster_endpoint(kube).await?;
     if !endpoint
         .as_deref()
@@ -169,6 +185,7 @@ async fn cut_off(
     {
         return Ok(None);
     }
+
     let nodes = kube.nodes().await?;
     let hosts = routes
         .iter()
@@ -178,6 +195,7 @@ async fn cut_off(
         .filter_map(|host| node::find(site, &nodes, host))
         .map(node::name)
         .collect();
+
     let unread = nodes
         .iter()
         .filter(|node| kube::is_ready(node))

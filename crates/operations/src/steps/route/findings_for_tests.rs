@@ -1,4 +1,4 @@
-//! Findings that are made up, for the tests of whole plans.
+//! Made-up findings for the tests of whole plans.
 
 use super::RouteFindings;
 use super::keepalived_peers::PeerChange;
@@ -9,9 +9,11 @@ use crate::test_cluster::TestCluster;
 use std::sync::Arc;
 
 impl RouteFindings {
-    /// Kubeconfigs and keepalived name `leaving`, which has the virtual IP.
+    /// Returns findings in which kubeconfigs and keepalived name `leaving`, which also holds the
+    /// virtual IP.
     pub(crate) fn for_test(cluster: &TestCluster, leaving: &str) -> Self {
-        let (cx, plane) = (&cluster.cx, LeavingPlane::with_all_addresses(leaving));
+        let cx = &cluster.cx;
+        let plane = LeavingPlane::with_all_addresses(leaving);
         Self {
             notes: Vec::new(),
             virtual_address: Some(Arc::new(AddressHandOver {

@@ -1,6 +1,8 @@
-//! keepalived without multicast names the other nodes in `unicast_peer`. On the nodes that stay, that follows the control plane.
+//! Updates keepalived's `unicast_peer` lists on the control-plane nodes that stay. Without
+//! multicast, keepalived names the other nodes there.
 //!
-//! It comes last, when a node has left for good or has joined: a keepalived that hears no peer takes the virtual address, beside its holder.
+//! The step comes last, after a node has left for good or has joined: a keepalived that hears no
+//! peer takes the virtual IP, although another node holds it.
 
 use super::STEP_FILE;
 use crate::engine::RunContext;
@@ -17,14 +19,15 @@ use kopsrun_cluster::machine::layout::KEEPALIVED_CONFIG;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Is there from before the file changes until keepalived has read it, for a run that is killed in between.
+/// A marker file that exists from before the configuration changes until keepalived has reloaded
+/// it. If a run is killed in between, the next one repeats the reload.
 const RELOAD_DUE: &str = "/run/kopsrun-keepalived";
 
 pub(super) struct PeerChange {
     cx: RunContext,
-    /// Its own settings stay as they are. None: a node only joins.
+    /// The host that leaves, or `None` if a node only joins. Its own configuration is not changed.
     leaving: Option<String>,
-    /// The machine of that name is the one that leaves, not its successor.
+    /// True if the name in `leaving` still leads to the old machine, not to its successor.
     is_old_machine: bool,
     old: BTreeSet<String>,
     successor: Option<String>,
@@ -57,6 +60,7 @@ async fn run(change: &PeerChange) -> Result<(), StepFailure> {
     {
         super::virtual_address::stop(&change.cx, leaving).await?;
     }
+
     for (remote, file, text) in change.outdated_files().await {
         let [mode, owner, group] = &file.rights();
         remote
@@ -94,12 +98,12 @@ impl PeerChange {
         }
     }
 
-    /// A node names the one that leaves, or lacks the one that joins.
+    /// Returns true if a peer list has the leaving node, lacks the joining one, or needs a reload.
     pub(super) async fn is_needed(&self) -> bool {
         !self.outdated_files().await.is_empty()
     }
 
-    /// With the text that each should have.
+    /// Returns the outdated configuration files, each with its host and the text it should have.
     async fn outdated_files(&self) -> Vec<(RemoteHost, HostFile, String)> {
         let mut hosts = groups::control_plane_hosts(&self.cx.site);
         hosts.retain(|host| Some(host) != self.leaving.as_ref());
@@ -110,6 +114,7 @@ impl PeerChange {
                 .ok()?;
             let file = files.remove(KEEPALIVED_CONFIG)?;
             let before = str::from_utf8(file.bytes.expose()).ok()?;
+
             let own = node::address(&self.cx.site, host);
             let successor = self
                 .successor
@@ -125,7 +130,8 @@ impl PeerChange {
     }
 }
 
-/// Adds an address to each `unicast_peer` block that lacks it. A node that gets no adverts would take the virtual IP beside its holder.
+/// Adds an address to each `unicast_peer` block that lacks it. A node that gets no VRRP
+/// advertisements would take the virtual IP although another node holds it.
 pub(crate) fn add_peer(text: &str, address: &str) -> String {
     let mut parts = text.split("unicast_peer");
     let mut made = parts.next().unwrap_or_default().to_owned();
@@ -149,7 +155,8 @@ pub(crate) fn add_peer(text: &str, address: &str) -> String {
     made
 }
 
-/// The last peer of a block stays: without any, keepalived would turn to multicast, or refuse to start.
+/// Replaces the `old` peers by `successor`, or removes them. The last peer of a block is not
+/// removed: without a peer, keepalived would switch to multicast or refuse to start.
 pub(crate) fn rewrite_peers(text: &str, old: &BTreeSet<String>, successor: Option<&str>) -> String {
     let mut parts = text.split("unicast_peer");
     let mut made = parts.next().unwrap_or_default().to_owned();
@@ -160,6 +167,7 @@ pub(crate) fn rewrite_peers(text: &str, old: &BTreeSet<String>, successor: Optio
             .filter_map(|line| line.split_whitespace().next())
             .collect();
         let stays = |peer: &&str| peer.parse::<std::net::IpAddr>().is_ok() && !old.contains(*peer);
+
         made.push_str("unicast_peer");
         for line in block.split_inclusive('\n') {
             let peer = line

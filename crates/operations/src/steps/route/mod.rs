@@ -16,27 +16,28 @@ use std::sync::Arc;
 
 const STEP_FILE: &str = "api-route.yml";
 
-/// What names a control-plane node that leaves. Empty for a worker.
+/// The clients that must be updated when a control-plane node leaves or joins. Empty for a worker.
 #[derive(Default)]
 pub(crate) struct RouteFindings {
-    /// What people have to change themselves.
+    /// Notes on what the operator must change by hand.
     notes: Vec<String>,
     virtual_address: Option<Arc<virtual_address::AddressHandOver>>,
     endpoint: Option<Arc<move_endpoint::EndpointMove>>,
     keepalived: Option<Arc<keepalived_peers::PeerChange>>,
-    /// Another control-plane node runs keepalived.
+    /// True if another control-plane node runs keepalived.
     has_keepalived: bool,
 }
 
 impl RouteFindings {
-    /// Before the node leaves.
+    /// Returns the steps that move clients off the node. They must run before it leaves.
     pub(crate) fn move_clients(&self) -> PlanPart {
         PlanPart::from_notes(self.notes.clone())
             .ends_with(self.virtual_address.as_ref().map(virtual_address::step))
             .ends_with(self.endpoint.as_ref().map(move_endpoint::step))
     }
 
-    /// After a control-plane node has joined, and after [`Self::update_keepalived`].
+    /// Returns the step that starts keepalived on a new control-plane node. It must run after the
+    /// node has joined, and after [`Self::update_keepalived`].
     pub(crate) fn start_keepalived(&self, cx: &RunContext, host: &str) -> PlanPart {
         if !self.has_keepalived {
             return PlanPart::default();
@@ -48,7 +49,8 @@ impl RouteFindings {
         PlanPart::from_steps([virtual_address::NewHolder::step(&Arc::new(holder))])
     }
 
-    /// After a node has left for good, or has joined.
+    /// Returns the step that updates the keepalived peers. It must run after a node has left for
+    /// good, or has joined.
     pub(crate) fn update_keepalived(&self) -> PlanPart {
         PlanPart::from_steps(self.keepalived.as_ref().map(keepalived_peers::step))
     }

@@ -1,5 +1,6 @@
-//! Before a control-plane node leaves, whatever names its address gets that of one that stays: kubeconfigs on all nodes, and the
-//! ConfigMaps from which new nodes and kube-proxy learn it. Nothing is undone: the new address is as good as the old one was.
+//! Replaces the address of a leaving control-plane node by that of a node that stays: in the
+//! kubeconfigs on all nodes, and in the ConfigMaps that new nodes and kube-proxy read. The step has
+//! no undo, because the new address works as well as the old one did.
 
 use super::STEP_FILE;
 use crate::engine::host_files;
@@ -25,12 +26,13 @@ const CONFIG_MAPS: [(&str, &str); 3] = [
     ("kube-system", "kube-proxy"),
     ("kube-public", "cluster-info"),
 ];
-/// On kube-proxy's ConfigMap from its change until its pods were restarted.
+/// The annotation on kube-proxy's ConfigMap from its change until the pods have been restarted.
 const RESTART_DUE: &str = "kopsrun.io/restart-due";
-/// How long a restarted kubelet may take to renew its lease.
+/// The maximum time that a restarted kubelet may take to renew its lease.
 const RESTART_LIMIT: Duration = Duration::from_secs(120);
 
-/// A kubeconfig that only a configuration file names is known by its usual name, such as `scheduler.conf`.
+/// Returns true if the component reads the kubeconfig at `path`. A kubeconfig that is only named in
+/// a configuration file is recognized by its usual name, such as `scheduler.conf`.
 pub(crate) fn reads_kubeconfig(component: &ComponentState, path: &str) -> bool {
     let name = component.kind.program().trim_start_matches("kube-");
     component.kubeconfig().as_deref() == Some(path)
@@ -41,13 +43,14 @@ pub(crate) struct EndpointMove {
     pub(crate) cx: RunContext,
     pub(crate) kube: KubeClient,
     pub(crate) leaving: String,
-    /// The address of the host that comes instead, which may be the same.
+    /// The address of the replacement host. It may be the same as the old address.
     pub(crate) successor: Option<String>,
     pub(crate) change: EndpointChange,
 }
 
 pub(crate) fn step(handover: &Arc<EndpointMove>) -> SharedStep {
-    let (leaving, new) = (&handover.leaving, &handover.change.new);
+    let leaving = &handover.leaving;
+    let new = &handover.change.new;
     StepDefinition::new("api-endpoint", check, run)
         .title(format!("Move API clients off {leaving}"))
         .sentence(format!(
@@ -63,12 +66,14 @@ impl EndpointMove {
         routes
     }
 
-    /// The next ConfigMap that needs work, as it should be, and whether that is a change.
+    /// Returns the next ConfigMap to write, with its new content, or `None` if all are done. The
+    /// flag is true if the data changed, and false if only the restart of kube-proxy is due.
     async fn stale_map(&self) -> Result<Option<(ConfigMap, bool)>, StepFailure> {
         for (namespace, name) in CONFIG_MAPS {
             let Some(mut map) = self.kube.config_map(namespace, name).await? else {
                 continue;
             };
+
             let before = map.data.clone();
             for (_, text) in map.data.iter_mut().flatten() {
                 *text = self
@@ -76,6 +81,7 @@ impl EndpointMove {
                     .with_etcd_member(&self.change.apply(text), self.successor.as_deref());
             }
             let changed = map.data != before;
+
             let notes = map.metadata.annotations.get_or_insert_default();
             if changed && name == "kube-proxy" {
                 notes.insert(RESTART_DUE.to_owned(), "true".to_owned());
@@ -88,7 +94,8 @@ impl EndpointMove {
     }
 
     async fn move_node(&self, route: &NodeRoute, node: Option<&str>) -> Result<(), StepFailure> {
-        let (remote, new) = (&route.remote, &self.change.new);
+        let remote = &route.remote;
+        let new = &self.change.new;
         if let Some((host, port)) = &route.kubelet
             && self.change.old.contains(host)
             && !is_ready(remote, new, *port).await
@@ -99,6 +106,7 @@ impl EndpointMove {
             ))
             .hint("open that port for the node in the firewall"));
         }
+
         let reconfigure = Reconfigure {
             limit: RESTART_LIMIT,
             node: node.map(|node| (&self.kube, node)),
@@ -108,14 +116,15 @@ impl EndpointMove {
         Ok(remote.remove(CHANGED_KUBECONFIGS).await?)
     }
 
-    /// Returns the components that read a file which this run or an earlier one has changed.
+    /// Rewrites the node's kubeconfigs. Returns the components that read a file which this run or
+    /// an earlier one has changed.
     async fn rewrite_kubeconfigs(
         &self,
         route: &NodeRoute,
     ) -> Result<Vec<ComponentState>, StepFailure> {
         let remote = &route.remote;
         let escape = |host: &String| url_host(host).replace('[', r"\[").replace('.', r"\.");
-        let old = Vec::from_iter(self.change.old.iter().map(escape));
+        let old: Vec<_> = self.change.old.iter().map(escape).collect();
         let machine = read_machine(remote).await?;
         let variables = vars([
             ("route_kubeconfigs", json!(list_kubeconfigs(&machine))),
@@ -127,22 +136,28 @@ impl EndpointMove {
             .step_file(STEP_FILE)
             .run(&remote.name, "kubeconfigs", variables)
             .await?;
+
         let changed = host_files::files(remote, &[CHANGED_KUBECONFIGS]).await?;
-        let changed = String::from_iter(
-            changed
-                .values()
-                .map(|file| String::from_utf8_lossy(file.bytes.expose())),
-        );
+        let changed: String = changed
+            .values()
+            .map(|file| String::from_utf8_lossy(file.bytes.expose()))
+            .collect();
         let is_changed = |path: &str| changed.lines().any(|line| line == path);
         let kubelet = machine
             .kubelet_unit()
             .filter(|unit| unit.is_active && is_changed(&route.kubeconfig));
+
         let mut readers = machine.components.clone();
-        readers.retain(|one| match one.kind {
+        readers.retain(|component| match component.kind {
             ComponentKind::Kubelet => {
-                kubelet.is_some_and(|unit| one.supervisor.unit() == Some(&unit.name))
+                kubelet.is_some_and(|unit| component.supervisor.unit() == Some(&unit.name))
             }
-            _ => one.is_active && changed.lines().any(|path| reads_kubeconfig(one, path)),
+            _ => {
+                component.is_active
+                    && changed
+                        .lines()
+                        .any(|path| reads_kubeconfig(component, path))
+            }
         });
         Ok(readers)
     }
@@ -160,7 +175,8 @@ async fn run(handover: &EndpointMove) -> Result<(), StepFailure> {
         let node = node::find(&handover.cx.site, &nodes, &route.remote.name);
         handover.move_node(&route, node.map(node::name)).await?;
     }
-    // More rounds than maps: a write that meets another one is tried again.
+
+    // Allow more rounds than there are maps, because a write that conflicts is tried again.
     for _ in 0..CONFIG_MAPS.len() * 4 {
         let Some((map, changed)) = handover.stale_map().await? else {
             break;
@@ -202,8 +218,10 @@ mod tests {
         ] {
             assert_eq!(change.apply(before), after);
         }
+
         let others = "server: https://10.0.0.11:6443\ncertSANs:\n- 10.0.0.1\n";
         assert_eq!(change.with_etcd_member(&change.apply(others), None), others);
+
         let members = "- https://10.0.0.1:2379\n- https://[fd00::2]:2379\n";
         assert_eq!(
             change.with_etcd_member(members, None),

@@ -1,5 +1,5 @@
-//! keepalived or kube-vip on a node that leaves: another node has to carry the virtual address first, and this one must never take
-//! it again.
+//! Handles keepalived or kube-vip on a node that leaves. Another node must hold the virtual IP
+//! first, and the leaving node must never take it again.
 
 use super::STEP_FILE;
 use crate::engine::step::StepDefinition;
@@ -12,17 +12,18 @@ use kopsrun_cluster::machine::layout::{KEEPALIVED_CONFIG, KUBE_DIR, MANIFESTS};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause and limit. kube-vip's lease lasts 15 s, VRRP takes 4.
+/// The polling interval and the timeout of a failover. kube-vip's lease lasts 15 s, VRRP takes 4 s.
 const FAILOVER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 pub(super) struct AddressHandOver {
     pub(super) leaving: RemoteHost,
-    /// Nodes that ask at an address which is no node's own.
+    /// The nodes that reach the API at an address that is not a control-plane node's own.
     pub(super) clients: Vec<NodeRoute>,
     pub(super) cx: RunContext,
 }
 
-/// None: it carries no such address, or is dead.
+/// Returns the handover of the virtual IP. Returns `None` if no node uses such an address, or if
+/// `leaving` is unreachable or has neither keepalived nor kube-vip.
 pub(super) async fn observe(
     cx: &RunContext,
     leaving: &str,
@@ -60,7 +61,7 @@ async fn runs_keepalived(remote: &RemoteHost) -> Result<bool, StepFailure> {
     Ok(state.is_success)
 }
 
-/// keepalived or kube-vip runs.
+/// Returns true if keepalived is running or kube-vip has a static pod manifest.
 async fn may_hold_address(remote: &RemoteHost) -> Result<bool, StepFailure> {
     Ok(runs_keepalived(remote).await?
         || !list_matching(remote, MANIFESTS, "kube-vip.y*ml")
@@ -68,7 +69,7 @@ async fn may_hold_address(remote: &RemoteHost) -> Result<bool, StepFailure> {
             .is_empty())
 }
 
-/// One of them was stopped, maybe by an earlier run.
+/// Returns true if keepalived or kube-vip is configured, even if an earlier run has stopped it.
 async fn is_set_up(remote: &RemoteHost) -> Result<bool, StepFailure> {
     Ok(has_path(remote, KEEPALIVED_CONFIG).await?
         || !list_matching(remote, KUBE_DIR, "kube-vip.y*ml.stopped")
@@ -76,6 +77,8 @@ async fn is_set_up(remote: &RemoteHost) -> Result<bool, StepFailure> {
             .is_empty())
 }
 
+/// Checks that the leaving node no longer has the virtual IP, and that all clients reach an API
+/// server. The inner error says which of the two is not true yet.
 async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, StepFailure> {
     let own = list_addresses(&handover.leaving).await?;
     for route in &handover.clients {
@@ -139,14 +142,15 @@ async fn undo(handover: &AddressHandOver) -> Result<String, StepFailure> {
     ))
 }
 
-/// A new control-plane node, in a cluster whose others run keepalived.
+/// A new control-plane node in a cluster whose other control-plane nodes run keepalived.
 pub(super) struct NewHolder {
     pub(super) cx: RunContext,
     pub(super) host: String,
 }
 
 impl NewHolder {
-    /// It comes last: by then the node has an API server, and its peers send it their adverts.
+    /// Builds the step that starts keepalived. It comes last, when the node has an API server and
+    /// its peers send it their VRRP advertisements.
     pub(super) fn step(holder: &Arc<Self>) -> SharedStep {
         StepDefinition::new("start-keepalived", Self::check, Self::run)
             .title(format!("Start keepalived on {}", holder.host))
@@ -156,7 +160,7 @@ impl NewHolder {
 
     async fn check(&self) -> Result<StepCheck, StepFailure> {
         let remote = self.cx.site.host(&self.host).await?;
-        // kubespray doesn't bring it, and a hook may install it after this step.
+        // kubespray doesn't install keepalived, and a hook may do so only after this step.
         if !has_path(&remote, KEEPALIVED_CONFIG).await? {
             return Ok(StepCheck::Done(format!(
                 "nothing to start: {} has no {KEEPALIVED_CONFIG}, so it can't hold the virtual IP until you set keepalived up there",

@@ -1,4 +1,4 @@
-//! Backup sets wherever they lie: in the directory of backups here, and in stores.
+//! Finds and copies backup sets, in the controller's backup directory and in stores.
 
 use crate::engine::cluster_site::BackupLocations;
 use crate::engine::cluster_site::ClusterSite;
@@ -13,23 +13,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// The sets of one place.
+/// The backup sets in one location.
 pub struct LocationListing {
-    /// None: here.
+    /// The store, or `None` for the controller's backup directory.
     pub store: Option<Arc<dyn BackupStore>>,
     pub found: SetListing,
-    /// Manifests of a store.
+    /// The temporary directory that holds the manifests downloaded from the store.
     _scratch: Option<UnpackDirectory>,
 }
 
 impl LocationListing {
-    /// The store, or `here`.
+    /// Returns the name of the store, or `here` for the controller.
     pub fn place(&self) -> &str {
         self.store.as_ref().map_or("here", |store| store.name())
     }
 }
 
-/// The shelves, the one here first; and the stores that couldn't be looked into.
+/// Lists the sets of each location, the controller's first. Also returns the stores' errors.
 pub async fn list_locations(
     places: &BackupLocations,
 ) -> Result<(Vec<LocationListing>, Vec<StepFailure>), StepFailure> {
@@ -38,6 +38,7 @@ pub async fn list_locations(
         found: kopsrun_backup::list(&places.here)?,
         _scratch: None,
     }];
+
     let looked = join_all(places.stores.iter().map(|store| async move {
         let scratch = UnpackDirectory::new(&places.here)?;
         let found = store::list_sets(store.as_ref(), &places.here, scratch.path()).await?;
@@ -47,6 +48,7 @@ pub async fn list_locations(
             _scratch: Some(scratch),
         })
     }));
+
     let mut closed = Vec::new();
     for location_listing in looked.await {
         match location_listing {
@@ -57,7 +59,7 @@ pub async fn list_locations(
     Ok((listings, closed))
 }
 
-/// Copy a set into all stores at the same time; one that fails doesn't stop the others.
+/// Copies a set to all stores at the same time. A store that fails doesn't stop the others.
 pub async fn copy(
     places: &BackupLocations,
     set: &BackupSet,
@@ -83,6 +85,7 @@ pub async fn copy(
         }
         sink.warn(None, risk.to_owned());
     }
+
     if !places.stores.is_empty()
         && let Some(key) = places.here.signer.fingerprint_to_announce()
     {
@@ -90,6 +93,7 @@ pub async fn copy(
                 "backup sets in stores are signed with the key {key}: write it down, a new controller needs it for `kopsrun backup trust`"
             ));
     }
+
     join_all(places.stores.iter().map(|store| async move {
         let name = store.name();
         let copied = match until_stopped(stop, store::copy(set, store.as_ref(), sink)).await {
@@ -104,7 +108,8 @@ pub async fn copy(
     .await
 }
 
-/// The set of this name, if there is one. One that isn't here is brought from the first store that has it whole.
+/// Returns the set of this name, or `None` if there is none. A set that is not on the controller is
+/// downloaded from the first store that has an intact copy.
 pub async fn find_set(
     places: &BackupLocations,
     name: &str,
@@ -122,6 +127,7 @@ pub async fn find_set(
     if let Some(set) = sets.into_iter().find(|set| set.manifest.set == name) {
         return Ok(Some(set));
     }
+
     let mut failed: Vec<StepFailure> = Vec::new();
     for store in &places.stores {
         let brought = async {
@@ -139,6 +145,7 @@ pub async fn find_set(
             Err(why) => failed.push(why.into()),
         }
     }
+
     if failed.is_empty() {
         return Ok(None);
     }
@@ -153,7 +160,7 @@ pub async fn find_set(
 
 const SETS_ELSEWHERE: &str = "on a new controller, give the key with --identity, and the place with --store; for a set that you have copied, give the directory above it with --backups-dir";
 
-/// [`find_set`] for a set that must exist.
+/// Like [`find_set`], but fails if the set doesn't exist.
 pub async fn require_set(
     places: &BackupLocations,
     name: &str,
@@ -167,7 +174,8 @@ pub async fn require_set(
     find_set(places, name, sink).await?.ok_or_else(missing)
 }
 
-/// The `wanted` sets here and in the stores, the newest first. A store that fails and a set that can't be used get a warning.
+/// Lists the names of the `wanted` sets on the controller and in the stores, the newest first.
+/// Warns about a store that fails and about a set that can't be used.
 pub(super) async fn list_names(
     places: &BackupLocations,
     wanted: &(dyn Fn(&BackupSet) -> bool + Sync),
@@ -176,16 +184,19 @@ pub(super) async fn list_names(
     let (listings, closed) = list_locations(places).await?;
     let damaged = listings
         .iter()
-        .flat_map(|one| one.found.damaged.last())
+        .flat_map(|listing| listing.found.damaged.last())
         .map(|(name, why)| format!("{name}: {why}"));
     for why in closed.into_iter().map(|why| why.message).chain(damaged) {
         sink.warn(None, format!("there may be newer backup sets: {why}"));
     }
+
     let sets = listings
         .iter()
-        .flat_map(|one| &one.found.sets)
+        .flat_map(|listing| &listing.found.sets)
         .filter(|set| wanted(set));
-    let sets = BTreeSet::from_iter(sets.map(|set| (set.manifest.taken, &set.manifest.set)));
+    let sets: BTreeSet<_> = sets
+        .map(|set| (set.manifest.taken, &set.manifest.set))
+        .collect();
     Ok(sets
         .into_iter()
         .rev()
@@ -193,7 +204,7 @@ pub(super) async fn list_names(
         .collect())
 }
 
-/// The name of the newest set with a snapshot; with `site`, of that cluster.
+/// Returns the name of the newest set with a snapshot. With `site`, only that cluster's sets count.
 pub async fn find_latest(
     places: &BackupLocations,
     site: Option<&ClusterSite>,
@@ -206,6 +217,7 @@ pub async fn find_latest(
     let wanted = |set: &BackupSet| {
         set.manifest.snapshot.is_some() && is_ours.as_ref().is_none_or(|is_ours| is_ours(set))
     };
+
     let name = list_names(places, &wanted, sink).await?.into_iter().next();
     let name = name.ok_or_else(|| {
         StepFailure::new(
@@ -218,7 +230,8 @@ pub async fn find_latest(
     Ok(name)
 }
 
-/// Make sure that a restore finds the set, or any of this node, here. What is here already is left to it, in whatever state.
+/// Downloads the set that a restore needs: the set `name`, or else the newest with files of `node`.
+/// A set that is already on the controller is left as it is, even if it is damaged.
 pub async fn fetch(
     site: &ClusterSite,
     name: Option<&str>,
@@ -231,6 +244,7 @@ pub async fn fetch(
         let wanted = |set: &BackupSet| set.manifest.node(node).is_some() && ours(set);
         return newest(places, &wanted, sink).await.map(drop);
     };
+
     let SetListing { sets, damaged } = kopsrun_backup::list(&places.here)?;
     let here = sets.iter().map(|set| &set.manifest.set);
     let mut here = here.chain(damaged.iter().map(|(set, _)| set));
@@ -241,7 +255,7 @@ pub async fn fetch(
     }
 }
 
-/// The newest set that is `wanted`: here, else in a store.
+/// Returns the newest `wanted` set on the controller, or else downloads the newest from a store.
 pub async fn newest(
     places: &BackupLocations,
     wanted: &(dyn Fn(&BackupSet) -> bool + Sync),
@@ -251,6 +265,7 @@ pub async fn newest(
     if let Some(set) = here.into_iter().rev().find(|set| wanted(set)) {
         return Ok(Some(set));
     }
+
     let (listings, closed) = list_locations(places).await?;
     let sets = listings
         .iter()
@@ -264,8 +279,8 @@ pub async fn newest(
     }
 }
 
-/// Tell all stores that have the set whether it is proven. It is so wherever copies lie: a store that fails is reported, and stops
-/// nothing.
+/// Writes the set's verification status to all stores that have the set, because the status holds
+/// for every copy. A store that fails causes only a warning.
 pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: &dyn EventSink) {
     let described = places
         .stores
@@ -283,7 +298,7 @@ pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: 
     }
 }
 
-/// Read a copy of a set in a store again. One that is damaged loses its proof.
+/// Reads a store's copy of a set again. A damaged copy loses its verification.
 pub async fn verify(
     store: &dyn BackupStore,
     set: &BackupSet,

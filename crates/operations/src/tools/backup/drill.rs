@@ -1,4 +1,5 @@
-//! `backup drill`: a throwaway etcd is started from a set and asked; only then the set is VERIFIED.
+//! `backup drill`: starts a temporary etcd from a backup set and checks its data. Only then is the
+//! set VERIFIED.
 
 use super::drill_api_server::ApiServerDrill;
 use super::drill_host::RestoredEtcd;
@@ -18,28 +19,32 @@ use std::path::PathBuf;
 use std::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Where etcd is taken from: this machine's operator has put it there. Else a node runs its own.
+/// The sources of a drill's programs: directories in which the operator has put them on the
+/// controller, or else a node, which runs its own.
 #[derive(Debug, Clone, Default)]
 pub struct DrillPrograms {
-    /// An image on the nodes that has them.
+    /// A container image on the nodes that contains the programs.
     pub image: Option<String>,
-    /// Directories of the controller: the one that was configured, then those of PATH.
+    /// The directory on the controller that the operator has named. It is searched first.
     pub configured: Option<PathBuf>,
+    /// The directories of the controller's `PATH`.
     pub path: Vec<PathBuf>,
-    /// Of a node's programs, only this version.
+    /// If set, the only version of a node's programs that is accepted.
     pub release: Option<ReleaseVersion>,
 }
 
-/// How much a drill checks.
+/// The extent of a drill's checks.
 #[derive(Clone, Copy)]
 pub enum DrillDepth<'a> {
-    /// For an operation that goes on with the same nodes: they have the keys of the Secrets, and nobody should wait.
+    /// Check only etcd's data. This suits an operation that continues with the same nodes: they
+    /// have the encryption keys of the Secrets, and the operation should not be delayed.
     EtcdData,
-    /// An API server must also read the objects. The token stops that.
+    /// An API server must also read the objects. The token cancels that part.
     ApiServer(&'a CancellationToken),
 }
 
-/// The newest set with a snapshot that may be of this cluster: here, else in a store.
+/// Returns the newest set with a snapshot that may belong to this cluster: from the controller, or
+/// else from a store.
 pub async fn newest(
     site: &ClusterSite,
     sink: &dyn EventSink,
@@ -54,21 +59,22 @@ pub async fn newest(
     backup_locations::newest(&site.places(), &wanted, sink).await
 }
 
-/// The drill inside an operation.
+/// Runs the restore drill inside an operation, where it checks only etcd's data.
 pub async fn drill(
     site: &ClusterSite,
     set: &BackupSet,
     wanted: &DrillPrograms,
     sink: &dyn EventSink,
 ) -> Result<DrillVerification, StepFailure> {
-    verify_set(site, set, (wanted, DrillDepth::EtcdData), sink).await
+    verify_set(site, set, wanted, DrillDepth::EtcdData, sink).await
 }
 
-/// Start etcd from the set and compare what it serves. A set that fails loses the proof that it had.
+/// Starts etcd from the set and compares its data. A set that fails loses its verification.
 pub async fn verify_set(
     site: &ClusterSite,
     set: &BackupSet,
-    (wanted, depth): (&DrillPrograms, DrillDepth<'_>),
+    wanted: &DrillPrograms,
+    depth: DrillDepth<'_>,
     sink: &dyn EventSink,
 ) -> Result<DrillVerification, StepFailure> {
     let snapshot_manifest = set
@@ -77,6 +83,7 @@ pub async fn verify_set(
         .as_ref()
         .ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
     verify_files(site, set).await?;
+
     for missing in &set.manifest.missing {
         let text = format!(
             "the set lacks the files of {}: {}",
@@ -84,6 +91,7 @@ pub async fn verify_set(
         );
         note(sink, MessageLevel::Warning, text);
     }
+
     match cluster_identity::expected_cluster(site).await? {
         Some(seen) => cluster_identity::check_same_cluster(set, &seen).map_err(|why| {
             StepFailure::new(format!("it belongs to another cluster: {why}"))
@@ -95,6 +103,7 @@ pub async fn verify_set(
             "can't check that the set belongs to this cluster: the cluster is unreachable and unknown to this controller".to_owned(),
         ),
     }
+
     let of = ReleaseVersion::parse(&snapshot_manifest.etcd_version).ok_or_else(|| {
         StepFailure::new(format!(
             "the backup set has an invalid etcd version: '{}'",
@@ -108,7 +117,8 @@ pub async fn verify_set(
         MessageLevel::Info,
         format!("starting a temporary etcd {version} from {place}"),
     );
-    match serve(site, (set, snapshot_manifest), place, (wanted, depth), sink).await {
+
+    match serve(site, set, snapshot_manifest, place, wanted, depth, sink).await {
         Ok((seconds, hash_compared, api_server)) => {
             let mark = DrillVerification {
                 at: Timestamp::now(),
@@ -119,7 +129,8 @@ pub async fn verify_set(
                 hash_compared,
                 seconds,
                 api_server,
-                // It has its own date, and the files are the same.
+                // Keep the result of an earlier full drill: it has its own date, and the files are
+                // the same.
                 recovery: set.mark().and_then(|earlier| earlier.recovery),
             };
             set.set_mark(&mark)?;
@@ -135,10 +146,12 @@ pub async fn verify_set(
     }
 }
 
-/// Every file of the set is what the manifest says, the archives of nodes too: a cluster isn't restored from etcd alone.
+/// Checks every file of the set against the manifest. That includes the archives of nodes, because
+/// a cluster is not restored from etcd alone.
 async fn verify_files(site: &ClusterSite, set: &BackupSet) -> Result<(), StepFailure> {
-    let (of, keys) = (set.clone(), site.backup_keys.clone());
-    let verdict = tokio::task::spawn_blocking(move || snapshot::verify(&of, &keys))
+    let set = set.clone();
+    let keys = site.backup_keys.clone();
+    let verdict = tokio::task::spawn_blocking(move || snapshot::verify(&set, &keys))
         .await
         .map_err(|error| StepFailure::new(error.to_string()))?;
     match verdict.wrong.as_slice() {
@@ -150,6 +163,7 @@ async fn verify_files(site: &ClusterSite, set: &BackupSet) -> Result<(), StepFai
 pub(super) const ETCD_ONLY_HINT: &str =
     "if the nodes still have the keys, verify only etcd's data: kopsrun backup drill --etcd-only";
 
+/// Fails if the manifest records that the set lacks an encryption key.
 fn check_key_names(set: &BackupSet) -> Result<(), StepFailure> {
     let mut gaps = set.manifest.gaps.iter();
     match gaps.find(|gap| matches!(gap, SetGap::Key { .. })) {
@@ -160,24 +174,27 @@ fn check_key_names(set: &BackupSet) -> Result<(), StepFailure> {
     }
 }
 
-/// Start it, compare, and say how long it took until it served, whether hashes were compared, and what an API server read.
+/// Starts the temporary etcd and checks its data. Returns the seconds until it was serving, whether
+/// hashes were compared, and what an API server has read.
 async fn serve(
     site: &ClusterSite,
-    (set, snapshot_manifest): (&BackupSet, &SnapshotManifest),
+    set: &BackupSet,
+    snapshot_manifest: &SnapshotManifest,
     place: TemporaryEtcdHost,
-    (programs, depth): (&DrillPrograms, DrillDepth<'_>),
+    programs: &DrillPrograms,
+    depth: DrillDepth<'_>,
     sink: &dyn EventSink,
 ) -> Result<(f64, bool, Option<ApiServerReads>), StepFailure> {
     let version = place.version();
     let begin = Instant::now();
-    let (of, name, keys) = (
-        set.clone(),
-        snapshot_manifest.file.clone(),
-        site.backup_keys.clone(),
-    );
-    let opened = tokio::task::spawn_blocking(move || of.open(&name, &keys))
+
+    let owned_set = set.clone();
+    let name = snapshot_manifest.file.clone();
+    let keys = site.backup_keys.clone();
+    let opened = tokio::task::spawn_blocking(move || owned_set.open(&name, &keys))
         .await
         .map_err(|error| StepFailure::new(error.to_string()))??;
+
     let failed = |error: &dyn std::fmt::Display| {
         StepFailure::new(format!(
             "etcd can't be restored from the backup set: {error}"
@@ -187,13 +204,14 @@ async fn serve(
         .await
         .map_err(|error| failed(&error))?;
     let seconds = begin.elapsed().as_secs_f64();
+
     let checked = async {
         let compared = compare(&mut restored.etcd, snapshot_manifest, version).await?;
         let DrillDepth::ApiServer(stop) = depth else {
             return Ok((seconds, compared, None));
         };
         check_key_names(set)?;
-        // After the comparison: an API server writes.
+        // Start the API server only after the comparison, because it writes to etcd.
         let api_server = ApiServerDrill {
             site,
             set,
@@ -214,7 +232,8 @@ async fn serve(
     checked
 }
 
-/// The same revision, the same number of keys, the same hash as the member had. False: there is no hash to compare with.
+/// Checks that etcd has the same revision, number of keys and hash as the member had. Returns false
+/// if the hashes can't be compared.
 async fn compare(
     etcd: &mut TrialResult,
     snapshot_manifest: &SnapshotManifest,
@@ -222,7 +241,7 @@ async fn compare(
 ) -> Result<bool, StepFailure> {
     let asked = |error: TemporaryEtcdError| StepFailure::new(error.to_string());
     let (revision, keys) = etcd.count().await.map_err(asked)?;
-    // An etcd without any key is at revision 1, and there is no pair in the snapshot that says so.
+    // An etcd without any key is at revision 1, although no entry in the snapshot says so.
     if (revision, keys)
         != (
             snapshot_manifest.summary.revision.max(1),
@@ -236,14 +255,19 @@ async fn compare(
             snapshot_manifest.summary.revision
         )));
     }
+
     let same_minor = ReleaseVersion::parse(&snapshot_manifest.etcd_version)
         .is_some_and(|v| v.minor == version.minor);
-    let Some(then) = snapshot_manifest.hash_kv.filter(|_| same_minor) else {
+    if !same_minor {
+        return Ok(false);
+    }
+    let Some(then) = snapshot_manifest.hash_kv else {
         return Ok(false);
     };
+
     let (mut hash, mut begin) = etcd.hash_kv(then.revision).await.map_err(asked)?;
     if begin < then.compact_revision {
-        // The member had forgotten some of its history between the snapshot and the hash.
+        // The member compacted its history between the snapshot and the hash.
         etcd.compact(then.compact_revision).await.map_err(asked)?;
         (hash, begin) = etcd.hash_kv(then.revision).await.map_err(asked)?;
     }

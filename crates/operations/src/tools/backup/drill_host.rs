@@ -1,4 +1,4 @@
-//! Where the temporary etcd of a drill runs.
+//! Chooses the machine on which the temporary etcd of a drill runs, and starts etcd there.
 
 use super::drill::{DrillPrograms, note};
 use crate::engine::StepFailure;
@@ -13,8 +13,10 @@ use kopsrun_cluster::etcd::temporary_etcd::{
 use kopsrun_journal::{EventSink, MessageLevel};
 use std::path::Path;
 
-/// Where an etcd can be started that fits data of this version: of its own minor version, else of the next one. The configured
-/// directory comes first, then PATH, then the nodes, each with its own programs; or just `node`, where the data are already.
+/// Finds an etcd for data of the version `of`: one of the same minor version, or else of the next.
+///
+/// The configured directory is searched first, then `PATH`, then the nodes, each with its own
+/// programs. With `node`, which has the data already, no other node is tried.
 pub(crate) async fn place(
     site: &ClusterSite,
     of: ReleaseVersion,
@@ -28,6 +30,7 @@ pub(crate) async fn place(
             found.push(programs);
         }
     }
+
     let exact = |version: ReleaseVersion| (version.major, version.minor) == (of.major, of.minor);
     if let Some(programs) = found.iter().find(|p| exact(p.version)) {
         return Ok(TemporaryEtcdHost::Here(programs.clone()));
@@ -35,7 +38,8 @@ pub(crate) async fn place(
     if wanted.configured.is_none()
         && let Some(node) = on_node(
             site,
-            (of, wanted.release),
+            of,
+            wanted.release,
             wanted.image.as_deref(),
             node,
             sink,
@@ -47,18 +51,19 @@ pub(crate) async fn place(
     if let Some(programs) = found.iter().find(|p| p.version.can_start_from(of)) {
         return Ok(TemporaryEtcdHost::Here(programs.clone()));
     }
-    let there: Vec<String> = found
+
+    let incompatible: Vec<String> = found
         .iter()
         .map(|p| format!("{} in {}", p.version, p.etcd.display()))
         .collect();
-    Err(StepFailure::new(match there.as_slice() {
+    Err(StepFailure::new(match incompatible.as_slice() {
         [] => format!(
             "no etcd {}.{} was found with etcdutl in the same directory (before 3.6, etcdctl also works)",
             of.major, of.minor
         ),
-        there => format!(
+        versions => format!(
             "the data is from etcd {of}, and only incompatible etcd versions were found: {}",
-            there.join(", ")
+            versions.join(", ")
         ),
     })
     .hint("specify a directory that contains etcd and etcdutl (before 3.5: etcdctl): --programs DIR")
@@ -68,11 +73,13 @@ pub(crate) async fn place(
 /// A temporary etcd that serves a snapshot.
 pub(super) struct RestoredEtcd {
     pub(super) etcd: TrialResult,
-    /// Where it works, if it runs on the controller.
+    /// The working directory of etcd, if it runs on the controller.
     pub(super) directory: Option<EtcdWorkDirectory>,
 }
 
 impl RestoredEtcd {
+    /// Restores the snapshot and starts etcd on it.
+    ///
     /// # Errors
     /// The snapshot can't be restored, etcd doesn't start, or the node is unreachable or lacks disk space.
     pub(super) async fn start(
@@ -110,7 +117,8 @@ impl RestoredEtcd {
     }
 }
 
-/// The directory for a temporary etcd on the controller with `size` bytes of data. The operator is told if it is not in memory.
+/// Creates the directory for a temporary etcd with `size` bytes of data on the controller. Informs
+/// the operator if the directory is on disk instead of in memory.
 pub(crate) fn create_work_directory(
     site: &ClusterSite,
     size: u64,
@@ -127,10 +135,12 @@ pub(crate) fn create_work_directory(
     Ok(directory)
 }
 
-/// The first node that has an etcd for such data.
+/// Prepares an etcd on the first node that has one for data of the version `of`. With `release`,
+/// only that etcd version is accepted. Returns `None` if no node has one.
 pub(super) async fn on_node(
     site: &ClusterSite,
-    (of, release): (ReleaseVersion, Option<ReleaseVersion>),
+    of: ReleaseVersion,
+    release: Option<ReleaseVersion>,
     image: Option<&str>,
     node: Option<&RemoteHost>,
     sink: &dyn EventSink,
@@ -139,12 +149,15 @@ pub(super) async fn on_node(
         Some(remote) => vec![remote.clone()],
         None => status::remotes(site).await,
     };
-    let releases =
-        release.map_or_else(|| of.fitting_releases().into(), |one| vec![one.to_string()]);
+    let releases = release.map_or_else(
+        || of.fitting_releases().into(),
+        |only| vec![only.to_string()],
+    );
     let tries: Vec<_> = releases
         .iter()
         .flat_map(|release| remotes.iter().map(move |remote| (remote, release)))
         .collect();
+
     for (remote, release) in tries {
         match NodeEtcd::prepare(remote, release, image).await {
             Ok(Some(node)) if node.version.can_start_from(of) => return Some(node),

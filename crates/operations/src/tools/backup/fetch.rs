@@ -1,4 +1,4 @@
-//! `backup fetch`: the plain files of a set, into a directory.
+//! `backup fetch`: writes the decrypted files of a set into a directory.
 
 use crate::engine::StepFailure;
 use crate::tools::backup::snapshot;
@@ -9,7 +9,8 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Write the archives of `nodes` (none named: of all, and the snapshot) below `to`. What is there already is not replaced.
+/// Writes the archives of `nodes` into `to`. If `nodes` is empty, writes all archives and the
+/// snapshot. Existing files are never replaced.
 pub fn fetch(
     set: &BackupSet,
     to: &Path,
@@ -23,6 +24,7 @@ pub fn fetch(
         .mode(0o700)
         .create(to)
         .map_err(|e| failed(to, e))?;
+
     let mut written = Vec::new();
     let mut put = |name: &str, from: &Path| {
         let path = to.entry(name);
@@ -30,18 +32,24 @@ pub fn fetch(
         written.push(path);
         Ok::<_, StepFailure>(())
     };
+
     if nodes.is_empty()
         && let Some(snapshot_manifest) = &set.manifest.snapshot
     {
         let opened = snapshot::open(set, snapshot_manifest, keys)?;
         put(&snapshot_manifest.file, opened.path())?;
     }
-    let all = set.manifest.nodes.iter().map(|archive| &archive.node);
-    for node in if nodes.is_empty() {
-        all.collect::<Vec<_>>()
+
+    let nodes: Vec<_> = if nodes.is_empty() {
+        set.manifest
+            .nodes
+            .iter()
+            .map(|archive| &archive.node)
+            .collect()
     } else {
         nodes.iter().collect()
-    } {
+    };
+    for node in nodes {
         let (opened, archive) = set.read_verified_archive(node, keys)?;
         put(&archive.archive, opened.path())?;
     }

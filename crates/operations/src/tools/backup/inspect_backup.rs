@@ -1,4 +1,4 @@
-//! `backup diff` and `backup cat`: what is in snapshots, without an etcd.
+//! `backup diff` and `backup cat`: read the contents of snapshots without starting an etcd.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -9,17 +9,19 @@ use kopsrun_backup::snapshot::objects::{self, LatestEntry, ObjectLookup, Resourc
 use kopsrun_backup::{BackupSet, DecryptionKeys, PlainFile};
 use std::collections::BTreeMap;
 
-/// What restoring `second` instead of `first` would take away, bring and change, by Kubernetes' resources.
+/// Returns, for each Kubernetes resource, what restoring `second` instead of `first` would remove,
+/// add and change.
 pub fn diff(
     first: &BackupSet,
     second: &BackupSet,
     keys: &DecryptionKeys,
 ) -> Result<BTreeMap<String, ResourceDifference>, StepFailure> {
-    let (a, b) = (open(first, keys)?, open(second, keys)?);
-    objects::diff(a.path(), b.path()).map_err(|why| StepFailure::new(why.to_string()))
+    let first = open(first, keys)?;
+    let second = open(second, keys)?;
+    objects::diff(first.path(), second.path()).map_err(|why| StepFailure::new(why.to_string()))
 }
 
-/// One key of a set: as etcd names it, or without `/registry/` before it.
+/// Reads one key of a set. `key` is the name in etcd, with or without the prefix `/registry/`.
 pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEntry, StepFailure> {
     let opened = open(set, keys)?;
     let bare = key.trim_start_matches('/');
@@ -29,6 +31,7 @@ pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEn
         format!("/{bare}"),
     ];
     let wanted = wanted.map(String::into_bytes);
+
     let looked = objects::find(opened.path(), &wanted);
     match looked.map_err(|why| StepFailure::new(why.to_string()))? {
         ObjectLookup::Found(entry) => Ok(*entry),
@@ -47,13 +50,14 @@ pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEn
     }
 }
 
-/// What has happened in the live etcd since the set was taken. Only keys are read from it.
+/// Returns the changes in the live etcd since the set was taken. Reads only keys from etcd.
 pub async fn diff_live(
     site: &ClusterSite,
     set: &BackupSet,
 ) -> Result<BTreeMap<String, ResourceDifference>, StepFailure> {
     let now = status::open(site).await?.0.list_key_revisions().await?;
-    let (set, keys) = (set.clone(), site.backup_keys.clone());
+    let set = set.clone();
+    let keys = site.backup_keys.clone();
     let compare = move || {
         objects::diff_revisions(open(&set, &keys)?.path(), now)
             .map_err(|why| StepFailure::new(why.to_string()))

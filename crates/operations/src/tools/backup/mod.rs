@@ -1,4 +1,4 @@
-//! `backup create`: everything that a cluster is made of again, in one set.
+//! `backup create`: collects everything that is needed to rebuild a cluster in one backup set.
 
 pub mod backup_locations;
 pub mod drill;
@@ -26,16 +26,16 @@ use kopsrun_cluster::machine::layout::{CONTROL_PLANE_SETTINGS, MACHINE_SETTINGS,
 use kopsrun_cluster::{RemoteHostError, etcd::kube_object};
 use kopsrun_journal::EventSink;
 
-/// What `backup create` is asked to do.
+/// Options of `backup create`.
 #[derive(Debug, Clone)]
 pub struct CreateBackupOptions {
     pub hosts: Vec<String>,
-    /// More files and directories than the usual ones.
+    /// Files and directories to back up in addition to the usual ones.
     pub more: Vec<String>,
     pub seal: SetEncryption,
 }
 
-/// Take a complete set. Nodes that fail are named in it, which then is partial.
+/// Takes a complete backup set. If nodes fail, the set names them and is partial.
 pub async fn create(
     site: &ClusterSite,
     what: &CreateBackupOptions,
@@ -53,7 +53,7 @@ pub async fn create(
     Ok(set)
 }
 
-/// A set with this snapshot, and everything else of the hosts.
+/// Takes a backup set with the snapshot from `origin` and the files of the hosts.
 pub(crate) async fn take_set(
     site: &ClusterSite,
     what: &CreateBackupOptions,
@@ -65,6 +65,7 @@ pub(crate) async fn take_set(
     let (workers, servers): (Vec<&String>, Vec<&String>) =
         what.hosts.iter().partition(|host| roles(host).is_worker());
     let is_serving = matches!(origin, SnapshotSource::Member { .. });
+
     let usual = kopsrun_backup::PATHS
         .iter()
         .chain(NODE_SETTINGS)
@@ -75,6 +76,7 @@ pub(crate) async fn take_set(
         .collect();
     let mut paths = worker_paths.clone();
     paths.extend(CONTROL_PLANE_SETTINGS.iter().map(ToString::to_string));
+
     let complete = FullBackup {
         origin,
         paths: &paths,
@@ -95,9 +97,10 @@ async fn read_sources(
     sink: &dyn EventSink,
 ) -> NodeSources {
     let connected = join_all(hosts.iter().map(|host| site.host(host))).await;
-    let remotes = Vec::from_iter(connected.iter().flatten());
+    let remotes: Vec<_> = connected.iter().flatten().collect();
     let added = record::collect_files(site, &remotes, is_serving, sink).await;
     let etcd_files = etcd_files::list_for_backup(site, &remotes, true).await;
+
     let connected = connected.into_iter().map(|result| {
         result.map_err(|why| {
             let StepFailure { message, hints } = why.into();

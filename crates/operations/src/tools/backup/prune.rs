@@ -1,5 +1,5 @@
-//! `backup prune`: removes sets that the policy doesn't keep, in each place by itself. Never another cluster's, never too
-//! many verified ones.
+//! `backup prune`: removes the sets that the retention policy doesn't keep, in each location
+//! separately. It never removes another cluster's sets, and never too many verified ones.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -12,17 +12,17 @@ use kopsrun_journal::LockHolder;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What becomes of each set of a place that has a snapshot, the oldest first.
+/// The decision for each set with a snapshot in one location, the oldest first.
 pub struct PrunePlan {
     pub location_listing: LocationListing,
-    /// One for each set with a snapshot.
+    /// One decision for each set with a snapshot.
     fates: Vec<RetentionDecision>,
-    /// Why some aren't this cluster's.
+    /// The sets that don't belong to this cluster, each with its name and the reason.
     pub foreign: Vec<(String, String)>,
 }
 
 impl PrunePlan {
-    /// The sets that are considered.
+    /// Returns the sets that the policy applies to, each with its decision.
     pub fn sets(&self) -> impl Iterator<Item = (&BackupSet, &RetentionDecision)> {
         sets_with_snapshot(&self.location_listing).zip(&self.fates)
     }
@@ -35,8 +35,9 @@ impl PrunePlan {
     }
 }
 
-/// Look at all sets and decide; and the stores that couldn't be looked into, where nothing goes. Sets of certificates alone
-/// aren't considered: they are small, and nothing proves them.
+/// Decides on the sets of all locations. Also returns the errors of the locations that can't be
+/// read, from which nothing is removed. Sets with only certificates are ignored: they are small,
+/// and no drill verifies them.
 pub async fn plan_prune(
     site: &ClusterSite,
     policy: &RetentionPolicy,
@@ -49,10 +50,12 @@ pub async fn plan_prune(
         return Err(StepFailure::new("no retention policy was given")
             .hint("for example: --keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12"));
     }
+
     let meant = cluster_identity::expected_cluster(site).await?.ok_or_else(|| {
         StepFailure::new("can't tell which backup sets belong to this cluster: it is unreachable and unknown to this controller")
             .hint("when the cluster is reachable, a new backup records its identity: kopsrun backup create")
     })?;
+
     let (listings, mut closed) = backup_locations::list_locations(&site.places()).await?;
     let mut plans = Vec::new();
     for listing in listings {
@@ -64,7 +67,8 @@ pub async fn plan_prune(
     Ok((plans, closed))
 }
 
-/// Older sets go because verified ones stay. So those are read first: their files may have changed since the drill.
+/// Decides on the sets of one location. Older sets are removed because verified ones stay, so those
+/// are read again first: their files may have changed since the drill.
 async fn decide_on_intact_sets(
     site: &ClusterSite,
     mut listing: LocationListing,
@@ -74,15 +78,22 @@ async fn decide_on_intact_sets(
     let here = || Arc::new(store::DirectoryStore::new(site.backups.path.clone())) as _;
     let place = listing.store.clone().unwrap_or_else(here);
     let mut intact = BTreeSet::new();
+
     loop {
         let plan = decide(listing, policy, meant);
+        if plan.sets_to_remove().next().is_none() {
+            return Ok(plan);
+        }
+
         let unread = plan
             .sets()
             .find(|(set, fate)| fate.is_kept_as_verified() && !intact.contains(&set.manifest.set));
-        let Some((set, _)) = unread.filter(|_| plan.sets_to_remove().next().is_some()) else {
+        let Some((set, _)) = unread else {
             return Ok(plan);
         };
-        let (name, path) = (set.manifest.set.clone(), set.dir.clone());
+
+        let name = set.manifest.set.clone();
+        let path = set.dir.clone();
         let wrong = store::check(place.as_ref(), set).await;
         let wrong =
             wrong.map_err(|why| StepFailure::new(format!("{}: {name}: {why}", place.name())))?;
@@ -129,7 +140,7 @@ fn sets_with_snapshot(listing: &LocationListing) -> impl Iterator<Item = &Backup
     sets.filter(|set| set.manifest.snapshot.is_some())
 }
 
-/// What a place let go, and what it refused to.
+/// The sets that were removed from one location, and those that it refused to remove.
 #[derive(Debug, Default)]
 pub struct PruneResult {
     pub place: String,
@@ -137,16 +148,18 @@ pub struct PruneResult {
     pub refused: Vec<String>,
 }
 
-/// Remove what is to go, the oldest first. What a store refuses to remove stays, and stops nothing else.
+/// Removes the sets as planned, the oldest first. A set that a store refuses to remove stays, and
+/// doesn't stop the other removals.
 pub async fn remove(
     site: &ClusterSite,
     all: &[PrunePlan],
     holder: &LockHolder,
 ) -> Result<Vec<PruneResult>, StepFailure> {
-    // Nothing may be restored from a set while it goes.
+    // Hold the lock, so that nothing is restored from a set while it is being removed.
     let _lock = lock_machines(site, holder).await.map_err(|error| {
         StepFailure::new(error.to_string()).hint("wait for that run to finish, or stop it")
     })?;
+
     let mut result = Vec::new();
     for pruning in all {
         let mut removed = PruneResult {

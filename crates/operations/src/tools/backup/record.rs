@@ -1,6 +1,8 @@
-//! What a backup set records for a rebuild: versions, packages and hashes of each node, kubeadm's configuration, the add-ons' manifests.
+//! Records what a rebuild needs in a backup set: the versions, packages and hashes of each node,
+//! kubeadm's configuration, and the manifests of add-ons.
 //!
-//! It lies in the nodes' archives, below a directory that no node has. So it is encrypted with them: a manifest may hold a Secret.
+//! These files are stored in the nodes' archives, below a directory that no node has. So they are
+//! encrypted with the archives, which matters because a manifest may contain a Secret.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -22,7 +24,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub(crate) const NODE_FILE: &str = "/kopsrun/node.json";
-/// Control-plane nodes have these too.
+/// Only the archives of control-plane nodes have this file and [`MANIFEST_DIR`].
 pub(crate) const CLUSTER_FILE: &str = "/kopsrun/cluster.json";
 pub(crate) const MANIFEST_DIR: &str = "/kopsrun/manifests/";
 
@@ -32,7 +34,7 @@ pub(crate) const CONFIG_MAPS: [(&str, &str); 3] = [
     settings::KUBELET_CONFIGURATION,
     settings::PROXY_CONFIGURATION,
 ];
-/// A backup matters most when the cluster is in trouble, and must not wait for it.
+/// The time limit for the API server. A backup matters most when the cluster is unhealthy.
 const API_LIMIT: Duration = Duration::from_secs(20);
 
 const IS_KUBEADM_NODE: &str = "[ -e /var/lib/kubelet/kubeadm-flags.env ] || exit 0";
@@ -48,15 +50,15 @@ exit 0"#;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct InstalledSoftware {
-    /// `os`, `kernel`, `architecture`.
+    /// The values of `os`, `kernel` and `architecture`.
     pub(crate) system: BTreeMap<String, String>,
-    /// Versions.
+    /// The version of each package.
     pub(crate) packages: BTreeMap<String, String>,
-    /// SHA-256.
+    /// The SHA-256 hash of each program.
     pub(crate) programs: BTreeMap<String, String>,
 }
 
-/// What only the API server knew. ConfigMaps may be encrypted in the snapshot.
+/// Facts that only the API server can provide, because ConfigMaps may be encrypted in the snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ClusterSoftware {
@@ -79,8 +81,9 @@ impl InstalledSoftware {
     pub(crate) fn parse(text: &str) -> Self {
         let mut found = Self::default();
         for line in text.lines().map(str::trim) {
-            let (map, name, value) = match Vec::from_iter(line.splitn(3, ' '))[..] {
-                // rpm's answer begins as ours do.
+            let words: Vec<_> = line.splitn(3, ' ').collect();
+            let (map, name, value) = match words[..] {
+                // rpm's message for a missing package also begins with `package`.
                 [_, _, "is not installed"] => continue,
                 ["system", name, value] => (&mut found.system, name, value),
                 ["package", name, value] => (&mut found.packages, name, value),
@@ -93,7 +96,8 @@ impl InstalledSoftware {
     }
 }
 
-/// Files for the archives of these hosts; none where kubeadm has not made them. A failure is a warning, and stops no backup.
+/// Returns the files to add to the archives of these hosts. A host that kubeadm has not set up gets
+/// none. A failure causes a warning, and never stops the backup.
 pub(crate) async fn collect_files(
     site: &ClusterSite,
     remotes: &[&RemoteHost],
@@ -103,10 +107,16 @@ pub(crate) async fn collect_files(
     let warn = |what: &str, why: &str| {
         sink.warn(None, format!("the backup set doesn't record {what}: {why}"));
     };
+
     let mut files = AddedFiles::new();
     let nodes = groups::planes_and_workers(site);
-    let remotes = Vec::from_iter(remotes.iter().filter(|one| nodes.contains(&one.name)));
-    let read = (remotes.iter()).map(|remote| InstalledSoftware::read_if(remote, IS_KUBEADM_NODE));
+    let remotes: Vec<_> = remotes
+        .iter()
+        .filter(|remote| nodes.contains(&remote.name))
+        .collect();
+    let read = remotes
+        .iter()
+        .map(|remote| InstalledSoftware::read_if(remote, IS_KUBEADM_NODE));
     for (remote, software) in remotes.iter().zip(join_all(read).await) {
         match software {
             Ok(software) if software == InstalledSoftware::default() => {}
@@ -116,10 +126,12 @@ pub(crate) async fn collect_files(
             Err(why) => warn(&format!("the packages of {}", remote.name), &why.message),
         }
     }
+
     let planes = groups::control_plane_hosts(site);
     if !planes.iter().any(|plane| files.contains_key(plane)) {
         return files;
     }
+
     let mut shared = Vec::new();
     if ask_api {
         match tokio::time::timeout(API_LIMIT, read_cluster(site)).await {
@@ -128,6 +140,7 @@ pub(crate) async fn collect_files(
             Err(_) => warn("the images that run", "no API server answers in time"),
         }
     }
+
     for (index, path) in ClusterSpec::read(site)
         .iter()
         .flat_map(ClusterSpec::manifests)
@@ -138,15 +151,17 @@ pub(crate) async fn collect_files(
             Err(error) => warn(&path.display().to_string(), &error.to_string()),
         }
     }
+
     for plane in planes {
-        if let Some(own) = files.get_mut(&plane) {
-            own.extend(shared.iter().cloned());
+        if let Some(host_files) = files.get_mut(&plane) {
+            host_files.extend(shared.iter().cloned());
         }
     }
     files
 }
 
-/// Numbered: the order counts, and two directories may have files of one name.
+/// Returns a manifest's path in the archive. It is numbered because the order matters, and because
+/// two directories may have files of the same name.
 fn manifest_path(index: usize, path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     format!("{MANIFEST_DIR}{index:02}-{}", FileName::made_of(&name))
@@ -171,11 +186,13 @@ async fn read_cluster(site: &ClusterSite) -> Result<ClusterSoftware, StepFailure
     })
 }
 
+/// Returns the digest of each image that runs in kube-system.
 pub(crate) async fn read_images(
     kube: &KubeClient,
 ) -> Result<BTreeMap<String, String>, StepFailure> {
     let digest = |container: &Json| {
-        // An image that was imported has only the id of its configuration, which can't be compared with a registry's digest.
+        // An imported image has only the id of its configuration, which can't be compared with a
+        // registry's digest.
         let (_, digest) = container["imageID"].as_str()?.split_once('@')?;
         Some((container["image"].as_str()?.to_owned(), digest.to_owned()))
     };
@@ -183,8 +200,8 @@ pub(crate) async fn read_images(
     let mut add = |pod: Json| {
         images.extend(settings::items(&pod["status"]["containerStatuses"]).filter_map(digest));
     };
-    kube.for_each_object("/api/v1/namespaces/kube-system/pods", |one| {
-        add(one.take_from_administrator());
+    kube.for_each_object("/api/v1/namespaces/kube-system/pods", |pod| {
+        add(pod.take_from_administrator());
     })
     .await?;
     Ok(images)
@@ -200,7 +217,7 @@ mod tests {
             "system os Debian GNU/Linux 12\npackage kubelet 1.35.1-1.1\npackage cri-o is not installed\npackage runc \nprogram runc ab\n",
         );
         assert_eq!(found.system["os"], "Debian GNU/Linux 12");
-        assert_eq!(Vec::from_iter(found.packages.keys()), ["kubelet"]);
+        assert_eq!(found.packages.keys().collect::<Vec<_>>(), ["kubelet"]);
         assert_eq!(found.programs["runc"], "ab");
     }
 }

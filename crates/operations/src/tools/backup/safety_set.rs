@@ -1,4 +1,5 @@
-//! A set that an operation takes for itself. The operation must be able to open it, also at night.
+//! The backup set that an operation takes for its own safety. The operation must be able to decrypt
+//! it without an operator.
 
 use super::drill;
 use crate::engine::cluster_site::ClusterSite;
@@ -6,7 +7,7 @@ use crate::engine::{RunContext, StepFailure};
 use kopsrun_backup::{KeyDirectory, SetEncryption};
 use kopsrun_journal::EventSink;
 
-/// Takes a complete set of these hosts and drills it. Returns the result of a step.
+/// Takes a complete set of these hosts and verifies it in a drill. Returns the step's result text.
 pub(crate) async fn take_verified(
     cx: &RunContext,
     hosts: Vec<String>,
@@ -28,7 +29,8 @@ pub(crate) async fn take_verified(
     Ok(format!("{} is VERIFIED", set.manifest.set))
 }
 
-/// With the key that the operation was given, or else with the controller's own. It never asks.
+/// Chooses the key that the operation was given, or else the controller's own. Never prompts the
+/// operator.
 pub(crate) fn choose_encryption(
     site: &ClusterSite,
     sink: &dyn EventSink,
@@ -43,12 +45,13 @@ pub(crate) fn choose_encryption(
             Vec::new(),
         ));
     }
+
     let own = keys
         .own
         .as_ref()
         .ok_or_else(|| StepFailure::new("there is no key to encrypt the backup set"))?;
     Ok(match own.read_choice()? {
-        // Their secret keys are elsewhere, so the controller becomes one more recipient.
+        // The controller doesn't have those recipients' secret keys, so it adds itself as one more.
         Some(SetEncryption::Recipients(others)) => {
             SetEncryption::for_identities(own.create_identity()?, others)
         }
@@ -57,7 +60,7 @@ pub(crate) fn choose_encryption(
     })
 }
 
-/// Makes the controller's key, and says where to keep it.
+/// Creates the controller's backup key, and warns the operator to keep a copy elsewhere.
 pub fn create_identity(
     own: &KeyDirectory,
     sink: &dyn EventSink,

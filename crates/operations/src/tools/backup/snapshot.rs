@@ -1,4 +1,5 @@
-//! `etcd snapshot`: from which member, and what the cluster was like. `backup verify`: is a set still what it was?
+//! `etcd snapshot`, which chooses a member and reports the state of the cluster, and
+//! `backup verify`, which checks that a backup set is undamaged.
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
@@ -13,7 +14,7 @@ use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_safe_types::foreign::JoinName;
 use std::path::PathBuf;
 
-/// Take a snapshot into a new set.
+/// Takes a snapshot and stores it in a new backup set.
 pub async fn take(
     site: &ClusterSite,
     seal: &SetEncryption,
@@ -27,7 +28,7 @@ pub async fn take(
     Ok(set?)
 }
 
-/// Make a set of a snapshot that another program took. The cluster may be down.
+/// Creates a backup set from a snapshot that another program took. The cluster may be down.
 pub async fn import(
     site: &ClusterSite,
     file: PathBuf,
@@ -41,13 +42,15 @@ pub async fn import(
         .flatten()
         .map(|(_, identity)| identity)
         .collect();
+
     let root = site.backups.clone();
     let imported =
         tokio::task::spawn_blocking(move || snapshot::import(&root, &file, &disks, &seal)).await;
     Ok(imported.map_err(|error| StepFailure::new(error.to_string()))??)
 }
 
-/// The cluster, and the member that a snapshot should come from; what a person should know of either is reported.
+/// Connects to etcd and chooses the member from which to take a snapshot. Reports unreachable
+/// hosts, alarms, a lost quorum and the chosen member.
 pub(crate) async fn choose(
     site: &ClusterSite,
     sink: &dyn EventSink,
@@ -55,6 +58,7 @@ pub(crate) async fn choose(
     let (etcd, closed) = status::open(site).await?;
     status::warn_of_closed_hosts(&closed, sink);
     let view = status::after_election(&etcd).await?;
+
     let note = |level, text| {
         let host = None;
         sink.emit(RunEvent::Note { level, text, host });
@@ -63,12 +67,15 @@ pub(crate) async fn choose(
         let text = format!("etcd has raised an alarm: {alarm}");
         note(MessageLevel::Warning, text);
     }
+
     let source = source(&etcd, &view, sink).await?;
     if source.without_majority {
         let text = "quorum is lost: the latest writes may be missing from this snapshot";
         note(MessageLevel::Warning, text.to_owned());
     }
-    let (member, revision) = (source.member.label(), source.revision);
+
+    let member = source.member.label();
+    let revision = source.revision;
     let text = format!("taking the snapshot from {member}, revision {revision}");
     note(MessageLevel::Info, text);
     Ok((etcd, source))
@@ -100,17 +107,17 @@ fn describe_unhealthy(seen: &ObservedMember) -> String {
     }
 }
 
-/// What was found in a set.
+/// The result of checking a backup set.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SnapshotVerdict {
-    /// One sentence each; empty: the set is sound.
+    /// The problems, one sentence each. Empty if the set is undamaged.
     pub wrong: Vec<String>,
-    /// It couldn't be opened, so nothing is known of it.
+    /// True if the set couldn't be opened, so its condition is unknown.
     pub locked: bool,
 }
 
-/// Read everything in a set and compare it with the manifest. A set that is damaged loses its proof. One that was taken without
-/// some hosts is not damaged.
+/// Reads everything in a backup set and compares it with the manifest. A damaged set loses its
+/// verification. A set that was taken without some hosts does not count as damaged.
 pub fn verify(set: &BackupSet, keys: &DecryptionKeys) -> SnapshotVerdict {
     let mut verdict = SnapshotVerdict::default();
     for archive in &set.manifest.nodes {
@@ -123,6 +130,7 @@ pub fn verify(set: &BackupSet, keys: &DecryptionKeys) -> SnapshotVerdict {
     {
         verdict.add(error);
     }
+
     if !verdict.wrong.is_empty()
         && !verdict.locked
         && let Err(error) = set.revoke()
@@ -144,14 +152,14 @@ impl SnapshotVerdict {
             }
             other => other.to_string(),
         };
-        // What opens none of the files is reported once.
+        // If the set can't be opened, all of its files fail in the same way. Report that once.
         if !self.locked || self.wrong.is_empty() {
             self.wrong.push(sentence);
         }
     }
 }
 
-/// The snapshot of a set, after it was read page by page and compared with the manifest.
+/// Opens the snapshot of a backup set, reads it page by page and compares it with the manifest.
 pub(crate) fn open(
     set: &BackupSet,
     snapshot_manifest: &manifest::SnapshotManifest,
@@ -162,6 +170,7 @@ pub(crate) fn open(
         path: set.dir.entry(&snapshot_manifest.file),
         reason,
     };
+
     let found = check(opened.path()).map_err(|why| damaged(why.to_string()))?;
     if !found.members.is_empty() && !found.members.contains(&snapshot_manifest.member_id) {
         return Err(damaged(format!(
@@ -170,6 +179,7 @@ pub(crate) fn open(
             found.members.join(", ")
         )));
     }
+
     let same = (found.size, &found.sha256, &found.summary)
         == (
             snapshot_manifest.size,

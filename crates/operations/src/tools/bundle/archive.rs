@@ -1,4 +1,5 @@
-//! The file of a bundle: a tar archive with `bundle.json` first, then the packages and one archive for each image.
+//! The file of a bundle: a tar archive with `bundle.json` first, then the packages and one archive
+//! for each image.
 
 use super::image_name::ImageName;
 use super::platform::MachinePlatform;
@@ -18,7 +19,7 @@ pub(super) const FORMAT: u32 = 1;
 pub(super) struct BundleFile {
     pub(super) name: FileName,
     pub(super) sha256: String,
-    /// None: the file belongs to the package repository.
+    /// The image in this file, or `None` if the file belongs to the package repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) image: Option<ImageName>,
 }
@@ -26,10 +27,10 @@ pub(super) struct BundleFile {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BundleManifest {
     pub(super) format: u32,
-    /// Of Kubernetes: `1.35.1`.
+    /// The Kubernetes version, such as `1.35.1`.
     pub(super) version: String,
     pub(super) platform: MachinePlatform,
-    /// In the order of the archive.
+    /// The files, in their order in the archive.
     pub(super) files: Vec<BundleFile>,
 }
 
@@ -52,7 +53,7 @@ impl BundleArchive {
         })
     }
 
-    /// Packs the manifest's files from `dir`. The bundle appears when it is whole.
+    /// Packs the manifest's files from `dir`. The bundle gets its final name only when complete.
     pub(super) fn write(&self, dir: &Path) -> io::Result<()> {
         let part = self.path.with_extension("part");
         let written = self.pack_files(dir, &part);
@@ -70,6 +71,7 @@ impl BundleArchive {
             header.set_size(size);
             tar.append_data(&mut header, name, content)
         };
+
         let text = serde_json::to_vec_pretty(&self.manifest)?;
         append(MANIFEST, text.len() as u64, &mut text.as_slice())?;
         for file in &self.manifest.files {
@@ -79,13 +81,16 @@ impl BundleArchive {
         tar.into_inner()?.sync_all()
     }
 
-    /// Writes all files into `dir`, and compares each with its hash. Only these copies are used afterwards.
+    /// Writes all files into `dir`, and compares each with its hash. Only these copies are used
+    /// afterwards.
     pub(super) fn unpack(&self, dir: &Path) -> Result<(), StepFailure> {
         let failed = |error: io::Error| {
-            let (path, dir) = (self.path.display(), dir.display());
+            let path = self.path.display();
+            let dir = dir.display();
             StepFailure::new(format!("{path} can't be unpacked into {dir}: {error}"))
                 .hint("check that the bundle was copied completely, and that the controller has space for it")
         };
+
         fs::create_dir_all(dir).map_err(failed)?;
         let mut tar = tar::Archive::new(File::open(&self.path).map_err(failed)?);
         let mut entries = tar.entries().map_err(failed)?.skip(1);
@@ -117,8 +122,9 @@ fn read_manifest(path: &Path) -> io::Result<BundleManifest> {
         first.ok_or_else(|| io::Error::other(format!("it doesn't begin with {MANIFEST}")))?;
     let text = io::BufReader::new(first.take(MANIFEST_LIMIT));
     let manifest: BundleManifest = serde_json::from_reader(text)?;
+
     match manifest.format {
-        // It becomes part of paths and scripts on hosts.
+        // The version becomes part of paths and scripts on hosts.
         FORMAT
             if !manifest
                 .version
@@ -164,6 +170,7 @@ pub(super) mod tests {
         let bundle = write_bundle(dir.path(), "1.35.1", "debian 12 x86_64 apt");
         let to = dir.path().join("unpacked");
         let bytes = fs::read(&bundle.path).expect("read");
+
         let use_as = |content: &[u8]| {
             fs::write(&bundle.path, content).expect("written");
             let used = BundleArchive::open(&bundle.path).and_then(|read| read.unpack(&to));
@@ -176,6 +183,7 @@ pub(super) mod tests {
             let at = at.expect(old);
             [&bytes[..at], new.as_bytes(), &bytes[at + old.len()..]].concat()
         };
+
         assert_eq!(use_as(&bytes), "");
         assert_eq!(
             fs::read(to.join("kubelet.deb")).expect("read"),

@@ -1,4 +1,5 @@
-//! The machine that downloads a bundle's content, in a directory that is removed afterwards. Its work is in `download.sh`.
+//! The machine that downloads a bundle's content, into a directory that is removed afterwards.
+//! The commands that it runs are in `download.sh`.
 
 use super::image_name::ImageName;
 use super::image_store::LOCAL_FLAG;
@@ -17,13 +18,13 @@ pub(super) struct ConnectedMachine {
     remote: RemoteHost,
     pub(super) platform: MachinePlatform,
     directory: String,
-    /// The variables of the script.
+    /// Shell assignments that set the variables of `download.sh`.
     settings: String,
     proxy: ProxyEnvironment,
 }
 
 impl ConnectedMachine {
-    /// `minor`: `v1.35`
+    /// Reads the machine's platform and creates the work directory. `minor` has the form `v1.35`.
     pub(super) async fn begin(
         remote: RemoteHost,
         proxy: ProxyEnvironment,
@@ -34,8 +35,9 @@ impl ConnectedMachine {
         let directory = remote
             .command(&["mktemp", "-d", "/var/tmp/kopsrun-bundle.XXXXXX"])
             .await?;
-        // Readable for all: apt downloads as another user.
+        // The directory must be readable by all, because apt downloads as another user.
         remote.command(&["chmod", "755", "--", &directory]).await?;
+
         let settings = format!(
             "work={} manager={} platform=linux/{} repository={} minor={minor}",
             quote(&directory),
@@ -56,7 +58,7 @@ impl ConnectedMachine {
         self.call("remove_work").await.map(drop)
     }
 
-    /// The lines that a function of the script prints.
+    /// Runs `line`, which may call the functions of `download.sh`. Returns the printed lines.
     async fn call(&self, line: &str) -> Result<Vec<String>, StepFailure> {
         let functions = include_str!("download.sh");
         let script = [&self.settings, SHA256, LOCAL_FLAG, functions, line].join("\n");
@@ -79,7 +81,7 @@ impl ConnectedMachine {
             .collect())
     }
 
-    /// The names of the files in `packages/`.
+    /// Downloads the packages, and returns the names of the files in `packages/`.
     pub(super) async fn download_packages(
         &self,
         version: ReleaseVersion,
@@ -92,7 +94,7 @@ impl ConnectedMachine {
         Ok(names.iter().map(|name| FileName::made_of(name)).collect())
     }
 
-    /// What the downloaded kubeadm needs under this `ClusterConfiguration`.
+    /// Lists the images that the downloaded kubeadm needs with this `ClusterConfiguration`.
     pub(super) async fn list_images(
         &self,
         configuration: &Json,
@@ -105,15 +107,14 @@ impl ConnectedMachine {
         names.collect::<Result<_, _>>().map_err(StepFailure::new)
     }
 
-    /// `mirrors`: as `containerd_registries_mirrors`. A mirror that doesn't answer is skipped.
+    /// Configures the registry mirrors for downloads. `mirrors` has the format of
+    /// `containerd_registries_mirrors`. A mirror that doesn't answer is skipped.
     pub(super) async fn set_mirrors(&self, mirrors: &Json) -> Result<(), StepFailure> {
         let mut script = "mkdir mirrors".to_owned();
         for registry in mirrors.as_array().into_iter().flatten() {
-            let dir = FileName::made_of(registry["prefix"].as_str().unwrap_or_default());
-            let (dir, text) = (
-                quote(&format!("mirrors/{dir}")),
-                quote(&hosts_toml(registry)),
-            );
+            let name = FileName::made_of(registry["prefix"].as_str().unwrap_or_default());
+            let dir = quote(&format!("mirrors/{name}"));
+            let text = quote(&hosts_toml(registry));
             write!(
                 script,
                 "; mkdir -p {dir}; printf %s {text} >{dir}/hosts.toml"
@@ -133,13 +134,14 @@ impl ConnectedMachine {
         self.fetch_file("image.tar", to).await
     }
 
-    /// `path`: below the work directory.
+    /// Copies a file to the controller. `path` is relative to the work directory.
     pub(super) async fn fetch_file(&self, path: &str, to: &Path) -> Result<(), StepFailure> {
         copy_binary::download_binary(&self.remote, &format!("{}/{path}", self.directory), to).await
     }
 }
 
-/// Strings and booleans are the same in JSON and TOML.
+/// Builds containerd's `hosts.toml` for a registry. Values are printed as JSON, because strings and
+/// booleans have the same syntax in TOML.
 fn hosts_toml(registry: &Json) -> String {
     let mut text = String::new();
     for mirror in registry["mirrors"].as_array().into_iter().flatten() {

@@ -1,27 +1,31 @@
-//! Names of container images, as containerd stores them. Pure.
+//! Names of container images, as containerd stores them. Does no I/O.
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// With its registry, and with either a tag or a digest. It has only characters that mean nothing to a shell.
+/// A full image name: with its registry, and with either a tag or a digest. It contains no
+/// character that is special to a shell.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct ImageName(String);
 
 impl ImageName {
-    /// As the kubelet's runtime reads it: `nginx` is `docker.io/library/nginx:latest`, and a digest replaces the tag.
+    /// Completes a name as the container runtime does: `nginx` is `docker.io/library/nginx:latest`,
+    /// and a digest replaces the tag. Returns `None` if the text is empty or has a bad character.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-/:@".contains(c);
         if !text.starts_with(|c: char| c.is_ascii_alphanumeric()) || !text.chars().all(is_plain) {
             return None;
         }
+
         let (tagged, digest) = text.split_once('@').unwrap_or((text, ""));
         let tag = tagged
             .rsplit_once(':')
             .filter(|(_, tag)| !tag.contains('/'));
         let (name, tag) = tag.unwrap_or((tagged, "latest"));
+
         let is_registry = |first: &str| first.contains(['.', ':']) || first == "localhost";
         let registry = name.split_once('/').filter(|(first, _)| is_registry(first));
         let name = match registry.unwrap_or(("docker.io", name)) {
@@ -31,13 +35,14 @@ impl ImageName {
             ("docker.io" | "index.docker.io", path) => format!("docker.io/library/{path}"),
             _ => name.to_owned(),
         };
+
         Some(Self(match digest {
             "" => format!("{name}:{tag}"),
             digest => format!("{name}@{digest}"),
         }))
     }
 
-    /// Worker nodes never run it.
+    /// Returns true for the image of a control-plane component, which worker nodes never run.
     pub(super) fn is_of_control_plane(&self) -> bool {
         let last = self.0.rsplit('/').next().unwrap_or_default();
         matches!(
@@ -65,7 +70,7 @@ impl fmt::Display for ImageName {
 #[derive(Debug, Default)]
 pub(super) struct ContainerImages {
     pub(super) names: BTreeSet<ImageName>,
-    /// The kubelet asks the registry for these, even if the node has them.
+    /// Images for which the kubelet contacts the registry even if the node has them.
     pub(super) always_pulled: BTreeSet<ImageName>,
 }
 
@@ -82,6 +87,7 @@ impl ContainerImages {
             }
             self.names.insert(name);
         }
+
         match object {
             Json::Array(items) => items.iter().for_each(|item| self.collect_from(item)),
             Json::Object(fields) => fields.values().for_each(|value| self.collect_from(value)),

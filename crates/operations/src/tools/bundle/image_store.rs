@@ -9,19 +9,20 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// From containerd 2 on, `ctr` ignores some options unless it has `--local`. Before 1.7 it doesn't know that flag.
+/// A shell function that prints `--local` if `ctr` has that flag. From containerd 2 on, `ctr`
+/// ignores some options without it. Before 1.7, the flag doesn't exist.
 pub(crate) const LOCAL_FLAG: &str =
     r#"local_flag() { ! ctr images "$1" --help | grep -q -e '^ *--local' || echo --local; }"#;
 
 #[derive(Clone, Copy)]
 pub(super) struct NodeImageStore<'a> {
     pub(super) remote: &'a RemoteHost,
-    /// `amd64`
+    /// The architecture as Kubernetes names it, such as `amd64`.
     pub(super) architecture: &'a str,
 }
 
 impl NodeImageStore<'_> {
-    /// With their digests.
+    /// Lists the node's images with their digests.
     pub(super) async fn list_images(self) -> Result<BTreeMap<ImageName, String>, StepFailure> {
         let table = self
             .remote
@@ -40,7 +41,8 @@ impl NodeImageStore<'_> {
         image: &ImageName,
         archive: &Path,
     ) -> Result<(), StepFailure> {
-        let (what, import) = (format!("Import {image}"), self.build_command("import", "-"));
+        let what = format!("Import {image}");
+        let import = self.build_command("import", "-");
         Ok(self.remote.pipe_from(&what, archive, &import).await?)
     }
 
@@ -56,7 +58,8 @@ impl NodeImageStore<'_> {
         copy_binary::download(self.remote, task, to).await
     }
 
-    /// The node can reach the image's registry or one of its mirrors. Only the manifest is fetched, and nothing is stored.
+    /// Returns true if the node can reach the image's registry or one of its mirrors. Fetches only
+    /// the manifest, and stores nothing.
     pub(super) async fn can_pull(self, image: &ImageName) -> bool {
         let script = format!(
             "{WITH_RUNTIME_PROXY}\nwith_runtime_proxy timeout 15 ctr content fetch-object --hosts-dir /etc/containerd/certs.d {}",
@@ -65,25 +68,26 @@ impl NodeImageStore<'_> {
         self.remote.script(&script).await.is_ok()
     }
 
-    /// In one stream. The source can make `target` store anything.
+    /// Sends `images` to `target` in one stream. The stream is not checked, so this node can make
+    /// `target` store anything.
     pub(super) async fn send_images(
         self,
         images: &[&ImageName],
         target: Self,
         count: impl Fn(u64) + Send + Sync,
     ) -> Result<(), StepFailure> {
-        let names = Vec::from_iter(images.iter().map(ToString::to_string)).join(" ");
-        let (export, import) = (
-            self.build_command("export", &format!("- {names}")),
-            target.build_command("import", "-"),
-        );
+        let names: Vec<_> = images.iter().map(ToString::to_string).collect();
+        let names = names.join(" ");
+        let export = self.build_command("export", &format!("- {names}"));
+        let import = target.build_command("import", "-");
         Ok(self
             .remote
             .pipe_to(&names, &export, target.remote, &import, count)
             .await?)
     }
 
-    /// Without the platform, `ctr` on amd64 also wants the layers for 386.
+    /// Builds a `ctr images` command. It names the platform, because `ctr` on amd64 otherwise also
+    /// requires the layers for 386.
     fn build_command(self, verb: &str, arguments: &str) -> String {
         let platform = kopsrun_cluster::quote(&format!("linux/{}", self.architecture));
         format!(

@@ -1,6 +1,7 @@
-//! Clusters without access to package repositories and registries.
+//! Support for clusters without access to package repositories and registries.
 //!
-//! This file makes a bundle on a connected machine. `supply` gives its content to hosts. `peer_images` does without a bundle.
+//! This file creates a bundle on a connected machine. `supply` copies its content to hosts.
+//! `peer_images` copies images between nodes, without a bundle.
 
 mod archive;
 mod connected_machine;
@@ -29,16 +30,17 @@ use wanted_content::WantedContent;
 
 #[derive(Debug, Clone)]
 pub struct BundleOptions {
-    /// `v1.35` or `v1.35.1`; none: `kube_version`.
+    /// The Kubernetes version: `v1.35` or `v1.35.1`. `None` means the value of `kube_version`.
     pub to: Option<String>,
     /// The connected machine: a host of the inventory, or `localhost`.
     pub host: String,
-    /// More images and packages than the cluster itself needs.
+    /// Images to add to those that the cluster itself needs.
     pub images: Vec<String>,
+    /// Packages to add to those that the cluster itself needs.
     pub packages: Vec<String>,
-    /// For nodes that have a registry.
+    /// Leave out the images, for nodes that can reach a registry.
     pub no_images: bool,
-    /// On the controller. The bundle's name says what it is for.
+    /// The output directory on the controller. The file is named after its version and platform.
     pub directory: PathBuf,
 }
 
@@ -53,7 +55,8 @@ pub struct BundleSummary {
     pub images: Vec<String>,
 }
 
-/// Connects to no node. An earlier bundle of the same name is replaced when the new one is whole.
+/// Creates a bundle. Connects only to the connected machine, not to the nodes. An earlier bundle of
+/// the same name is replaced when the new one is complete.
 pub async fn create_bundle(
     site: &ClusterSite,
     options: &BundleOptions,
@@ -67,18 +70,21 @@ pub async fn create_bundle(
         );
         emit_note(sink, MessageLevel::Warning, text);
     }
+
     let mut remote = site.host(&options.host).await?;
     // The nodes' `ansible_user` is no reason to use sudo on the controller.
     if options.host == "localhost" && !site.request.escalate.enabled {
         remote.escalate = None;
     }
+
     let directory =
         fs::create_dir_all(&options.directory).and_then(|()| options.directory.canonicalize());
     let directory = directory.map_err(|error| file_failure(&options.directory, &error))?;
     let name = format!(".kopsrun-bundle-{}", std::process::id());
     let collected = directory.entry(name);
+
     let made = async {
-        // The nodes' proxy is not that of a controller which the inventory doesn't list.
+        // The nodes' proxy doesn't apply to a controller that the inventory doesn't list.
         let proxy = if site.inventory.has_host(&options.host) {
             proxy::for_packages(site, &options.host)?
         } else {
@@ -123,6 +129,7 @@ async fn download_content(
             image,
         })
     };
+
     let offered = machine.list_versions().await.map_err(|why| {
         why.hint(format!("check that {} is released, and that the machine reaches its package sources and `kube_package_repository`", wanted.minor()))
     })?;
@@ -132,6 +139,7 @@ async fn download_content(
         machine.platform
     );
     emit_note(sink, MessageLevel::Info, text);
+
     let mut files = Vec::new();
     for name in machine
         .download_packages(version, &wanted.packages(machine.platform.format))
@@ -142,6 +150,7 @@ async fn download_content(
             .await?;
         files.push(describe(name, None)?);
     }
+
     let mut images = wanted.images.names.clone();
     if wanted.has_images {
         images.extend(
@@ -157,6 +166,7 @@ async fn download_content(
         machine.download_image(&image, &into.entry(&name)).await?;
         files.push(describe(name, Some(image))?);
     }
+
     Ok(BundleManifest {
         format: archive::FORMAT,
         version: version.to_string(),
@@ -170,17 +180,17 @@ fn write_archive(
     from: &Path,
     directory: &Path,
 ) -> Result<BundleSummary, StepFailure> {
-    let (version, platform) = (
-        format!("v{}", manifest.version),
-        manifest.platform.to_string(),
-    );
+    let version = format!("v{}", manifest.version);
+    let platform = manifest.platform.to_string();
     let path = directory.entry(format!(
         "kubernetes-{version}-{}.tar",
         platform.replace(' ', "-")
     ));
+
     let bundle = BundleArchive { path, manifest };
     let written = bundle.write(from).and_then(|()| digest(&bundle.path));
     let (sha256, size) = written.map_err(|error| file_failure(&bundle.path, &error))?;
+
     let files = &bundle.manifest.files;
     let is_package = |name: &String| matches!(name.rsplit('.').next(), Some("deb" | "rpm"));
     Ok(BundleSummary {

@@ -19,7 +19,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 
-/// How many nodes of each role are asked.
+/// The number of nodes of each role that are asked for their images.
 const PEERS: usize = 3;
 
 struct ImagePeer {
@@ -32,14 +32,16 @@ pub(crate) struct PeerImages<'a> {
     pub(crate) cx: &'a RunContext,
     /// The cluster's nodes.
     pub(crate) nodes: &'a [Node],
-    /// Of the new node.
+    /// The architecture of the new node.
     pub(crate) architecture: &'a str,
-    /// Held during an export: a peer has one file for it, and all new nodes share the result.
+    /// A lock that is held during an export: a peer has only one file for it, and all new nodes
+    /// share the result.
     pub(crate) exporting: &'a Mutex<()>,
 }
 
 impl PeerImages<'_> {
-    /// An image that can't be copied is only a warning: the kubelet may have credentials or mirrors that `ctr` doesn't know.
+    /// Copies the `wanted` images that `remote` lacks and can't pull. A failed copy is only a
+    /// warning: the kubelet may have credentials or mirrors that `ctr` doesn't know.
     pub(crate) async fn copy_missing(
         &self,
         remote: &RemoteHost,
@@ -47,7 +49,7 @@ impl PeerImages<'_> {
     ) -> Result<(), StepFailure> {
         let store = self.store_of(remote);
         let present = store.list_images().await?;
-        let mut missing = Vec::from_iter(wanted);
+        let mut missing: Vec<_> = wanted.iter().collect();
         missing.retain(|image| !present.contains_key(image));
         let asked: Vec<_> = missing.iter().map(|image| store.can_pull(image)).collect();
         let mut answers = join_all(asked).await.into_iter();
@@ -55,6 +57,7 @@ impl PeerImages<'_> {
         if missing.is_empty() {
             return Ok(());
         }
+
         let peers = self.read_peers(&remote.name).await;
         let streamed = self.stream_images(&peers, &missing, store).await;
         for image in missing {
@@ -82,7 +85,10 @@ impl PeerImages<'_> {
         Ok(())
     }
 
-    /// All that one control-plane node has; returns that node. A worker's archive is checked on the controller first, so it can't be streamed.
+    /// Streams the `missing` images from the control-plane node that has most of them, and returns
+    /// that node. Returns `None` if no such node has any, or if the transfer fails.
+    ///
+    /// Images of a worker node can't be streamed, because the controller must check them first.
     async fn stream_images<'p>(
         &self,
         peers: &'p [ImagePeer],
@@ -90,12 +96,11 @@ impl PeerImages<'_> {
         target: NodeImageStore<'_>,
     ) -> Option<&'p ImagePeer> {
         let offer = |peer: &ImagePeer| {
-            Vec::from_iter(
-                missing
-                    .iter()
-                    .copied()
-                    .filter(|image| peer.digests.contains_key(image)),
-            )
+            missing
+                .iter()
+                .copied()
+                .filter(|image| peer.digests.contains_key(image))
+                .collect::<Vec<_>>()
         };
         let peer = peers
             .iter()
@@ -103,6 +108,7 @@ impl PeerImages<'_> {
             .filter(|peer| peer.is_plane)
             .max_by_key(|peer| offer(peer).len())?;
         let images = Some(offer(peer)).filter(|images| !images.is_empty())?;
+
         let meter = ProgressMeter::new(
             self.cx,
             &format!(
@@ -110,7 +116,8 @@ impl PeerImages<'_> {
                 peer.remote.name, target.remote.name
             ),
         );
-        // One image without its layers spoils the stream. Then each is tried alone.
+        // One image without its layers makes the whole stream fail. The caller then tries each
+        // image separately.
         let sent = self
             .store_of(&peer.remote)
             .send_images(&images, target, |count| meter.add(count, 0))
@@ -135,6 +142,7 @@ impl PeerImages<'_> {
         let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
         let mut usable = groups::planes_and_workers(&self.cx.site);
         usable.retain(is_usable);
+
         let mut read = Vec::new();
         for is_plane in [true, false] {
             let hosts = usable
@@ -155,7 +163,8 @@ impl PeerImages<'_> {
         })
     }
 
-    /// The node that has it, and its archive on the controller.
+    /// Exports `image` from a peer. Returns the name of that peer, and the path of the archive on
+    /// the controller.
     async fn fetch_image<'p>(
         &self,
         peers: &'p [ImagePeer],
@@ -168,14 +177,16 @@ impl PeerImages<'_> {
             .collect();
         let (index, digest) = choose_source(&offers).map_err(StepFailure::new)?;
         let peer = &peers[index];
+
         let name = format!("image-{}-{image}.tar", peer.remote.name);
         let file = copy_binary::binary_cache_dir(&self.cx.run).entry(name);
-        let _one = self.exporting.lock().await;
+        let _guard = self.exporting.lock().await;
         if !file.exists() {
             self.store_of(&peer.remote)
                 .export_image(image, &file)
                 .await?;
         }
+
         if !peer.is_plane && !holds_only(&file, image, digest).unwrap_or(false) {
             fs::remove_file(&file).ok();
             let peer = &peer.remote.name;
@@ -187,9 +198,11 @@ impl PeerImages<'_> {
     }
 }
 
-/// `offers`: for each peer whether it is a control-plane node, and the digest of its image.
+/// Chooses the peer to copy an image from, and returns its index and the digest. `offers` has one
+/// entry for each peer: true for a control-plane node, and the digest if the peer has the image.
 ///
-/// A control-plane node controls all nodes anyway. One worker node must not choose what another runs, unless it is the only one.
+/// A control-plane node is trusted, because it controls all nodes anyway. One worker node must not
+/// choose what another runs, so two must have the same digest, unless there is only one.
 fn choose_source<'a>(offers: &[(bool, Option<&'a str>)]) -> Result<(usize, &'a str), &'static str> {
     let holders = || {
         offers
@@ -201,6 +214,7 @@ fn choose_source<'a>(offers: &[(bool, Option<&'a str>)]) -> Result<(usize, &'a s
     let is_confirmed = |(_, digest): &(usize, &str)| {
         holders().filter(|(_, other)| other == digest).count() >= workers.min(2)
     };
+
     let of_plane = holders().find(|(index, _)| offers[*index].0);
     of_plane
         .or_else(|| holders().find(is_confirmed))
@@ -212,7 +226,8 @@ fn choose_source<'a>(offers: &[(bool, Option<&'a str>)]) -> Result<(usize, &'a s
         })
 }
 
-/// Unknown fields are refused, because containerd also reads `Manifests` as `manifests`.
+/// The `index.json` of an image archive. Unknown fields are refused, because containerd also reads
+/// `Manifests` as `manifests`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct OciIndex {
@@ -236,12 +251,17 @@ struct OciDescriptor {
     annotations: BTreeMap<String, String>,
 }
 
-/// containerd takes names and digests from `index.json`, if `oci-layout` is there. All other content is found by its hash.
+/// Returns true if importing `archive` can add only `image` with this `digest`.
+///
+/// If `oci-layout` exists, containerd takes names and digests from `index.json`. It finds all other
+/// content by its hash.
 fn holds_only(archive: &Path, image: &ImageName, digest: &str) -> io::Result<bool> {
-    let (mut has_layout, mut indexes) = (false, Vec::<OciIndex>::new());
+    let mut has_layout = false;
+    let mut indexes: Vec<OciIndex> = Vec::new();
     for entry in tar::Archive::new(File::open(archive)?).entries_with_seek()? {
         let entry = entry?;
-        let (kind, path) = (entry.header().entry_type(), entry.path_bytes());
+        let kind = entry.header().entry_type();
+        let path = entry.path_bytes();
         match String::from_utf8_lossy(&path).into_owned().as_str() {
             _ if kind.is_dir() => {}
             _ if !kind.is_file() => return Ok(false),
@@ -254,6 +274,7 @@ fn holds_only(archive: &Path, image: &ImageName, digest: &str) -> io::Result<boo
             _ => return Ok(false),
         }
     }
+
     let named: Vec<_> = indexes.iter().flat_map(|index| &index.manifests).collect();
     Ok(has_layout
         && matches!(named[..], [only] if only.digest == digest
@@ -270,7 +291,8 @@ mod tests {
     fn one_worker_among_several_is_no_source() {
         let source =
             |offers: &[(bool, Option<&str>)]| choose_source(offers).ok().map(|found| found.0);
-        let (good, bad) = (Some("good"), Some("bad"));
+        let good = Some("good");
+        let bad = Some("bad");
         assert_eq!(source(&[(false, bad), (false, bad), (true, good)]), Some(2));
         assert_eq!(
             source(&[(true, None), (false, bad), (false, good), (false, good)]),
@@ -305,16 +327,16 @@ mod tests {
             tar.finish().expect("written");
             holds_only(file.path(), &image, "ab").unwrap_or(false)
         };
-        let (layout, good) = (
-            ("oci-layout", ""),
-            index("manifests", &[("a.io/proxy:1", "ab")]),
-        );
+
+        let layout = ("oci-layout", "");
+        let good = index("manifests", &[("a.io/proxy:1", "ab")]);
         assert!(accepts(&[
             ("blobs/sha256/ab", ""),
             ("index.json", &good),
             layout
         ]));
         assert!(!accepts(&[("index.json", &good), ("manifest.json", "[]")]));
+
         for bad in [
             index("manifests", &[("a.io/proxy:1", "cd")]),
             index(

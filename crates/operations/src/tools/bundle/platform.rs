@@ -25,7 +25,7 @@ impl BundleFormat {
 pub(super) struct MachinePlatform {
     pub(super) distribution: String,
     pub(super) release: String,
-    /// As Kubernetes calls it: `amd64`.
+    /// The architecture as Kubernetes names it, such as `amd64`.
     pub(super) architecture: String,
     pub(super) format: BundleFormat,
 }
@@ -54,14 +54,14 @@ impl MachinePlatform {
                 .map(|value| value.trim_matches(['"', '\'']))
                 .filter(|value| !value.is_empty())
         };
-        let (id, release) = (
-            value("ID")?,
-            value("VERSION_ID")
-                .or(value("VERSION_CODENAME"))
-                .unwrap_or("unknown"),
-        );
+
+        let id = value("ID")?;
+        let release = value("VERSION_ID")
+            .or(value("VERSION_CODENAME"))
+            .unwrap_or("unknown");
+
         let mut family = value("ID_LIKE").unwrap_or_default().split(' ').chain([id]);
-        // Minor releases of an RPM distribution share their packages. Ubuntu's 24.04 and 24.10 do not.
+        // Minor releases of an RPM distribution share their packages. Ubuntu 24.04 and 24.10 don't.
         let (release, manager) = if family.any(|name| name == "debian") {
             (release, "apt")
         } else {
@@ -70,13 +70,15 @@ impl MachinePlatform {
         Self::parse(&format!("{id} {release} {machine} {manager}"))
     }
 
-    /// The words become part of a file name on the controller.
+    /// Parses four words, such as `debian 12 x86_64 apt`. Returns `None` for an unknown package
+    /// manager, and for special characters: the words become part of a file name on the controller.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         let words: Vec<&str> = text.split_whitespace().collect();
         let [distribution, release, machine, manager] = words[..] else {
             return None;
         };
+
         let architecture = match machine {
             "x86_64" => "amd64",
             "aarch64" => "arm64",
@@ -95,7 +97,8 @@ impl MachinePlatform {
 
 impl fmt::Display for MachinePlatform {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (distribution, release) = (&self.distribution, &self.release);
+        let distribution = &self.distribution;
+        let release = &self.release;
         write!(f, "{distribution} {release} {}", self.architecture)
     }
 }

@@ -15,18 +15,20 @@ use kopsrun_safe_types::foreign::JoinName;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// On the hosts: a directory for each version, with the packages and the script `install`. The roles look for that script.
+/// The directory for packages on the hosts. It has a subdirectory for each version, with the
+/// packages and the script `install`. The roles look for that script.
 const PACKAGES: &str = "/var/lib/kopsrun/bundle";
-/// All hosts share the controller's network link.
+/// The limit of hosts that receive files at once. All hosts share the controller's network link.
 const HOSTS_AT_ONCE: usize = 10;
 const FILES_AT_ONCE: usize = 4;
 
-/// What a bundle must have.
+/// The Kubernetes version that a bundle must or should have.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum BundleVersion<'a> {
-    /// This version of Kubernetes, with or without a `v`.
+    /// Exactly this version, with or without a `v`.
     Required(&'a str),
-    /// Another version will do for the container runtime: binaries and images can come from a healthy node.
+    /// This version if a bundle has it. Another version is enough to install the container runtime,
+    /// because binaries and images can come from a healthy node.
     Preferred(&'a str),
 }
 
@@ -38,12 +40,13 @@ pub(crate) struct HostBundle {
     unpacked: PathBuf,
 }
 
-/// Of the hosts that have a bundle. Without `kube_bundle` it is empty, and does nothing.
+/// The hosts that have a bundle. Without `kube_bundle`, it is empty and its methods do nothing.
 #[derive(Default)]
 pub(crate) struct BundleSupply(Vec<HostBundle>);
 
 impl BundleSupply {
-    /// Changes nothing on the hosts. Refuses a bundle that is damaged, or made for other machines.
+    /// Finds and unpacks the bundle of each host, and changes nothing on the hosts. Refuses a
+    /// bundle that is damaged, or made for another platform.
     pub(crate) async fn find(
         cx: &RunContext,
         hosts: &[String],
@@ -52,7 +55,8 @@ impl BundleSupply {
         let found = hosts.iter().map(|host| find_bundle(cx, host, version));
         let supply = Self(try_join_all(found).await?.into_iter().flatten().collect());
         for bundle in supply.distinct_bundles() {
-            let (archive, dir) = (bundle.archive.clone(), bundle.unpacked.clone());
+            let archive = bundle.archive.clone();
+            let dir = bundle.unpacked.clone();
             let unpacked = tokio::task::spawn_blocking(move || archive.unpack(&dir)).await;
             unpacked.map_err(|error| StepFailure::new(error.to_string()))??;
         }
@@ -61,23 +65,24 @@ impl BundleSupply {
 
     fn distinct_bundles(&self) -> Vec<&HostBundle> {
         let mut all: Vec<&HostBundle> = self.0.iter().collect();
-        all.sort_by_key(|one| &one.unpacked);
-        all.dedup_by_key(|one| one.unpacked.clone());
+        all.sort_by_key(|bundle| &bundle.unpacked);
+        all.dedup_by_key(|bundle| bundle.unpacked.clone());
         all
     }
 
-    /// For the plan.
+    /// Returns one note for the plan about each bundle that is used.
     pub(crate) fn notes(&self) -> Vec<String> {
-        let describe = |one: &HostBundle| {
-            let (path, manifest) = (one.archive.path.display(), &one.archive.manifest);
-            let (version, platform) = (&manifest.version, &manifest.platform);
+        let describe = |bundle: &HostBundle| {
+            let path = bundle.archive.path.display();
+            let version = &bundle.archive.manifest.version;
+            let platform = &bundle.archive.manifest.platform;
             format!("the bundle {path} is used (v{version}, {platform}); its hashes are verified")
         };
         self.distinct_bundles().into_iter().map(describe).collect()
     }
 
     pub(crate) fn for_host(&self, host: &str) -> Option<&HostBundle> {
-        self.0.iter().find(|one| one.remote.name == host)
+        self.0.iter().find(|bundle| bundle.remote.name == host)
     }
 
     pub(crate) async fn copy_packages(&self) -> Result<(), StepFailure> {
@@ -88,7 +93,7 @@ impl BundleSupply {
         .await
     }
 
-    /// containerd must be running.
+    /// Imports the missing images on all hosts. containerd must be running.
     pub(crate) async fn import_images(&self) -> Result<(), StepFailure> {
         run_limited(
             self.0.iter().map(HostBundle::import_images).collect(),
@@ -122,40 +127,45 @@ impl HostBundle {
         format!("{PACKAGES}/v{}", self.archive.manifest.version)
     }
 
-    /// Installs nothing. The script comes last, so a directory that has it is complete.
+    /// Copies the packages to the host, but installs nothing. The script `install` is written last,
+    /// so a directory that has it is complete.
     pub(crate) async fn copy_packages(&self) -> Result<(), StepFailure> {
-        let (remote, dir, manifest) = (&self.remote, self.directory(), &self.archive.manifest);
+        let remote = &self.remote;
+        let dir = self.directory();
+        let manifest = &self.archive.manifest;
         remote.make_directories(&[&dir], "755").await?;
         remote.remove(&format!("{dir}/install")).await?;
+
         let dir = &dir;
         let packages = manifest.files.iter().filter(|file| file.image.is_none());
         let sent = packages.map(|file| async move {
-            let (to, from) = (
-                format!("{dir}/{}", file.name),
-                self.unpacked.entry(&file.name),
-            );
+            let to = format!("{dir}/{}", file.name);
+            let from = self.unpacked.entry(&file.name);
             Ok(remote.send(&to, &from, "0644").await?)
         });
         run_limited(sent.collect(), FILES_AT_ONCE).await?;
+
         let script = format!(
             "#!/bin/sh\nmanager={} version={}\n{}",
             manifest.platform.format.manager(),
             manifest.version,
             include_str!("install.sh")
         );
-        let (path, rights) = (format!("{dir}/install"), ["0755", "root", "root"]);
+        let path = format!("{dir}/install");
+        let rights = ["0755", "root", "root"];
         remote
             .write(&path, script.as_bytes(), rights, false)
             .await?;
         Ok(())
     }
 
-    /// The script that installs packages by name, once [`Self::copy_packages`] has brought it.
+    /// Returns the path of the script that installs packages by name. The script exists after
+    /// [`Self::copy_packages`].
     pub(crate) fn installer(&self) -> String {
         format!("{}/install", self.directory())
     }
 
-    /// Those that the host lacks. containerd must be running.
+    /// Imports the images that the host lacks. containerd must be running.
     pub(crate) async fn import_images(&self) -> Result<(), StepFailure> {
         let store = NodeImageStore {
             remote: &self.remote,
@@ -176,6 +186,7 @@ impl HostBundle {
     }
 }
 
+/// Chooses the bundle of `host`. Returns `None` if the host has no `kube_bundle`.
 async fn find_bundle(
     cx: &RunContext,
     host: &String,
@@ -197,7 +208,7 @@ async fn find_bundle(
     }))
 }
 
-/// One file, or all `*.tar` of a directory.
+/// Opens the bundle at `path`, or all `*.tar` files if `path` is a directory.
 fn open_bundles(path: &Path) -> Result<Vec<BundleArchive>, StepFailure> {
     let Ok(entries) = fs::read_dir(path) else {
         return Ok(vec![BundleArchive::open(path)?]);
@@ -227,11 +238,15 @@ fn choose_bundle<'a>(
     let version = version.trim_start_matches('v');
     let mut usable = bundles
         .iter()
-        .filter(|one| one.manifest.platform == *platform);
-    let exact = usable.clone().find(|one| one.manifest.version == version);
-    let other = usable
-        .next_back()
-        .filter(|_| matches!(wanted, BundleVersion::Preferred(_)));
+        .filter(|bundle| bundle.manifest.platform == *platform);
+    let exact = usable
+        .clone()
+        .find(|bundle| bundle.manifest.version == version);
+    let other = match wanted {
+        BundleVersion::Preferred(_) => usable.next_back(),
+        BundleVersion::Required(_) => None,
+    };
+
     exact.or(other).ok_or_else(|| {
         let failure = StepFailure::new(format!(
             "{host} needs a bundle with v{version} for {platform}"
@@ -268,12 +283,14 @@ mod tests {
         ] {
             write_bundle(dir.path(), version, platform);
         }
+
         let bundles = open_bundles(dir.path()).expect("bundles");
         let choose = |platform, wanted| {
             let platform = MachinePlatform::parse(platform).expect("a platform");
             let found = choose_bundle(&bundles, "node1", &platform, wanted);
-            found.ok().map(|one| one.manifest.version.as_str())
+            found.ok().map(|bundle| bundle.manifest.version.as_str())
         };
+
         assert_eq!(choose(debian, Required("v1.35.1")), Some("1.35.1"));
         assert_eq!(choose(debian, Preferred("v1.35.1")), Some("1.35.1"));
         assert_eq!(choose(debian, Required("1.37.0")), None);

@@ -1,4 +1,4 @@
-//! What a bundle must hold, from the inventory and the options. No host is asked.
+//! Derives the content of a bundle from the inventory and the options. Contacts no host.
 
 use super::BundleOptions;
 use super::image_name::{ContainerImages, ImageName};
@@ -14,24 +14,25 @@ use serde_json::{Value as Json, json};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What kubeadm, the kubelet and the roles use beside Kubernetes' packages, which no longer depend on all of them.
+/// Returns the system packages that kubeadm, the kubelet and the roles use. The Kubernetes packages
+/// no longer depend on all of them.
 fn system_packages(format: BundleFormat) -> impl Iterator<Item = &'static str> {
-    let own = match format {
+    let specific = match format {
         BundleFormat::Apt => "conntrack iproute2 procps",
         BundleFormat::Dnf => "conntrack-tools iproute procps-ng",
     };
-    own.split(' ').chain([
+    specific.split(' ').chain([
         "ethtool", "iptables", "kmod", "nftables", "openssl", "socat",
     ])
 }
 
 pub(super) struct WantedContent {
-    /// Major, minor, and perhaps patch.
+    /// The major and minor version, and the patch version if one was given.
     version: Vec<u32>,
     pub(super) repository: String,
     pub(super) mirrors: Json,
     pub(super) has_images: bool,
-    /// Beside those of kubeadm.
+    /// The images that are needed in addition to those that kubeadm lists.
     pub(super) images: ContainerImages,
     packages: Vec<String>,
     spec: ClusterSpec,
@@ -47,6 +48,7 @@ impl WantedContent {
             let why = StepFailure::new(format!("{} is not in the inventory", options.host));
             return Err(why.suggest(&options.host, &site.inventory.hosts()));
         }
+
         let version = match &options.to {
             Some(to) => to.clone(),
             None => spec
@@ -59,7 +61,8 @@ impl WantedContent {
         } else {
             list_own_images(spec, &options.images)?
         };
-        // Of the nodes, not of the connected machine.
+
+        // Use the variables of a node, not those of the connected machine.
         let host = &spec.control_plane_hosts[0];
         let runtime = site.variable(host, variables::CONTAINER_RUNTIME_PACKAGES)?;
         let runtime = runtime.unwrap_or_else(|| vec!["containerd".to_owned()]);
@@ -76,7 +79,7 @@ impl WantedContent {
         })
     }
 
-    /// `v1.35`
+    /// Returns the minor version, such as `v1.35`.
     pub(super) fn minor(&self) -> String {
         format!("v{}.{}", self.version[0], self.version[1])
     }
@@ -95,23 +98,24 @@ impl WantedContent {
         })
     }
 
-    /// Beside kubeadm, kubelet and kubectl.
+    /// Returns the packages that are needed in addition to kubeadm, kubelet and kubectl.
     pub(super) fn packages(&self, format: BundleFormat) -> Vec<String> {
         let system = system_packages(format).map(str::to_owned);
         system.chain(self.packages.clone()).collect()
     }
 
-    /// Only the settings that choose images: the connected machine needs to know no more of the cluster.
+    /// Returns a `ClusterConfiguration` with only the settings that choose images. The connected
+    /// machine needs to know nothing else about the cluster.
     pub(super) fn kubeadm_configuration(&self, version: ReleaseVersion) -> Json {
-        let own = &self.spec.cluster_overrides;
+        let overrides = &self.spec.cluster_overrides;
         let image_of = |part: &Json| json!({ "imageRepository": part["imageRepository"], "imageTag": part["imageTag"] });
         json!({
             "apiVersion": format!("kubeadm.k8s.io/v1beta{}", if version.minor < 31 { 3 } else { 4 }),
             "kind": "ClusterConfiguration",
             "kubernetesVersion": format!("v{version}"),
-            "imageRepository": own["imageRepository"].as_str().unwrap_or(&self.spec.image_repository),
-            "dns": image_of(&own["dns"]),
-            "etcd": { "local": image_of(&own["etcd"]["local"]) },
+            "imageRepository": overrides["imageRepository"].as_str().unwrap_or(&self.spec.image_repository),
+            "dns": image_of(&overrides["dns"]),
+            "etcd": { "local": image_of(&overrides["etcd"]["local"]) },
         })
     }
 }
@@ -145,11 +149,12 @@ fn parse_version(text: &str) -> Result<Vec<u32>, StepFailure> {
 }
 
 fn newest_matching(wanted: &[u32], offered: &[ReleaseVersion]) -> Option<ReleaseVersion> {
-    let is_match = |one: &ReleaseVersion| [one.major, one.minor, one.patch].starts_with(wanted);
+    let is_match =
+        |offer: &ReleaseVersion| [offer.major, offer.minor, offer.patch].starts_with(wanted);
     offered.iter().copied().filter(is_match).max()
 }
 
-/// All documents of the file, as a list.
+/// Reads all YAML documents of the file into one JSON list.
 fn read_manifest(file: &Path) -> Result<Json, StepFailure> {
     let failed = |why: String| {
         StepFailure::new(format!("the manifest {} can't be read: {why}", file.display()))

@@ -1,4 +1,5 @@
-//! A snapshot holds the alarms of its members. They would refuse every write of the new cluster, and nobody else would clear them.
+//! Disarms the etcd alarms of the old members, which the snapshot contains. They would block every
+//! write to the new cluster, and nothing else would clear them.
 
 use super::RebuildContext;
 use crate::engine::StepFailure;

@@ -1,4 +1,4 @@
-//! The new machines' software beside the old ones'.
+//! Compares the software of the new machines with that of the old ones.
 
 use super::RebuildContext;
 use crate::engine::StepFailure;
@@ -23,6 +23,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
     let Some(usual) = recorded.get(&rebuild_context.contents.source_node) else {
         return Ok("the backup set has nothing to compare with".to_owned());
     };
+
     let hosts = rebuild_context.spec.hosts();
     let read = hosts.iter().map(|host| async move {
         InstalledSoftware::read_from_host(&rebuild_context.cx.site.host(host).await?).await
@@ -33,6 +34,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
             differences.entry(difference).or_default().push(host);
         }
     }
+
     for (difference, hosts) in &differences {
         rebuild_context
             .cx

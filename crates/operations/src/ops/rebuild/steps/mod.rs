@@ -24,7 +24,8 @@ use serde_json::{Value as Json, json};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-/// Controllers that have just started write to the same objects.
+/// The number of attempts to update an object. Kubernetes controllers that have just started write
+/// to the same objects.
 const WRITE_ATTEMPTS: u32 = 10;
 
 pub(crate) struct RebuildContext {
@@ -33,7 +34,7 @@ pub(crate) struct RebuildContext {
     pub(super) contents: SetContents,
     pub(super) init_host: String,
     pub(super) workload_timeout: Duration,
-    /// How many pods run, for the last line.
+    /// A text that says how many pods are running, for the final report.
     pub(super) workloads: OnceLock<String>,
 }
 
@@ -74,6 +75,7 @@ fn text(value: &Json) -> &str {
 }
 
 impl RebuildContext {
+    /// Returns the IP address of the first control-plane host, in the form that a URL needs.
     fn init_address(&self) -> Result<String, StepFailure> {
         let address = node::address(&self.cx.site, &self.init_host).ok_or_else(|| {
             StepFailure::new(format!(
@@ -85,7 +87,8 @@ impl RebuildContext {
         Ok(urls::url_host(&address))
     }
 
-    /// Never through the endpoint or `--kubeconfig`: they may lead to another cluster.
+    /// Connects to the API server of the first control-plane host. The endpoint and `--kubeconfig`
+    /// are never used, because they may lead to another cluster.
     async fn kube(&self) -> Result<KubeClient, StepFailure> {
         api::plane(&self.cx.site, &self.init_host).await
     }
@@ -104,6 +107,7 @@ impl RebuildContext {
             if object == before {
                 break;
             }
+
             attempt += 1;
             match self
                 .kubectl(&["replace", "--raw", path, "-f", "-"], &object)
@@ -129,7 +133,8 @@ impl RebuildContext {
         }
     }
 
-    /// With `--raw` it needs no discovery, which fails while the pods of aggregated APIs are down.
+    /// Runs kubectl on the first control-plane host. Callers pass `--raw` to avoid API discovery,
+    /// which fails while the pods of aggregated APIs are down.
     async fn kubectl(&self, words: &[&str], input: &Json) -> Result<(), StepFailure> {
         let server = format!("--server=https://{}:{PORT}", self.init_address()?);
         let start = [
@@ -143,6 +148,7 @@ impl RebuildContext {
             "stdin": input.to_string(),
             "expand_argument_vars": false,
         });
+
         let remote = self.cx.site.host(&self.init_host).await?;
         remote
             .run(remote.task("command", arguments), IndexMap::new())

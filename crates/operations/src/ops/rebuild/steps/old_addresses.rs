@@ -1,4 +1,5 @@
-//! Add-ons that work without kube-proxy have the API endpoint in settings of their own. kopsrun names them, and changes none.
+//! Warns of objects that still name an address of the old control plane, without changing them.
+//! Add-ons that work without kube-proxy have the API endpoint in their own settings.
 
 use super::{RebuildContext, text};
 use crate::engine::StepFailure;
@@ -18,6 +19,7 @@ pub(super) async fn warn_of_old_addresses(
     let host_of = |endpoint: &str| urls::host_and_port(endpoint).map(|(host, _)| host);
     let mut gone = old.addresses.clone();
     gone.extend(old.endpoint().and_then(host_of));
+
     let control_plane_hosts = rebuild_context.spec.control_plane_hosts.iter();
     let current =
         control_plane_hosts.filter_map(|host| node::address(&rebuild_context.cx.site, host));
@@ -28,6 +30,7 @@ pub(super) async fn warn_of_old_addresses(
     if gone.is_empty() {
         return Ok(());
     }
+
     for (kind, path, part) in [
         ("ConfigMap", "/api/v1/configmaps", "data"),
         ("DaemonSet", "/apis/apps/v1/daemonsets", "spec"),
@@ -38,7 +41,7 @@ pub(super) async fn warn_of_old_addresses(
             .filter(|object| names_any(&object[part].to_string().replace("\\n", " "), &gone))
         {
             let [namespace, name] = ["namespace", "name"].map(|key| text(&object["metadata"][key]));
-            // kubeadm writes these again.
+            // kubeadm rewrites these two ConfigMaps itself.
             if !["kubeadm-config", "cluster-info"].contains(&name) {
                 rebuild_context.cx.warn(None, format!("the {kind} {namespace}/{name} names an address of the old control plane: change it yourself"));
             }

@@ -1,4 +1,5 @@
-//! The snapshot becomes the data of an etcd with one member. kubeadm starts it, and the other members join it.
+//! Restores the snapshot as the data of a single-member etcd cluster. kubeadm then starts this
+//! member, and the other members join it.
 
 use super::{ETCD_DATA, RebuildContext};
 use crate::engine::step::StepDefinition;
@@ -12,10 +13,12 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::programs::find_programs_script;
 use serde_json::json;
 
-/// The snapshot, the data made of it, and etcd's log.
-const ROOM: (u64, u64) = (2, 256 << 20);
+/// The free space that a restore needs, in snapshot sizes: the snapshot and the data made from it.
+const SNAPSHOT_SIZE_FACTOR: u64 = 2;
+/// The additional free space for etcd's write-ahead log, in bytes.
+const LOG_RESERVE: u64 = 256 << 20;
 
-/// Matches the directories in which runs restore.
+/// The pattern of the temporary directories into which runs restore the snapshot.
 const STAGING: &str = "restoring-*";
 
 pub(super) fn step(host: &str) -> StepDefinition<RebuildContext> {
@@ -24,7 +27,8 @@ pub(super) fn step(host: &str) -> StepDefinition<RebuildContext> {
         .sentence("as the only member of a new etcd cluster, with a raised revision so that watchers resync")
 }
 
-/// The machine was empty when it got the mark of this rebuild, so data on it is from this set.
+/// Reports the step as done if the machine has etcd data and no unfinished restore. The machine was
+/// empty when this rebuild marked it, so any data on it comes from this set.
 async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
     let remote = rebuild_context
         .cx
@@ -46,12 +50,11 @@ async fn has_data(remote: &RemoteHost) -> Result<bool, StepFailure> {
 }
 
 async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
-    let (host, snapshot) = (
-        &rebuild_context.init_host,
-        &rebuild_context.contents.snapshot_manifest,
-    );
+    let host = &rebuild_context.init_host;
+    let snapshot = &rebuild_context.contents.snapshot_manifest;
     let remote = rebuild_context.cx.site.host(host).await?;
-    // Its own for each run: the restore of a killed one may still be writing.
+
+    // Each run has its own directory, because the restore of a killed run may still be writing.
     let staging = format!("{ETCD_DATA}/restoring-{}", rebuild_context.cx.run.id());
     for leftover in list_matching(&remote, ETCD_DATA, STAGING).await? {
         remote.remove(&leftover).await?;
@@ -59,6 +62,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
     if remote.stat(&format!("{ETCD_DATA}/member")).await?.is_some() {
         return Ok(());
     }
+
     remote
         .make_directories(&[ETCD_DATA, &staging], "700")
         .await?;
@@ -72,7 +76,10 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
             "{host}: the free space in {ETCD_DATA} can't be read"
         ))
     })?;
-    let needed = snapshot.size.saturating_mul(ROOM.0).saturating_add(ROOM.1);
+    let needed = snapshot
+        .size
+        .saturating_mul(SNAPSHOT_SIZE_FACTOR)
+        .saturating_add(LOG_RESERVE);
     if free < needed >> 10 {
         return Err(StepFailure::new(format!(
             "{host} has {} MiB free in {ETCD_DATA}, but the restore needs {} MiB",
@@ -80,6 +87,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
             needed >> 20
         )));
     }
+
     let file = format!("{staging}/snapshot.db");
     remote
         .send(&file, rebuild_context.contents.snapshot.path(), "0600")
@@ -87,15 +95,16 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
     let revision = snapshot.summary.revision;
     let bump = raised_revision(revision, jiff::Timestamp::now().as_second()) - revision;
     let version = ReleaseVersion::parse(&snapshot.etcd_version).unwrap_or_default();
-    // The machine was empty, and no kubelet has run there: it has only the images that this rebuild has brought.
+
+    // The machine was empty and has never run a kubelet, so it has only the images that this
+    // rebuild installed.
     let images = remote
         .command(&["ctr", "-n", "k8s.io", "images", "list", "-q"])
         .await?;
     let image = images.lines().find(|image| image.contains("/etcd:"));
-    let (name, url) = (
-        host.to_lowercase(),
-        format!("https://{}:2380", rebuild_context.init_address()?),
-    );
+
+    let name = host.to_lowercase();
+    let url = format!("https://{}:2380", rebuild_context.init_address()?);
     let arguments = [
         format!("--name={name}"),
         format!("--initial-cluster={name}={url}"),
@@ -105,6 +114,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
             rebuild_context.cx.run.id()
         ),
     ];
+
     for release in version.fitting_releases() {
         let find = find_programs_script(&remote, &release, image).await?;
         let variables = vars([
@@ -122,6 +132,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
             return Ok(());
         }
     }
+
     Err(StepFailure::new(format!(
         "{host} has no etcd image that can start from the data of etcd {version}"
     ))

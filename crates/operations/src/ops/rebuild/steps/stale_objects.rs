@@ -1,6 +1,8 @@
-//! What the restored data says of the old machines: their nodes, static pods, attached volumes, and the way to the API servers.
+//! Removes the old machines from the restored data: their nodes, mirror pods, volume attachments,
+//! and the old API endpoint.
 //!
-//! A node whose name comes back stays, with its labels, taints, pod CIDR and pods. To the cluster, its machine has rebooted.
+//! A node whose name is used again is kept, with its labels, taints, pod CIDR and pods. For the
+//! cluster, this looks like a reboot of its machine.
 
 use super::old_addresses::warn_of_old_addresses;
 use super::{RebuildContext, text};
@@ -16,9 +18,11 @@ use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// In kube-system, with the name of the set. Written last, and no machine joins before: so what is there without it is old.
+/// The ConfigMap in kube-system that marks this step as done. It holds the name of the set, and is
+/// written last. No machine joins before that, so all that exists without the mark is old.
 const MARK: &str = "kopsrun-rebuild";
-/// Pause and limit. A kubelet tries again about once a minute.
+/// The pause between polls and the time limit while waiting for the mirror pod of etcd. A kubelet
+/// retries about once a minute.
 const MIRROR_POD: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
 const PLANE_TAINT: &str = "node-role.kubernetes.io/control-plane";
 
@@ -29,10 +33,9 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
 }
 
 async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
-    let (kube, manifest) = (
-        rebuild_context.kube().await?,
-        &rebuild_context.contents.set.manifest,
-    );
+    let kube = rebuild_context.kube().await?;
+    let manifest = &rebuild_context.contents.set.manifest;
+
     let namespace = kube
         .object("/api/v1/namespaces/kube-system")
         .await?
@@ -40,7 +43,7 @@ async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailur
     let expected = manifest
         .cluster
         .as_ref()
-        .and_then(|print| print.kube_system_uid.as_deref());
+        .and_then(|fingerprint| fingerprint.kube_system_uid.as_deref());
     if expected.is_some_and(|uid| namespace["metadata"]["uid"] != uid) {
         return Ok(StepCheck::Blocked(
             StepFailure::new(format!(
@@ -50,6 +53,7 @@ async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailur
             .hint("remove the flags for etcd's location from kubeadm_cluster_configuration, then reinstall the machines"),
         ));
     }
+
     let mark = kube.config_map("kube-system", MARK).await?;
     let origin = mark.and_then(|map| map.data?.remove("set"));
     let done = "the data names only the new machines";
@@ -62,6 +66,7 @@ async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailur
 async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
     let kube = rebuild_context.kube().await?;
     let staying = reset_nodes(rebuild_context, &kube).await?;
+
     let endpoint = format!("https://{}", rebuild_context.spec.endpoint.host_and_port());
     let proxy = "/api/v1/namespaces/kube-system/configmaps/kube-proxy";
     rebuild_context
@@ -72,6 +77,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
             override_proxy(map, &rebuild_context.spec.proxy_overrides);
         })
         .await?;
+
     let mut stale = Vec::new();
     let mut keep_stale = |pod: kube::Pod| {
         let Some(node) = kube::node_of(&pod) else {
@@ -80,17 +86,18 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
         let owner = kube::controller(&pod).unwrap_or_default();
         // kubeadm finds the etcd members by their mirror pods.
         let is_old_mirror = owner.0 == "Node" && node != rebuild_context.init_host.to_lowercase();
-        // It may have started with the old endpoint already.
+        // A kube-proxy pod may already have started with the old endpoint.
         let is_proxy = owner.0 == "DaemonSet" && owner.1 == "kube-proxy";
         if is_old_mirror || is_proxy || !staying.contains(node) {
             stale.push(pod);
         }
     };
-    kube.for_each_pod(None, |one| keep_stale(one.take_for_own_object()))
+    kube.for_each_pod(None, |pod| keep_stale(pod.take_for_own_object()))
         .await?;
     for pod in &stale {
         kube.forget(pod).await?;
     }
+
     let attachments = "/apis/storage.k8s.io/v1/volumeattachments";
     for attachment in kube
         .objects(attachments)
@@ -105,6 +112,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
             ))
             .await?;
     }
+
     warn_of_old_addresses(rebuild_context, &kube).await?;
     wait_for_etcd_pod(rebuild_context, &kube).await?;
     write_mark(rebuild_context, &kube).await
@@ -113,7 +121,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
 #[derive(Debug, PartialEq, Eq)]
 enum NodeFate {
     Delete,
-    /// `takes_pods`: its host is a worker, so a control-plane taint goes.
+    /// `takes_pods` is true if the host is a worker, so that the control-plane taint is removed.
     Keep {
         takes_pods: bool,
     },
@@ -129,7 +137,8 @@ fn decide_fate(spec: &ClusterSpec, node: &Node) -> NodeFate {
     }
 }
 
-/// Returns the names of the nodes that stay.
+/// Deletes the nodes that do not come back, and resets the others. Returns the names of the nodes
+/// that stay.
 async fn reset_nodes(
     rebuild_context: &RebuildContext,
     kube: &KubeClient,
@@ -141,6 +150,7 @@ async fn reset_nodes(
             kube.delete_node(name).await?;
             continue;
         };
+
         let path = format!("/api/v1/nodes/{name}");
         let untaint = |node: &mut Json| {
             if let Some(Json::Array(taints)) = node.pointer_mut("/spec/taints") {
@@ -148,12 +158,14 @@ async fn reset_nodes(
             }
         };
         rebuild_context.update_object(kube, &path, &untaint).await?;
-        // The kubelet of the first machine runs already, and reports for itself.
+
+        // Skip the first machine: its kubelet already runs, and reports the status itself.
         if staying.insert(name.to_owned()) {
             rebuild_context
                 .update_object(kube, &format!("{path}/status"), &reset_status)
                 .await?;
         }
+
         if let Some(id) = kube::provider_id(&node).take_to_show() {
             rebuild_context.cx.warn(None, format!(
                 "{name} keeps the provider id {id}: if that was the old machine, delete the node and restart its kubelet"
@@ -171,7 +183,8 @@ async fn reset_nodes(
     Ok(staying)
 }
 
-/// kubeadm refuses to join a machine under the name of a node that is Ready.
+/// Removes the data of the old machine from a node's status, and sets Ready to Unknown. kubeadm
+/// refuses to join a machine under the name of a node that is Ready.
 fn reset_status(node: &mut Json) {
     let Some(status) = node["status"].as_object_mut() else {
         return;
@@ -179,11 +192,12 @@ fn reset_status(node: &mut Json) {
     for key in ["addresses", "images", "volumesAttached", "volumesInUse"] {
         status.remove(key);
     }
+
     let conditions = status.get_mut("conditions").and_then(Json::as_array_mut);
     for condition in conditions
         .into_iter()
         .flatten()
-        .filter(|one| one["type"] == "Ready")
+        .filter(|condition| condition["type"] == "Ready")
     {
         condition["status"] = json!("Unknown");
         condition["reason"] = json!("NodeStatusUnknown");
@@ -191,7 +205,8 @@ fn reset_status(node: &mut Json) {
     }
 }
 
-/// The new machines may not allow what kube-proxy did on the old ones.
+/// Merges the inventory's overrides into the configuration of kube-proxy. The new machines may not
+/// support the settings that it had on the old ones.
 fn override_proxy(map: &mut Json, overrides: &Json) {
     if let Some(Json::String(text)) = map.pointer_mut("/data/config.conf")
         && let Ok(before) = parse_mapping(text.as_bytes(), "kube-proxy")
@@ -204,6 +219,7 @@ fn override_proxy(map: &mut Json, overrides: &Json) {
     }
 }
 
+/// Sets the API server URL in the kubeconfig of the ConfigMap `kube-proxy`.
 fn set_server(map: &mut Json, endpoint: &str) {
     let Some(Json::String(kubeconfig)) = map.pointer_mut("/data/kubeconfig.conf") else {
         return;
@@ -215,7 +231,8 @@ fn set_server(map: &mut Json, endpoint: &str) {
     *kubeconfig = kubeconfig.split_inclusive('\n').map(replace).collect();
 }
 
-/// Only its kubelet can replace the first machine's mirror pod, and a webhook may have held that up.
+/// Waits until the mirror pod of etcd on the first machine has the new address. Only the kubelet
+/// can replace that pod, and a webhook may have delayed it.
 async fn wait_for_etcd_pod(
     rebuild_context: &RebuildContext,
     kube: &KubeClient,
@@ -225,7 +242,8 @@ async fn wait_for_etcd_pod(
         rebuild_context.init_host.to_lowercase()
     );
     let url = format!("https://{}:", rebuild_context.init_address()?);
-    let look = async || {
+
+    let probe = async || {
         let pod = kube.object(&path).await?.unwrap_or_default();
         let urls =
             &pod["metadata"]["annotations"]["kubeadm.kubernetes.io/etcd.advertise-client-urls"];
@@ -241,10 +259,11 @@ async fn wait_for_etcd_pod(
         ))
         .hint("check the log on the machine: journalctl -u kubelet")
     };
+
     rebuild_context
         .cx
         .wait()
-        .until("the etcd pod to register", MIRROR_POD, look, late)
+        .until("the etcd pod to register", MIRROR_POD, probe, late)
         .await
 }
 
@@ -252,7 +271,7 @@ async fn write_mark(
     rebuild_context: &RebuildContext,
     kube: &KubeClient,
 ) -> Result<(), StepFailure> {
-    // That of an earlier rebuild is in the data.
+    // The restored data may contain the mark of an earlier rebuild.
     let earlier = kube.config_map("kube-system", MARK).await?;
     let exists = earlier.is_some();
     let mut map: ConfigMap = earlier.unwrap_or_default();
@@ -265,6 +284,7 @@ async fn write_mark(
         )]
         .into(),
     );
+
     if exists {
         kube.replace_config_map(&map).await?
     } else {

@@ -1,6 +1,8 @@
-//! Admission webhooks are in the data before their pods can run. One that fails closed would keep out the nodes that it needs.
+//! Exempts the rebuild from admission webhooks. They are in the restored data before their pods can
+//! run, and one that fails closed would reject the nodes that its own pods need.
 //!
-//! So each gets a match condition for the duration of the rebuild. Workloads are not exempt: none starts without its sidecar or past a policy.
+//! Each webhook therefore gets a match condition for the duration of the rebuild. Workloads are not
+//! exempt, so none starts without its sidecar or bypasses a policy.
 
 use super::{RebuildContext, text};
 use crate::engine::step::StepDefinition;
@@ -25,7 +27,7 @@ pub(super) fn enforce_step() -> StepDefinition<RebuildContext> {
         .sentence("remove the exemptions")
 }
 
-/// Each with its path.
+/// Lists all mutating and validating webhook configurations, each with its API path.
 async fn list_configurations(kube: &KubeClient) -> Result<Vec<(String, Json)>, StepFailure> {
     let mut all = Vec::new();
     for kind in ["mutating", "validating"] {
@@ -45,15 +47,16 @@ async fn list_configurations(kube: &KubeClient) -> Result<Vec<(String, Json)>, S
     Ok(all)
 }
 
-/// Of all webhooks, and of those with the condition.
+/// Returns the number of all webhooks, and the number of those that have [`CONDITION`].
 async fn count_webhooks(rebuild_context: &RebuildContext) -> Result<(usize, usize), StepFailure> {
     let all = list_configurations(&rebuild_context.kube().await?).await?;
     let webhooks = || {
         all.iter()
             .flat_map(|(_, object)| items(&object["webhooks"]))
     };
-    let is_exempt =
-        |webhook: &&Json| items(&webhook["matchConditions"]).any(|one| one["name"] == CONDITION);
+    let is_exempt = |webhook: &&Json| {
+        items(&webhook["matchConditions"]).any(|condition| condition["name"] == CONDITION)
+    };
     Ok((webhooks().count(), webhooks().filter(is_exempt).count()))
 }
 
@@ -70,6 +73,7 @@ async fn check_enforced(rebuild_context: &RebuildContext) -> Result<StepCheck, S
 async fn add_conditions(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
     let kube = rebuild_context.kube().await?;
     let all = list_configurations(&kube).await?;
+
     let mut of_network = BTreeSet::new();
     kube.for_each_pod(None, |pod| {
         of_network.extend(find_network_namespace(pod.take_to_confirm()));
@@ -79,6 +83,7 @@ async fn add_conditions(rebuild_context: &RebuildContext) -> Result<(), StepFail
         .iter()
         .flat_map(|(_, object)| items(&object["webhooks"]));
     let expression = build_expression(&system_namespaces(webhooks, &of_network));
+
     for (path, _) in &all {
         rebuild_context
             .update_object(&kube, path, &|object| {
@@ -99,8 +104,11 @@ async fn remove_conditions(rebuild_context: &RebuildContext) -> Result<(), StepF
     Ok(())
 }
 
-/// The namespace of a pod that may be of the network add-on. A tenant can create a DaemonSet for the host's network, but admission
-/// lets none of its pods in. So a pod is the proof, and its DaemonSet is none.
+/// Returns the namespace of a pod that may belong to the network add-on: a DaemonSet pod on the
+/// host network. Returns `None` for other pods.
+///
+/// Pods are examined, not DaemonSets: a tenant can create such a DaemonSet, but admission rejects
+/// its pods.
 fn find_network_namespace(pod: Pod) -> Option<String> {
     let is_daemon = controller(&pod).is_some_and(|(kind, _)| kind == "DaemonSet");
     if is_daemon && pod.spec?.host_network? {
@@ -110,7 +118,8 @@ fn find_network_namespace(pod: Pod) -> Option<String> {
     }
 }
 
-/// Kubernetes' own, those of the webhooks' pods, and those that may have the network add-on.
+/// Returns the exempt namespaces: those of Kubernetes itself, those of the webhooks' services, and
+/// those that may contain the network add-on.
 fn system_namespaces<'a>(
     webhooks: impl Iterator<Item = &'a Json>,
     of_network: &'a BTreeSet<String>,
@@ -124,7 +133,10 @@ fn system_namespaces<'a>(
         .collect()
 }
 
-/// In CEL. True: the webhook is asked. Controllers are accounts of kube-system, so the pods that they create are told apart.
+/// Builds the CEL expression of the match condition. The webhook is called if it is true.
+///
+/// Kubernetes controllers use service accounts of kube-system. Such accounts are exempt only for
+/// some requests, so that the workload pods that controllers create still go through the webhooks.
 fn build_expression(namespaces: &BTreeSet<&str>) -> String {
     let namespaces = json!(namespaces);
     format!(
@@ -138,12 +150,13 @@ fn build_expression(namespaces: &BTreeSet<&str>) -> String {
     )
 }
 
+/// Sets [`CONDITION`] on all webhooks of a configuration, or removes it if `expression` is `None`.
 fn set_condition(configuration: &mut Json, expression: Option<&str>) {
     let webhooks = configuration
         .get_mut("webhooks")
         .and_then(Json::as_array_mut);
     for webhook in webhooks.into_iter().flatten() {
-        let before = Vec::from_iter(items(&webhook["matchConditions"]).cloned());
+        let before: Vec<_> = items(&webhook["matchConditions"]).cloned().collect();
         let mut conditions = before.clone();
         conditions.retain(|condition| condition["name"] != CONDITION);
         conditions.extend(expression.map(|text| json!({ "name": CONDITION, "expression": text })));
@@ -181,7 +194,7 @@ mod tests {
             .into_iter()
             .flatten()
             .collect();
-        let found = system_namespaces([&webhook].into_iter(), &of_network);
-        assert!(found.contains("policy") && found.contains("cni") && !found.contains("shop"));
+        let exempt = system_namespaces([&webhook].into_iter(), &of_network);
+        assert!(exempt.contains("policy") && exempt.contains("cni") && !exempt.contains("shop"));
     }
 }

@@ -1,4 +1,5 @@
-//! The pods start again. One that doesn't is reported: it may need a volume, or a machine that is gone.
+//! Waits for the pods to start again. A pod that does not start is only reported, because it may
+//! need a volume or a machine that no longer exists.
 
 use super::{RebuildContext, text};
 use crate::engine::StepFailure;
@@ -25,7 +26,7 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
 struct WorkloadProgress {
     ready: usize,
     starting: Vec<String>,
-    /// No waiting helps these.
+    /// The pods that cannot be scheduled. They are not waited for, because that would not help.
     unschedulable: Vec<String>,
 }
 
@@ -39,28 +40,34 @@ fn full_name(object: &Json) -> String {
 }
 
 impl WorkloadProgress {
-    /// The data says Ready of pods that ran on the old machines: only containers that started after the backup count.
+    /// Counts a pod as ready, unschedulable or starting. The restored data still shows the pods of
+    /// the old machines as Ready, so only containers that started after the backup count.
     fn count_pod(&mut self, pod: &Json, taken: Timestamp) {
         let status = &pod["status"];
         let has_ended = ["Succeeded", "Failed"].contains(&text(&status["phase"]));
         if has_ended || !pod["metadata"]["deletionTimestamp"].is_null() {
             return;
         }
+
         let conditions = || items(&status["conditions"]);
         let is_new = items(&status["containerStatuses"]).all(|container| {
             let started = text(&container["state"]["running"]["startedAt"]).parse::<Timestamp>();
             started.is_ok_and(|started| started > taken)
         });
-        if is_new && conditions().any(|one| one["type"] == "Ready" && one["status"] == "True") {
+
+        let is_ready = conditions()
+            .any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+        if is_new && is_ready {
             self.ready += 1;
-        } else if conditions().any(|one| one["reason"] == "Unschedulable") {
+        } else if conditions().any(|condition| condition["reason"] == "Unschedulable") {
             self.unschedulable.push(full_name(pod));
         } else {
             self.starting.push(full_name(pod));
         }
     }
 
-    /// Pods that a webhook has kept out so far don't exist yet.
+    /// Counts a ReplicaSet or StatefulSet that lacks pods as starting. Pods that a webhook has
+    /// rejected so far do not exist yet, so they are not in the list of pods.
     fn count_owner(&mut self, set: &Json) {
         if set["status"]["replicas"].as_u64().unwrap_or(0)
             < set["spec"]["replicas"].as_u64().unwrap_or(0)
@@ -72,10 +79,8 @@ impl WorkloadProgress {
 }
 
 async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
-    let (kube, mut wait) = (
-        rebuild_context.kube().await?,
-        rebuild_context.cx.wait().begin("pods"),
-    );
+    let kube = rebuild_context.kube().await?;
+    let mut wait = rebuild_context.cx.wait().begin("pods");
     let progress = loop {
         let mut progress = WorkloadProgress::default();
         let taken = rebuild_context.contents.set.manifest.taken;
@@ -87,6 +92,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
             kube.for_each_object(path, |set| progress.count_owner(&set.take_to_show()))
                 .await?;
         }
+
         if progress.starting.is_empty() || wait.duration() > rebuild_context.workload_timeout {
             break progress;
         }
@@ -97,6 +103,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
         );
         wait.pause(PAUSE, &reason).await?;
     };
+
     for (pods, state) in [
         (&progress.starting, "not Ready yet"),
         (&progress.unschedulable, "no node has room or fits"),
@@ -113,6 +120,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
     ) {
         rebuild_context.cx.warn(None, difference);
     }
+
     let ready = format!("{} Ready", count_of(progress.ready, "pod"));
     let summary = match progress.starting.len() + progress.unschedulable.len() {
         0 => ready,
@@ -137,18 +145,20 @@ mod tests {
                 },
             })
         };
+
         let pods = [
             pod("old", "2026-01-01T00:00:00Z"),
             pod("new", "2026-01-03T00:00:00Z"),
             json!({ "status": { "phase": "Succeeded" } }),
         ];
         let set = json!({ "metadata": { "namespace": "shop", "name": "web" }, "spec": { "replicas": 1 } });
-        let mut found = WorkloadProgress::default();
+
+        let mut progress = WorkloadProgress::default();
         for pod in &pods {
-            found.count_pod(pod, "2026-01-02T00:00:00Z".parse().expect("a time"));
+            progress.count_pod(pod, "2026-01-02T00:00:00Z".parse().expect("a time"));
         }
-        found.count_owner(&set);
-        assert_eq!(found.ready, 1);
-        assert_eq!(found.starting, ["shop/old", "missing pods of shop/web"]);
+        progress.count_owner(&set);
+        assert_eq!(progress.ready, 1);
+        assert_eq!(progress.starting, ["shop/old", "missing pods of shop/web"]);
     }
 }

@@ -1,4 +1,4 @@
-//! One file a step.
+//! The steps of a renewal, one in each file.
 
 pub(super) mod renew_node;
 pub(super) mod verify;

@@ -1,4 +1,4 @@
-//! One node gets its new certificates, and what reads them starts again.
+//! Installs the new certificates on one node, and restarts the components that read them.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
@@ -19,11 +19,15 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long etcd may take to show a new certificate: it reads its files for every connection.
+/// The time limit for etcd to serve a new certificate. It reads its files for every connection.
 const SHOWN: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(300);
 
-type NodeRenewal = (Arc<RenewContext>, String);
+/// The context of the step for one host.
+struct NodeRenewal {
+    renewal: Arc<RenewContext>,
+    host: String,
+}
 
 pub(in crate::ops::renew_certs) fn step(renewal: &Arc<RenewContext>, host: &str) -> SharedStep {
     let readers = match renewal.kubelet_target(host) {
@@ -36,10 +40,13 @@ pub(in crate::ops::renew_certs) fn step(renewal: &Arc<RenewContext>, host: &str)
             "back up the old files on {host}, install the new ones, restart {readers} that use them, and check health"
         ))
         .undo(undo)
-        .bind_context(&Arc::new((Arc::clone(renewal), host.to_owned())))
+        .bind_context(&Arc::new(NodeRenewal {
+            renewal: Arc::clone(renewal),
+            host: host.to_owned(),
+        }))
 }
 
-async fn check((renewal, host): &NodeRenewal) -> Result<StepCheck, StepFailure> {
+async fn check(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<StepCheck, StepFailure> {
     if renewal.needs_kubelet_restart(host).await || renewal.unfinished_on(host).await?.is_some() {
         return Ok(StepCheck::Needed);
     }
@@ -48,17 +55,19 @@ async fn check((renewal, host): &NodeRenewal) -> Result<StepCheck, StepFailure> 
     Ok(StepCheck::Done(format!("{files} renewed; {health}")))
 }
 
-async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
+async fn run(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<(), StepFailure> {
     let remote = renewal.remote(host)?;
-    // All of them before the first is written: what can't be signed changes nothing.
+
+    // Sign all certificates before writing any, so that a failure to sign changes nothing.
     let mut new = Vec::new();
     for (target, place) in renewal.places(host) {
         new.push((place, renewal.successor(target).await?));
     }
     renewal.health.gate(&renewal.cx).await?;
     renewal.cx.check_cancelled()?;
+
     let paths = renewal.paths(host);
-    // Without etcd no API server comes back, so none is waited for.
+    // No API server comes back while etcd is down, so none is waited for.
     let mut restarts = Vec::new();
     if !renewal.health.comes_later() {
         restarts = processes::list_readers(&read_machine(remote).await?, &paths);
@@ -69,6 +78,7 @@ async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
         gate: GateRule::Repair,
         ..Reconfigure::new(&renewal.cx, host)
     };
+
     let change = async {
         for (place, new) in &new {
             install(renewal, remote, place, new).await?;
@@ -79,6 +89,7 @@ async fn run((renewal, host): &NodeRenewal) -> Result<(), StepFailure> {
         processes::prepare_restart(&renewal.cx, remote, &paths).await
     };
     reconfigure.run(change).await?;
+
     if !renewal.health.comes_later() {
         renewal.wait_for_control_plane(host).await?;
     }
@@ -107,6 +118,7 @@ async fn wait_for_etcd_ports(
         ))
         .hint("etcd reloads certificates for every connection: check that it uses the files in its configuration")
     };
+
     renewal
         .cx
         .wait()
@@ -120,7 +132,7 @@ async fn wait_for_etcd_ports(
         .await
 }
 
-/// One file: the old one is kept beside, the new one takes its place by a rename.
+/// Installs the new certificate in one file by a rename, after saving the old file beside it.
 async fn install(
     renewal: &RenewContext,
     remote: &RemoteHost,
@@ -128,19 +140,25 @@ async fn install(
     new: &IssuedCertificate,
 ) -> Result<(), StepFailure> {
     let content = renewal.content(place).await?;
-    let there = certificate(content.expose());
-    if there.as_ref() == Some(new) {
+    let current = certificate(content.expose());
+    if current.as_ref() == Some(new) {
         return Ok(());
     }
-    let of_it = there.is_some_and(|there| there.identity == new.identity);
-    let text = replace_certificate(content.expose(), new).map(Secret::new);
-    let (true, Some(text)) = (of_it, text) else {
-        return Err(StepFailure::new(format!(
-            "{}: {} was changed by something else during this run",
-            remote.name, place.path
-        ))
-        .hint("find out what else renews certificates on this host, then run this command again"));
+
+    let has_same_identity = current.is_some_and(|current| current.identity == new.identity);
+    let text = match replace_certificate(content.expose(), new).map(Secret::new) {
+        Some(text) if has_same_identity => text,
+        _ => {
+            return Err(StepFailure::new(format!(
+                "{}: {} was changed by something else during this run",
+                remote.name, place.path
+            ))
+            .hint(
+                "find out what else renews certificates on this host, then run this command again",
+            ));
+        }
     };
+
     run_tag(renewal, &remote.name, "save", &[&place.path]).await?;
     let [mode, owner, group] = &place.rights;
     remote
@@ -170,16 +188,17 @@ async fn run_tag(
         .await
 }
 
-/// Old certificates come back, unless the new ones serve: those stay.
+/// Restores the old certificates, unless the new ones work. In that case the new ones are kept.
 async fn undo(node_renewal: &NodeRenewal) -> Result<String, StepFailure> {
     if let Ok(StepCheck::Done(_)) = check(node_renewal).await {
         return Ok("the new certificates work and are kept".to_owned());
     }
-    let (renewal, host) = node_renewal;
+
+    let NodeRenewal { renewal, host } = node_renewal;
     let remote = renewal.remote(host)?;
     let mut files = Vec::new();
     for (_, place) in renewal.places(host) {
-        // Only what this renewal has written.
+        // Restore only the files that this renewal has written.
         let content = renewal.content(place).await?;
         if !certificate(content.expose()).is_some_and(|issued| renewal.is_new(&issued)) {
             continue;
@@ -192,9 +211,10 @@ async fn undo(node_renewal: &NodeRenewal) -> Result<String, StepFailure> {
     if files.is_empty() {
         return Ok("nothing to undo".to_owned());
     }
+
     run_tag(renewal, host, "back", &files).await?;
-    // Files have the times that they had, so whoever has read the new ones meanwhile doesn't show: those that were
-    // ended for them have read a certificate that is good too.
+    // Nothing is restarted. The restored files have their old times, so the processes that have
+    // read the new ones cannot be detected, and the certificates that they loaded are valid too.
     Ok(format!(
         "old certificates restored in {}",
         count_of(files.len(), "file")

@@ -1,4 +1,4 @@
-//! The proof: a last look at all nodes, and at etcd.
+//! The last step of a renewal: checks all nodes and etcd once more.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};
@@ -8,7 +8,8 @@ use crate::wording::count_of;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A busy API server fails a single `/readyz` now and then, when etcd takes over two seconds to answer it.
+/// The time limit for a node to pass the check. A busy API server occasionally fails one `/readyz`,
+/// when etcd takes more than two seconds to answer.
 const SETTLE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -29,6 +30,7 @@ async fn run(renewal: &RenewContext) -> Result<String, StepFailure> {
             .until(host, (PAUSE, SETTLE), look, late)
             .await?;
     }
+
     let mut health = renewal.health.gate(&renewal.cx).await?;
     if renewal.health.comes_later() {
         let voters = health::wait_for_members(&renewal.cx).await?;
@@ -41,7 +43,9 @@ async fn run(renewal: &RenewContext) -> Result<String, StepFailure> {
                 .get_or_init(|| voters.is_some_and(|voters| voters.has_quorum()));
         }
     }
-    // An API server may know only the member that is missing, and a kubelet only that API server.
+
+    // Skip these waits if a member is missing: an API server may use only that member, and a
+    // kubelet only that API server.
     if renewal.quorum_of_damaged_etcd.get().is_none() {
         for host in &renewal.hosts {
             renewal.wait_for_control_plane(host).await?;
@@ -50,6 +54,7 @@ async fn run(renewal: &RenewContext) -> Result<String, StepFailure> {
             renewal.wait_for_kubelet(host).await?;
         }
     }
+
     let files: usize = renewal
         .targets
         .iter()
@@ -69,6 +74,7 @@ async fn run(renewal: &RenewContext) -> Result<String, StepFailure> {
         }
         _ => first.strftime("%F").to_string(),
     };
+
     let sentence = format!(
         "renewed {} in {} on {}, the first expires on {first}; {health}",
         count_of(renewal.targets.len(), "certificate"),

@@ -1,4 +1,4 @@
-//! Old data are kept, out of the way.
+//! The step that moves the old etcd data aside, without deleting it.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
@@ -38,7 +38,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         .await
 }
 
-/// Whatever lies in their place makes room for the data that were there, and is kept.
+/// Moves the old data back. Any data that is in its place now is moved aside and kept.
 async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
     restore.must_be_stopped().await?;
     let all = join_all(restore.hosts.iter().map(|host| put_back(restore, host))).await;
@@ -46,7 +46,8 @@ async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
     Ok("the old data is back in place".to_owned())
 }
 
-/// A host that had no data doesn't keep the restored ones either: they would pass for the newest of the cluster.
+/// Moves the old data back on one host. A host that had no data doesn't keep the restored data in
+/// place either, because that would be mistaken for the newest data of the cluster.
 async fn put_back(restore: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
     let data = host.data_now().await?;
     let is_restored = restore.intent.is_restored_member(host.place(), data);

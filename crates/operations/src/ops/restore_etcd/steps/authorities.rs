@@ -1,4 +1,5 @@
-//! Data from before a rotation name the old CAs. With those, no node could join, and some ports would accept old certificates again.
+//! The step that publishes the current CAs. Data from before a CA rotation contains the old CAs.
+//! With those, no node could join, and some ports would accept old certificates again.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepFailure, groups, host_files};
@@ -15,8 +16,11 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
-    let (site, remotes) = (&restore.cx.site, restore.all_remotes());
-    let (mut retired, mut has_kubernetes) = (Vec::new(), false);
+    let site = &restore.cx.site;
+    let remotes = restore.all_remotes();
+
+    let mut retired = Vec::new();
+    let mut has_kubernetes = false;
     for remote in remotes
         .iter()
         .filter(|remote| groups::control_plane_hosts(site).contains(&remote.name))
@@ -39,8 +43,9 @@ async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
     if !has_kubernetes {
         return Ok("there is no API server".to_owned());
     }
+
     match publish_authorities(&restore.cx, |block| retired.contains(&block.key_hash())).await {
-        // Without a rotation, it must not hold up the restore.
+        // If no CA was rotated, a failure to publish must not stop the restore.
         Err(why) if retired.is_empty() => Ok(why.message),
         published => published.map(|()| String::new()),
     }

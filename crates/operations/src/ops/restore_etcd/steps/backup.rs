@@ -1,4 +1,4 @@
-//! The restored cluster has a backup of its own.
+//! The step that takes the first backup set of the restored cluster.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -15,15 +15,15 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-/// A set of the new cluster.
+/// Reports the step as done if a backup set of the restored cluster exists.
 async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     let id = format!("{:x}", restore.intent.cluster_id());
-    let found = kopsrun_backup::list(&restore.cx.site.backups)?.sets;
-    let of_it = |set: &BackupSet| {
+    let all_sets = kopsrun_backup::list(&restore.cx.site.backups)?.sets;
+    let is_of_restored_cluster = |set: &BackupSet| {
         let snapshot = set.manifest.snapshot.as_ref();
         snapshot.is_some_and(|s| s.cluster_id == id)
     };
-    Ok(match found.into_iter().rfind(of_it) {
+    Ok(match all_sets.into_iter().rfind(is_of_restored_cluster) {
         Some(set) if set.mark().is_some() => {
             StepCheck::Done(format!("{} is VERIFIED", set.manifest.set))
         }
@@ -44,6 +44,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         seal,
     };
     let set = sets::create(&restore.cx.site, &create, &restore.cx).await?;
+
     if let Err(why) = drill::drill(&restore.cx.site, &set, &restore.programs, &restore.cx).await {
         restore.note(
             MessageLevel::Warning,

@@ -1,4 +1,4 @@
-//! What was stopped with etcd runs again.
+//! The step that starts the control-plane components that were stopped together with etcd.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};

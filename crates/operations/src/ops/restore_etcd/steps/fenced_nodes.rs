@@ -1,4 +1,5 @@
-//! A rollback takes back the out-of-service taints too, but the machines stay off.
+//! The step that taints fenced nodes again. A rollback also reverts the out-of-service taints,
+//! although the machines stay powered off.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{RunContext, SharedStep, StepFailure};
@@ -8,7 +9,14 @@ use crate::steps::fence::release_pods::set_out_of_service;
 use crate::wording::list_some;
 use std::sync::Arc;
 
-/// None: no node has the taint now. Or Kubernetes is down, which may be the reason for the rollback.
+struct TaintContext {
+    cx: RunContext,
+    /// The names of the nodes that had the out-of-service taint when the plan was made.
+    names: Vec<String>,
+}
+
+/// Returns `None` if no node has the taint now, or if Kubernetes is down, which may be the reason
+/// for the rollback.
 pub(crate) async fn plan_step(cx: &RunContext) -> Option<SharedStep> {
     let nodes = node::open_if_there(&cx.site)
         .await
@@ -16,22 +24,26 @@ pub(crate) async fn plan_step(cx: &RunContext) -> Option<SharedStep> {
         .nodes()
         .await
         .ok()?;
-    let names = Vec::from_iter(
-        nodes
-            .iter()
-            .filter(|one| is_out_of_service(one))
-            .map(|one| node::name(one).to_owned()),
-    );
+    let names: Vec<_> = nodes
+        .iter()
+        .filter(|object| is_out_of_service(object))
+        .map(|object| node::name(object).to_owned())
+        .collect();
+    if names.is_empty() {
+        return None;
+    }
+
     let step = StepDefinition::once("out-of-service", run)
         .title("Taint the fenced nodes again")
         .sentence(format!(
             "set the out-of-service taint on {}",
             list_some(&names)
         ));
-    (!names.is_empty()).then(|| step.bind_context(&Arc::new((cx.clone(), names))))
+    let cx = cx.clone();
+    Some(step.bind_context(&Arc::new(TaintContext { cx, names })))
 }
 
-async fn run((cx, names): &(RunContext, Vec<String>)) -> Result<String, StepFailure> {
+async fn run(TaintContext { cx, names }: &TaintContext) -> Result<String, StepFailure> {
     let kube = node::open(&cx.site).await?;
     for name in names {
         if kube.node(name).await?.is_some() {

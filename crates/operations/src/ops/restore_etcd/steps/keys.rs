@@ -1,4 +1,5 @@
-//! The API servers can read the restored Secrets: a snapshot from before a rotation has values with keys that they have forgotten.
+//! The step that lets the API servers read the restored Secrets. A snapshot from before a key
+//! rotation has values that are encrypted with keys that the API servers no longer have.
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
@@ -18,14 +19,17 @@ use std::path::Path;
 pub(in crate::ops::restore_etcd) struct KeyAddition {
     remote: RemoteHost,
     path: String,
+    /// The mode, owner and group of the file.
     rights: [String; 3],
     content: EncryptionFile,
 }
 
-/// Also returns notes for the plan. A node that can't be read is named and left out: nothing here may keep a restore from running.
+/// Returns the encryption configurations that need more keys, and notes for the plan. A node that
+/// can't be read is named in a note and left out, because nothing here may prevent a restore.
 pub(in crate::ops::restore_etcd) async fn find_additions(
     site: &ClusterSite,
-    (set, snapshot): (&BackupSet, &Path),
+    set: &BackupSet,
+    snapshot: &Path,
     remotes: Vec<RemoteHost>,
 ) -> (Vec<KeyAddition>, Vec<String>) {
     let planes = groups::control_plane_hosts(site);
@@ -33,19 +37,22 @@ pub(in crate::ops::restore_etcd) async fn find_additions(
         .into_iter()
         .filter(|remote| planes.contains(&remote.name))
         .map(async |remote| (remote.name.clone(), NodeEncryption::read(remote).await));
-    let (mut nodes, mut notes) = (Vec::new(), Vec::new());
-    for (host, found) in join_all(reads).await {
-        match found {
-            Ok(node) => nodes.extend(node.file.is_some().then_some(node)),
+    let mut nodes = Vec::new();
+    let mut notes = Vec::new();
+    for (host, result) in join_all(reads).await {
+        match result {
+            Ok(node) if node.file.is_some() => nodes.push(node),
+            Ok(_) => {}
             Err(why) => notes.push(format!(
                 "the API server on {host} gets no encryption keys that it may lack: {why}"
             )),
         }
     }
-    let Some(used) = (!nodes.is_empty())
-        .then(|| count_encrypted(snapshot).ok())
-        .flatten()
-    else {
+    if nodes.is_empty() {
+        return (Vec::new(), notes);
+    }
+
+    let Ok(used) = count_encrypted(snapshot) else {
         return (Vec::new(), notes);
     };
     let of_set = read_set_encryption(site, set).await.ok().flatten();
@@ -59,21 +66,28 @@ pub(in crate::ops::restore_etcd) async fn find_additions(
         .iter()
         .chain(installed.map(|file| &file.content))
         .flat_map(EncryptionFile::keys);
-    let mut needed = Vec::from_iter(known.filter(|key| used.contains_key(&key.id())).cloned());
+    let mut needed: Vec<_> = known
+        .filter(|key| used.contains_key(&key.id()))
+        .cloned()
+        .collect();
+
     let lost = used
         .keys()
         .filter(|id| needed.iter().all(|key| key.id() != **id));
     notes.extend(lost.map(|id| {
         format!("neither the set nor a node has the key {}: objects that are encrypted with it can't be read after the restore", describe_key(Some(id)))
     }));
+
+    // If some Secrets are not encrypted, the API servers also need the `identity` provider.
     let secrets = set
         .manifest
         .snapshot
         .as_ref()
-        .and_then(|one| one.summary.resources.get(SECRETS));
+        .and_then(|snapshot| snapshot.summary.resources.get(SECRETS));
     if secrets.is_some_and(|count| *count > used.values().sum()) {
         needed.push(EncryptionKey::identity());
     }
+
     let mut additions = Vec::new();
     for NodeEncryption { remote, file, .. } in nodes {
         let Some(file) = file else { continue };
@@ -99,6 +113,8 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence("add the older keys after the current ones, for reading only")
 }
 
+/// Writes the encryption configurations, or only compares them if `is_check` is set. Returns true
+/// if any file differed.
 async fn write_files(restore: &RestoreContext, is_check: bool) -> Result<bool, StepFailure> {
     let mut is_changed = false;
     for KeyAddition {

@@ -1,4 +1,4 @@
-//! Kubelets and kube-proxy forget the cluster of before.
+//! The step that restarts the kubelets and kube-proxy, whose caches are from before the restore.
 
 use crate::engine::RunContext;
 use crate::engine::StepFailure;
@@ -27,11 +27,12 @@ pub(super) fn step(restore: &RestoreContext) -> StepDefinition<RestoreContext> {
         ))
 }
 
-/// They watch from a revision of the cluster that is gone. Nothing else tells them that: all nodes would be ready, and new pods
-/// wait for ever.
+/// Restarts the kubelets, which still watch from a revision of the old cluster and don't notice
+/// that it is gone. Without a restart, all nodes would be Ready, but new pods would wait forever.
 async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
     let mut names = groups::planes_and_workers(&restore.cx.site);
     names.extend(restore.hosts.iter().map(|host| host.remote.name.clone()));
+
     let restart = names.iter().map(async |name| {
         let remote = restore
             .cx
@@ -43,8 +44,10 @@ async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
         let Some(kubelet) = machine.kubelet_unit().filter(|unit| unit.is_active) else {
             return Ok(false);
         };
-        // An API server that stops beside a healthy etcd takes its endpoint away, and kube-proxy empties that nftables chain.
-        // A new kube-proxy 1.34 doesn't fill a chain that exists, so no pod would reach the API any more.
+
+        // An API server that stops while etcd is healthy removes its endpoint, and kube-proxy then
+        // empties that nftables chain. A restarted kube-proxy 1.34 doesn't fill a chain that
+        // already exists, so no pod would reach the API any more.
         let proxy = if restore.is_rollback {
             Ok(())
         } else {
@@ -53,11 +56,12 @@ async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
         remote.control_unit("restart", &kubelet.name).await?;
         proxy.map(|()| true)
     });
+
     let mut count = 0;
     for (name, restarted) in names.iter().zip(join_all(restart).await) {
         match restarted {
             Ok(restarted) => count += usize::from(restarted),
-            // One broken node mustn't keep the cluster from its members and its backup.
+            // One broken node must not prevent the remaining steps, such as the new backup.
             Err(why) => restore.note(
                 MessageLevel::Warning,
                 format!(
@@ -67,21 +71,23 @@ async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
             ),
         }
     }
-    let strangers = nodes_outside_inventory(restore).await;
-    if !strangers.is_empty() {
+
+    let unlisted = nodes_outside_inventory(restore).await;
+    if !unlisted.is_empty() {
         restore.note(
             MessageLevel::Warning,
             format!(
                 "restart kubelet and kube-proxy yourself on these nodes, which are not in the inventory: {}",
-                strangers.join(", ")
+                unlisted.join(", ")
             ),
         );
     }
     Ok(format!("restarted on {}", count_of(count, "node")))
 }
 
-/// kube-proxy would find out by itself, but after an outage it asks only every 30 to 60 s, and until then no new Service works on its
-/// node. Its rules stay while it restarts. One that is a pod is started again by its kubelet.
+/// Restarts kube-proxy. It would notice the restore by itself, but after an outage it retries only
+/// every 30 to 60 s, and until then no new Service works on its node. Its rules stay in place while
+/// it restarts. If it runs as a pod, the kubelet starts it again.
 async fn restart_proxy(
     cx: &RunContext,
     remote: &RemoteHost,
@@ -89,7 +95,7 @@ async fn restart_proxy(
 ) -> Result<(), StepFailure> {
     if let Some(proxy) = machine
         .component(ComponentKind::KubeProxy)
-        .filter(|one| one.is_active)
+        .filter(|proxy| proxy.is_active)
     {
         supervise::restart(cx, remote, std::slice::from_ref(proxy)).await?;
     }
@@ -101,7 +107,7 @@ async fn restart_proxy(
     Ok(())
 }
 
-/// Such as those of an autoscaler.
+/// Returns the names of the nodes that are not in the inventory, such as those of an autoscaler.
 async fn nodes_outside_inventory(restore: &RestoreContext) -> Vec<String> {
     let Ok(Some(kube)) = node::open_if_there(&restore.cx.site).await else {
         return Vec::new();
@@ -110,6 +116,6 @@ async fn nodes_outside_inventory(restore: &RestoreContext) -> Vec<String> {
     let unlisted = node::list_unlisted(&restore.cx.site, &nodes);
     unlisted
         .into_iter()
-        .map(|one| node::name(one).to_owned())
+        .map(|object| node::name(object).to_owned())
         .collect()
 }

@@ -1,4 +1,4 @@
-//! One file a step.
+//! The steps of an etcd restore, one per file.
 
 mod aside;
 mod authorities;
@@ -18,10 +18,14 @@ use super::restore_context::RestoreContext;
 use crate::engine::SharedStep;
 use std::sync::Arc;
 
-/// In their order. Once the restored cluster serves, no data are touched any more.
+/// Returns the steps in the order in which they run. If the restored cluster is already serving,
+/// the steps that touch the data are left out.
 pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
     // An older etcd can't start from the data that a rollback would put back.
-    let is_downgrade = (restore.hosts.iter()).any(|host| host.machine.version < host.version);
+    let is_downgrade = restore
+        .hosts
+        .iter()
+        .any(|host| host.machine.version < host.version);
     let prepare = prepare::step();
     let data = [
         stop::step(),
@@ -42,11 +46,16 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         authorities::step(),
         backup::step(),
     ];
-    let keys = (!restore.keys.is_empty()).then(keys::step);
-    let all = keys
-        .into_iter()
-        .chain(data)
-        .filter(|_| !restore.running)
-        .chain(cluster);
-    all.map(|step| step.bind_context(restore)).collect()
+
+    let mut all = Vec::new();
+    if !restore.running {
+        if !restore.keys.is_empty() {
+            all.push(keys::step());
+        }
+        all.extend(data);
+    }
+    all.extend(cluster);
+    all.into_iter()
+        .map(|step| step.bind_context(restore))
+        .collect()
 }

@@ -1,4 +1,4 @@
-//! Machines get what they lack.
+//! The step that installs missing etcd binaries, settings and certificates on the hosts.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -41,7 +41,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-/// The machine, then what the set holds of it.
+/// Prepares each host that lacks something, with files from the backup set where necessary.
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     let mut lacking = Vec::new();
     for host in hosts_to_prepare(restore).await? {
@@ -50,7 +50,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         }
     }
     for host in &lacking {
-        // Certificates that are there may be newer than those of the set.
+        // Certificates that exist are kept: they may be newer than those of the backup set.
         if host.bare || lacks_certificates(host).await? {
             files_of_set(restore, host).await?;
         }
@@ -58,25 +58,29 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     restore.parts_on(lacking, "prepare").await
 }
 
-/// A host with the new data was prepared before. If it got the program that restores once more, nothing would remove that again.
+/// Returns the hosts that don't have the restored data yet. The others were prepared before: if
+/// they got the restore tool once more, no later step would remove it.
 async fn hosts_to_prepare(restore: &RestoreContext) -> Result<Vec<&RestoreHost>, StepFailure> {
     let unrestored = restore.unrestored_hosts().await?;
     Ok(unrestored.into_iter().map(|(host, _)| host).collect())
 }
 
+/// Names the first thing that the host lacks for the restore. Returns `None` if it lacks nothing.
 async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
     use crate::facts::etcd::inspect_machine;
-    let look = inspect_machine::inspect_machine(&host.remote, &host.service).await?;
-    if !look.directory {
+    let machine = inspect_machine::inspect_machine(&host.remote, &host.service).await?;
+    if !machine.directory {
         return Ok(Some("the data directory"));
     }
-    // The manifest of a pod is written with the new data, its image has the program.
-    if host.service.image().is_none() && look.program.is_none() {
+    // A static pod needs neither binary nor unit: its image has the binary, and its manifest is
+    // written together with the restored data.
+    if host.service.image().is_none() && machine.program.is_none() {
         return Ok(Some("etcd"));
     }
-    if !host.service.pod && !look.unit {
+    if !host.service.pod && !machine.unit {
         return Ok(Some("the etcd service"));
     }
+
     let tool = host.remote.stat(&host.restorer).await?;
     if !tool.is_some_and(|tool| tool.executable) {
         return Ok(Some("the restore tool (etcdutl or etcdctl)"));
@@ -104,7 +108,8 @@ async fn lacks_certificates(host: &RestoreHost) -> Result<bool, StepFailure> {
     Ok(false)
 }
 
-/// Certificates, and on a bare machine the settings and the service too. Owners are names: users come first.
+/// Restores the certificates from the backup set, and on a bare host also the settings and the
+/// service. Creates the users first, because the archive identifies file owners by name.
 async fn files_of_set(restore: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
     let name = &host.remote.name;
     let Some(archive) = restore.set.manifest.member_archive(name) else {
@@ -114,6 +119,7 @@ async fn files_of_set(restore: &RestoreContext, host: &RestoreHost) -> Result<()
         )));
     };
     restore.run_playbook_tag(host, "prepare").await?;
+
     let mut only: Vec<String> = kopsrun_backup::PATHS
         .iter()
         .map(|&p| p.to_owned())
@@ -125,17 +131,18 @@ async fn files_of_set(restore: &RestoreContext, host: &RestoreHost) -> Result<()
             .iter()
             .map(ToString::to_string),
     );
-    // An older set has them if it was taken with --path.
+    // An older backup set has these files if it was taken with `--path`.
     only.extend(named_paths(&host.settings));
-    // The kubelet would start a pod at once.
+    // The manifest of a static pod is left out, because the kubelet would start the pod at once.
     if host.bare && !host.service.pod {
         only.extend(host.service.files().into_iter().map(|(path, _)| path));
     }
+
     let options = RestoreOptions {
         check: false,
         only,
         api_server_files: false,
-        // Whose set it is was judged before, by more than the authority.
+        // The plan has already checked the origin of the set, and compared more than the CA.
         force_ca: true,
         keys: restore.cx.site.backup_keys.clone(),
     };

@@ -1,4 +1,4 @@
-//! The snapshot becomes the data of each member.
+//! The step that restores the snapshot into the data directory of each member.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};

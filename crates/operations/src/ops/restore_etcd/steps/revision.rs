@@ -1,4 +1,5 @@
-//! No client takes the restored past for the present.
+//! The step that raises the revision and compacts the history, so that clients notice the restore
+//! and don't keep using their caches.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -27,6 +28,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
             None => Ok(StepCheck::Needed),
         };
     }
+
     let past = set_revision(restore);
     Ok(if etcd.is_compacted(past).await? {
         StepCheck::Done(format!("revision {revision}, revision {past} is compacted"))
@@ -52,14 +54,16 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
             });
         }
     };
+
     if etcd.revision().await? < restore.intent.revision {
         etcd.raise_revision(restore.intent.revision, &progress)
             .await?;
     }
-    // The last revision itself stays: etcd 3.4 gives no hash of data that are compacted to their end.
+    // Keep the last revision: etcd 3.4 returns no hash if the data is compacted up to its end.
     Ok(etcd.compact(restore.intent.revision - 1).await?)
 }
 
+/// Returns the revision of the backup set's snapshot, or 0 if it has no snapshot.
 fn set_revision(restore: &RestoreContext) -> i64 {
     let snapshot = restore.set.manifest.snapshot.as_ref();
     snapshot.map_or(0, |s| s.summary.revision)

@@ -1,4 +1,4 @@
-//! The new cluster forms. What others write from then on can't be taken back.
+//! The step that starts the restored cluster. Writes by clients after this can't be undone.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -9,7 +9,7 @@ use futures::future::try_join_all;
 use kopsrun_cluster::time_for_database;
 use std::time::Duration;
 
-/// How long the members may take to find each other.
+/// The time limit for the members to form a cluster, before time for the database is added.
 const FORMING: Duration = Duration::from_secs(300);
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
@@ -37,8 +37,9 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
-    // Together: none of them is ready before there is a majority.
+    // Start all members at once: none of them becomes ready before there is a quorum.
     restore.parts_on(restore.members(), "start").await?;
+
     let look = async || {
         let Err(why) = restore.view_if_formed().await else {
             return Ok(Ok(()));
@@ -46,7 +47,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         Ok(Err(why))
     };
     let snapshot = restore.set.manifest.snapshot.as_ref();
-    let limit = FORMING + time_for_database(snapshot.map_or(0, |one| one.size));
+    let limit = FORMING + time_for_database(snapshot.map_or(0, |snapshot| snapshot.size));
     let late = |why| {
         StepFailure::new(format!(
             "the etcd cluster didn't form within {} s: {why}",

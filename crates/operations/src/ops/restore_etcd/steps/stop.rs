@@ -1,4 +1,4 @@
-//! Nobody runs who believes in the old cluster.
+//! The step that stops etcd and the control plane, so that no process of the old cluster runs.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -10,7 +10,7 @@ use crate::steps::supervise;
 use futures::future::try_join_all;
 use std::time::Duration;
 
-/// How long processes may take to end once nothing starts them any more.
+/// The time limit for processes to exit after their services and static pods are disabled.
 const ENDING: Duration = Duration::from_secs(180);
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
@@ -22,7 +22,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .undo(undo)
 }
 
-/// Who runs that has to be stopped: everybody, until all data are the new cluster's.
+/// Reports the step as needed if anything still runs, unless all hosts have the restored data.
 async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     if restore.unrestored_hosts().await?.is_empty() {
         return Ok(StepCheck::Done(
@@ -37,6 +37,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     restore.run_part_everywhere("stop").await?;
+
     let remotes = restore.all_remotes();
     let look = async || {
         try_join_all(remotes.iter().map(|remote| async move {
@@ -62,7 +63,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         .await
 }
 
-/// Start again what ran; only with the old data in place.
+/// Starts etcd again on the hosts that have their old data in place, then the control plane.
 async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
     let data = try_join_all(restore.hosts.iter().map(RestoreHost::data_now)).await?;
     let old: Vec<&RestoreHost> = restore

@@ -1,4 +1,4 @@
-//! The proof: all members serve the data of the set.
+//! The step that verifies that all members serve the data of the backup set.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -24,14 +24,16 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     let (etcd, view) = restore.view_if_formed().await.map_err(StepFailure::new)?;
     etcd.disarm_former_members().await?;
-    let healthy = view.members.iter().filter(|seen| seen.healthy());
-    let members: Vec<_> = healthy.map(|seen| seen.member.clone()).collect();
+
+    let healthy = view.members.iter().filter(|observed| observed.healthy());
+    let members: Vec<_> = healthy.map(|observed| observed.member.clone()).collect();
     let (revision, same) = etcd.compare_hashes(&members).await?;
     if !same {
         return Err(StepFailure::new(format!(
             "the members don't have the same data at revision {revision}"
         )));
     }
+
     let (_, keys) = etcd.count().await?;
     let wanted = restore
         .set
@@ -45,26 +47,29 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         count_of(keys, "key"),
         wanted.unwrap_or_default()
     );
-    // Nobody but kopsrun has written since, unless a try before this one has started it.
+    // Only kopsrun has written since the restore, unless an earlier attempt started the cluster.
     if !restore.running && wanted.is_some_and(|wanted| keys < wanted) {
         return Err(StepFailure::new(sentence));
     }
+
     remember(restore, &view)?;
     etcd.check_writes().await?;
     restore.verified.get_or_init(|| sentence);
     Ok(())
 }
 
-/// The cluster has a new id from now on, and its sets from before are still its own.
+/// Records the new ID of the cluster on the controller. The earlier IDs are kept, so that older
+/// backup sets are still accepted as sets of this cluster.
 fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), StepFailure> {
     let id = format!("{:x}", view.cluster_id);
     let manifest = &restore.set.manifest;
-    // What was seen of it since an earlier try is newer than the set.
+    // A fingerprint that was recorded since an earlier attempt is newer than that of the set.
     let seen = restore.known.as_ref().map(|seen| &seen.fingerprint);
     let seen = seen.filter(|print| print.etcd_cluster_id == id);
     let print = seen.or(manifest.cluster.as_ref());
     let mut fingerprint = print.cloned().unwrap_or_default();
     fingerprint.etcd_cluster_id.clone_from(&id);
+
     let mut earlier = restore
         .known
         .as_ref()
@@ -78,6 +83,7 @@ fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), StepFail
     );
     earlier.extend(manifest.snapshot.iter().map(|s| s.cluster_id.clone()));
     earlier.remove(&id);
+
     let status = || view.members.iter().filter_map(|s| s.status.as_ref());
     let now = KnownCluster {
         at: Timestamp::now(),
@@ -90,6 +96,7 @@ fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), StepFail
             .next()
             .unwrap_or_default(),
     };
+
     let mut known = KnownClusters::read(&restore.cx.site.backups)?;
     known.0.insert(restore.cx.site.cluster.clone(), now);
     Ok(known.write(&restore.cx.site.backups)?)

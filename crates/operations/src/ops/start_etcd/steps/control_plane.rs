@@ -1,4 +1,4 @@
-//! What has stopped for lack of etcd runs again.
+//! The step that starts the control-plane components that stopped while etcd was down.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};

@@ -1,4 +1,4 @@
-//! Kubelets that have stopped run again.
+//! The step that starts kubelets that are enabled but not running.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};

@@ -1,4 +1,5 @@
-//! One file a step. What was started stays started: it is where it belongs.
+//! The steps of `start etcd`, one per file. None is undone, because everything that they start is
+//! meant to run.
 
 mod control_plane;
 mod kubelets;

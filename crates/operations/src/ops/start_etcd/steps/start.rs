@@ -1,4 +1,4 @@
-//! No member serves before there is a majority, so all start at once.
+//! The step that starts all etcd members at once, because none serves before there is a quorum.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -9,7 +9,7 @@ use crate::wording::count_of;
 use futures::future::try_join_all;
 use std::time::Duration;
 
-/// How long the members may take to find each other.
+/// The time limit for the members to form a cluster.
 const FORMING: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -20,7 +20,7 @@ pub(super) fn step() -> StepDefinition<ColdstartContext> {
         .sentence("start and enable etcd on all hosts with data, then wait for quorum")
 }
 
-/// Why it doesn't serve yet; none: all that were started do.
+/// Returns the reason why the cluster doesn't serve yet, or `None` if all started members serve.
 async fn why_not_formed(startup: &ColdstartContext) -> Option<String> {
     let view = match status::open(&startup.cx.site).await {
         Ok((etcd, _)) => match etcd.cluster_view().await {
@@ -29,6 +29,7 @@ async fn why_not_formed(startup: &ColdstartContext) -> Option<String> {
         },
         Err(why) => return Some(why.message),
     };
+
     let voters = view.voters();
     if view.stale || view.leader.is_none() || !voters.has_quorum() {
         return Some(format!(
@@ -38,6 +39,7 @@ async fn why_not_formed(startup: &ColdstartContext) -> Option<String> {
             voters.quorum()
         ));
     }
+
     let started = |urls: Vec<String>| {
         let mut seen = view.members.iter();
         seen.find(|s| s.member.peer_urls.iter().any(|url| urls.contains(url)))

@@ -1,4 +1,5 @@
-//! Before the first member gets a release: nothing that the members store is in its way, and it serves a backup taken now.
+//! The step before the first member gets a release: checks that nothing in the members' data blocks
+//! the release, and that the release can restore a new backup.
 
 use super::ReleaseStep;
 use crate::engine::step::StepDefinition;
@@ -12,7 +13,8 @@ use kopsrun_journal::EventSink;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Members agree on the cluster's version a few seconds after the last one has it.
+/// The pause and the time limit for waiting until the members agree on the cluster version. They do
+/// so a few seconds after the last member has that version.
 const AGREEMENT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
@@ -26,7 +28,9 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
 }
 
 async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
-    let (etcd_upgrade, site) = (&of.etcd_upgrade, &of.etcd_upgrade.cx.site);
+    let etcd_upgrade = &of.etcd_upgrade;
+    let site = &etcd_upgrade.cx.site;
+
     let view = etcd_upgrade.etcd.cluster_view().await?;
     let oldest = view
         .members
@@ -35,10 +39,14 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
         .min()
         .unwrap_or_default();
     if oldest.minor < of.version.minor && of.version.minor >= 6 {
-        // 3.5.32 repairs the entry of a promoted learner only when that member starts, and only on those that have 3.5.32 by then.
-        for seen in view.members.iter().filter(|_| of.version.minor == 6) {
-            etcd_upgrade.etcd.store_again(&seen.member).await?;
+        if of.version.minor == 6 {
+            // 3.5.32 repairs the entry of a promoted learner only when that member starts, and only
+            // on the members that have 3.5.32 by then.
+            for seen in &view.members {
+                etcd_upgrade.etcd.store_again(&seen.member).await?;
+            }
         }
+
         for member in &etcd_upgrade.members {
             etcd_upgrade
                 .cx
@@ -55,6 +63,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
             }
         }
     }
+
     let create = backup::CreateBackupOptions {
         hosts: etcd_upgrade
             .members
@@ -65,6 +74,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
         seal: backup::safety_set::choose_encryption(site, &etcd_upgrade.cx)?,
     };
     let set = backup::create(site, &create, &etcd_upgrade.cx).await?;
+
     let programs = drill::DrillPrograms {
         image: etcd_upgrade.releases[&of.version].image.clone(),
         configured: etcd_upgrade.releases[&of.version].programs.clone(),
@@ -78,7 +88,8 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     ))
 }
 
-/// From 3.6 on, etcd believes the member list in its database. The inner error passes with time.
+/// Checks the member list and the cluster version in a member's database, because etcd uses that
+/// list from 3.6 on. The inner error is a condition that may clear with time.
 async fn check_stored(
     of: &ReleaseStep,
     member: &UpgradedMember,
@@ -98,7 +109,7 @@ async fn check_stored(
         .ok_or_else(|| format!("the cluster version is still {} on {host}", stored.version)))
 }
 
-/// Again, for by now the host may have an `etcdutl` that can tell.
+/// Checks again for v2 data, because the host may by now have an `etcdutl` that can tell.
 async fn check_v2_data(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
     let name = &host.remote.name;
     match v2_data::find(host).await? {

@@ -1,4 +1,4 @@
-//! A member gets back the programs and settings that a release has replaced.
+//! Rolls back one member to the programs and settings that a release replaced.
 
 use super::ReleaseStep;
 use crate::engine::SharedStep;
@@ -7,7 +7,8 @@ use crate::engine::step::StepDefinition;
 use std::sync::Arc;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
-    let (host, version) = (&of.member().host.remote.name, of.version);
+    let host = &of.member().host.remote.name;
+    let version = of.version;
     StepDefinition::once(&format!("back-{host}"), run)
         .title(format!("Roll back etcd {version} on {host}"))
         .sentence(format!(
@@ -22,10 +23,13 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     Ok("the member runs its old version again".to_owned())
 }
 
-/// Once all members have shown a minor version, the cluster has it, and the older program refuses the data without touching them.
+/// Restarts the member with its previous programs and settings. This fails once all members have
+/// run the new minor version: the cluster then has that version, and the older program refuses the
+/// data without changing it.
 pub(super) async fn restore(of: &ReleaseStep) -> Result<(), StepFailure> {
     let kept = of.kept_directory();
-    let (host, before) = (&of.member().host, format!("before-{}", of.version));
+    let host = &of.member().host;
+    let before = format!("before-{}", of.version);
     of.run_tag(host, "back", &before).await?;
     of.install(&before).await?;
     of.wait_for(|now| now < of.version).await?;

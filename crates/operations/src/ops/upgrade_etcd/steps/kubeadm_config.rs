@@ -1,4 +1,5 @@
-//! kubeadm writes etcd's manifest from its ConfigMap when a control-plane node joins. It mustn't write an older version.
+//! Sets the etcd version in kubeadm's ConfigMap. kubeadm writes etcd's manifest from it when a
+//! control-plane node joins, and must not write an older version.
 
 use super::ReleaseStep;
 use crate::engine::SharedStep;
@@ -19,7 +20,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
         .bind_context(of)
 }
 
-/// As it should be; none: it is so.
+/// Returns the ConfigMap with the new image, or `None` if there is nothing to change.
 async fn changed_map(of: &ReleaseStep) -> Result<Option<(KubeClient, ConfigMap)>, StepFailure> {
     let Some(kube) = node::open_if_there(&of.etcd_upgrade.cx.site).await? else {
         return Ok(None);
@@ -33,13 +34,16 @@ async fn changed_map(of: &ReleaseStep) -> Result<Option<(KubeClient, ConfigMap)>
     }))
 }
 
-/// kubeadm writes its configuration in this one style.
+/// Returns the configuration with the repository and tag of `image`, or `None` if it has no local
+/// etcd. The text is edited by lines, because kubeadm always writes it in the same style.
 fn with_image(text: &str, image: &str) -> Option<String> {
     const LOCAL: &str = "\netcd:\n  local:\n";
-    let ((before, after), (name, tag)) = (text.split_once(LOCAL)?, image.rsplit_once(':')?);
+    let (before, after) = text.split_once(LOCAL)?;
+    let (name, tag) = image.rsplit_once(':')?;
     let repository = name
         .strip_suffix("/etcd")
         .map(|repository| format!("    imageRepository: {repository}\n"));
+
     let mut is_inside = true;
     let rest: String = after
         .split_inclusive('\n')

@@ -1,4 +1,4 @@
-//! One file a step.
+//! The steps of `etcd upgrade`, one in each file.
 
 mod drill;
 mod go_back;
@@ -23,13 +23,13 @@ use std::time::Duration;
 const PROGRAMS: [&str; 3] = ["etcdctl", "etcdutl", "etcd"];
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// What a step works with.
+/// The context of a step: the upgrade, and the release that the step is about.
 struct ReleaseStep {
     etcd_upgrade: Arc<EtcdUpgrade>,
     version: ReleaseVersion,
-    /// A place among the members, for steps that are about one.
+    /// An index into the members, for steps that are about one member.
     member: usize,
-    /// Why the upgrade of that member failed in this run.
+    /// The reason why the upgrade of that member failed in this run.
     failure: std::sync::OnceLock<String>,
 }
 
@@ -43,7 +43,8 @@ impl ReleaseStep {
         })
     }
 
-    /// On hosts: `VERSION/` has new programs, `before-VERSION/` the programs and settings that this version replaced.
+    /// Returns the directory on the hosts in which `VERSION/` has the new programs, and
+    /// `before-VERSION/` the programs and settings that this version replaced.
     fn kept_directory(&self) -> &'static str {
         match self.etcd_upgrade.cx.site.etcd_cluster {
             EtcdClusterKind::Main => "/var/lib/kopsrun/etcd",
@@ -55,7 +56,7 @@ impl ReleaseStep {
         &self.etcd_upgrade.members[self.member]
     }
 
-    /// The version of its member now; none unless that is healthy.
+    /// Returns the version that the member runs now, or `None` unless the member is healthy.
     async fn running_version(&self) -> Option<ReleaseVersion> {
         running_version(
             self.etcd_upgrade
@@ -67,9 +68,10 @@ impl ReleaseStep {
         )
     }
 
-    /// The course for its member.
+    /// Returns the procedure for changing and restarting the member.
     fn reconfigure(&self) -> Reconfigure<'_> {
-        let (cx, member) = (&self.etcd_upgrade.cx, self.member());
+        let cx = &self.etcd_upgrade.cx;
+        let member = self.member();
         Reconfigure {
             restarts: vec![ComponentKind::Etcd],
             gate: GateRule::AllMembersHealthy(member.id),
@@ -78,7 +80,7 @@ impl ReleaseStep {
         }
     }
 
-    /// `directory` is one below the kept directory.
+    /// Runs one tag of `upgrade-etcd.yml`. `directory` is relative to [`Self::kept_directory`].
     async fn run_tag(
         &self,
         host: &RestoreHost,
@@ -107,7 +109,8 @@ impl ReleaseStep {
             .await
     }
 
-    /// Puts the programs of a directory below the kept one in place, and restarts. A pod restarts with its manifest.
+    /// Installs the programs from `from`, below [`Self::kept_directory`], and restarts etcd. Does
+    /// nothing for a static pod, which restarts when its manifest changes.
     async fn install(&self, from: &str) -> Result<(), StepFailure> {
         let host = &self.member().host;
         if host.service.pod {
@@ -116,13 +119,15 @@ impl ReleaseStep {
         self.run_tag(host, "install", from).await
     }
 
-    /// Also when the operator stops the run: nobody can tell yet how it goes.
+    /// Waits until the member is healthy with a version that `is_wanted` accepts. Keeps waiting if
+    /// the operator stops the run, because the outcome of the restart is not known yet.
     async fn wait_for(
         &self,
         is_wanted: impl Fn(ReleaseVersion) -> bool,
     ) -> Result<(), StepFailure> {
-        let (host, limit) = (&self.member().host, self.etcd_upgrade.limit);
-        let look = || async {
+        let host = &self.member().host;
+        let limit = self.etcd_upgrade.limit;
+        let probe = || async {
             Ok(self
                 .running_version()
                 .await
@@ -137,6 +142,7 @@ impl ReleaseStep {
                 limit.as_secs()
             ))
         };
+
         let Err(why) = self
             .etcd_upgrade
             .cx
@@ -145,7 +151,7 @@ impl ReleaseStep {
             .until(
                 &format!("the etcd member on {}", host.remote.name),
                 (PAUSE, limit),
-                look,
+                probe,
                 late,
             )
             .await
@@ -171,10 +177,16 @@ pub(super) fn upgrade_members(
 ) -> Vec<SharedStep> {
     let with = |member| ReleaseStep::new(etcd_upgrade, version, member);
     let members = || etcd_upgrade.members.iter();
-    // A member that is down in the middle of its upgrade can't wait for that. Events are in no backup.
+
+    // No drill if a member is down in the middle of its upgrade: it can't wait that long. The
+    // cluster for events has no drill either, because it is in no backup.
     let has_drill = etcd_upgrade.cx.site.etcd_cluster == EtcdClusterKind::Main
         && !members().any(|member| member.is_restarting_with(version));
-    let mut steps = Vec::from_iter(has_drill.then(|| drill::step(&with(0))));
+    let mut steps = Vec::new();
+    if has_drill {
+        steps.push(drill::step(&with(0)));
+    }
+
     let behind = members()
         .enumerate()
         .filter(|(_, member)| member.running < Some(version));
@@ -193,7 +205,11 @@ pub(super) fn finish(etcd_upgrade: &Arc<EtcdUpgrade>, goal: ReleaseVersion) -> V
             .members
             .iter()
             .any(|member| member.host.service.is_in_docker());
-    let mut steps = Vec::from_iter(is_kubeadms.then(|| kubeadm_config::step(&of)));
+
+    let mut steps = Vec::new();
+    if is_kubeadms {
+        steps.push(kubeadm_config::step(&of));
+    }
     steps.push(verify::step(&of));
     steps
 }
@@ -218,6 +234,7 @@ pub(super) fn rollback_steps(
     let mut steps: Vec<_> = newer
         .map(|(index, version)| go_back::step(&ReleaseStep::new(etcd_upgrade, version, index)))
         .collect();
+
     if steps.is_empty() {
         return Err(StepFailure::new(format!(
             "all members have etcd {oldest}: there is no partial upgrade to roll back"

@@ -1,4 +1,4 @@
-//! A release is on all hosts before the first member stops.
+//! Copies a release to all hosts before the first member is stopped.
 
 use super::{PROGRAMS, ReleaseStep};
 use crate::engine::SharedStep;
@@ -32,12 +32,16 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 
 async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
     let kept = of.kept_directory();
-    let (release, remote) = (&of.etcd_upgrade.releases[&of.version], &host.remote);
-    let (version, dir) = (of.version.to_string(), format!("{kept}/{}", of.version));
+    let release = &of.etcd_upgrade.releases[&of.version];
+    let remote = &host.remote;
+    let version = of.version.to_string();
+    let dir = format!("{kept}/{}", of.version);
+
     if release.image.is_some() && host.service.pod {
         of.run_tag(host, "pull", &version).await?;
     } else if let Some((new, old)) = release.image.as_ref().zip(host.service.image()) {
-        // The script that calls Docker takes the place of the binary, so that it is installed, kept and put back like one.
+        // The script that calls Docker takes the place of the binary, so that it is installed,
+        // saved and rolled back like one.
         of.run_tag(host, "unpack", &version).await?;
         let script = host
             .service
@@ -67,7 +71,7 @@ async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepF
                 .send(&format!("{dir}/{name}"), &programs.entry(name), "0755")
                 .await?;
         }
-        // Fails on another processor architecture.
+        // This fails if the binary is for another processor architecture.
         remote
             .command(&[&format!("{dir}/etcd"), "--version"])
             .await?;

@@ -1,4 +1,4 @@
-//! One member gets a release. If it isn't healthy with it, it gets back what it had.
+//! Upgrades one member to a release, and rolls it back if it doesn't become healthy.
 
 use super::ReleaseStep;
 use super::{go_back, verify};
@@ -11,7 +11,8 @@ use crate::ops::upgrade_etcd::{collect_facts, settings};
 use std::sync::Arc;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
-    let (host, version) = (&of.member().host.remote.name, of.version);
+    let host = &of.member().host.remote.name;
+    let version = of.version;
     StepDefinition::new(&format!("{host}-{version}"), check, run)
         .title(format!("Upgrade etcd on {host} to {version}"))
         .sentence(format!(
@@ -37,13 +38,14 @@ async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
 
 async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
     let change = async {
-        // A run that goes on mustn't pass what stopped the one before it.
+        // A resumed run must not skip the data check that stopped the earlier run.
         let running = of.running_version().await;
         if running
             .is_some_and(|now| now >= of.version || !of.member().is_restarting_with(of.version))
         {
             verify::check_equal_data(of).await?;
         }
+
         let before = format!("before-{}", of.version);
         of.run_tag(&of.member().host, "save", &before).await?;
         restart_with_release(of).await.inspect_err(|why| {
@@ -55,7 +57,8 @@ async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
 }
 
 async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
-    let (host, version) = (&of.member().host, of.version);
+    let host = &of.member().host;
+    let version = of.version;
     let (text, [mode, owner, group]) = collect_facts::read_settings(host).await?;
     let (mut text, _) = settings::translate(&text, version.minor).map_err(StepFailure::new)?;
     if let (Some(old), Some(new)) = (
@@ -64,6 +67,7 @@ async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
     ) {
         text = text.replace(old, new);
     }
+
     host.remote
         .write(
             &host.settings.file,
@@ -81,7 +85,8 @@ async fn undo(of: &ReleaseStep) -> Result<String, StepFailure> {
         return Ok("the member is now healthy and stays upgraded".to_owned());
     }
     if go_back::restore(of).await.is_err() {
-        // It may have been the last one, and only slow: then the cluster has the new version.
+        // The member may have been the last one, and only slow. Then the cluster already has the
+        // new version, and the old program can't start.
         restart_with_release(of).await?;
         return Ok(
             "the old version no longer starts; the member is healthy with the new one".to_owned(),

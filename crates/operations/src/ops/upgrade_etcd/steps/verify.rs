@@ -1,4 +1,4 @@
-//! The proof: all members serve the same data. What was kept for the way back goes.
+//! Verifies that all members serve the same data, then deletes the files saved for a rollback.
 
 use super::{PAUSE, ReleaseStep};
 use crate::engine::step::StepDefinition;
@@ -17,7 +17,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
 }
 
 async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
-    let look = || async {
+    let probe = || async {
         let view = of.etcd_upgrade.etcd.cluster_view().await?;
         let other = view
             .members
@@ -37,11 +37,12 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
         .until(
             "all etcd members",
             (PAUSE, Duration::from_secs(60)),
-            look,
+            probe,
             StepFailure::new,
         )
         .await?;
     let proof = check_equal_data(of).await?;
+
     let cx = &of.etcd_upgrade.cx;
     crate::facts::cluster_identity::note_etcd_version(&cx.site, of.version, cx);
     let kept = of.kept_directory();

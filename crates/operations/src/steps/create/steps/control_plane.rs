@@ -1,4 +1,4 @@
-//! From prepared machines to one API server.
+//! The steps that lead from prepared machines to the first running API server.
 
 use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
@@ -17,7 +17,8 @@ pub(super) fn preflight_step(creation: &Arc<CreateContext>) -> SharedStep {
         .bind_context(creation)
 }
 
-/// Recorded, because the checks fail on a machine where kubeadm has begun.
+/// Returns true if the preflight checks have passed. The result is recorded, because the checks
+/// fail on a machine where kubeadm has started its work.
 fn has_passed(state: &CreationState) -> bool {
     state.stage("checked").is_some()
 }
@@ -31,14 +32,14 @@ async fn check_preflight(creation: &CreateContext) -> Result<StepCheck, StepFail
 }
 
 async fn run_preflight(creation: &CreateContext) -> Result<(), StepFailure> {
-    let each = creation.control_plane_hosts().map(async |node| {
+    let checks = creation.control_plane_hosts().map(async |node| {
         let text = creation.documents.init_text(&node.registration);
         node.write_file("preflight.yaml", &text).await?;
         creation.run_tag(node, "preflight").await.map_err(|why| {
             why.hint("to accept a failed check, list its name in `kubeadm_ignore_preflight_errors`")
         })
     });
-    finish_all(each).await
+    finish_all(checks).await
 }
 
 pub(super) fn seed_step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
@@ -48,23 +49,26 @@ pub(super) fn seed_step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
     (!creation.seed_files.is_empty()).then(|| step.bind_context(creation))
 }
 
+/// Returns the seed files that the node lacks, or has with other content.
 async fn list_missing<'a>(
     creation: &'a CreateContext,
     node: &PlannedNode,
 ) -> Result<Vec<&'a SeedFile>, StepFailure> {
-    // Once it serves, its files are the cluster's.
+    // Once the node has joined, its files belong to the cluster and must stay as they are.
     if node.read_state().await?.has_joined() {
         return Ok(Vec::new());
     }
+
     let paths: Vec<&str> = creation
         .seed_files
         .iter()
         .map(|file| file.path.as_str())
         .collect();
-    let there = host_files::files(&node.remote, &paths).await?;
+    let existing = host_files::files(&node.remote, &paths).await?;
+
     let is_missing = |file: &&SeedFile| {
         let content = file.content.expose();
-        there
+        existing
             .get(file.path.as_str())
             .is_none_or(|now| !content.is_empty() && now.bytes.expose() != content)
     };
@@ -85,7 +89,7 @@ async fn check_seed_files(creation: &CreateContext) -> Result<StepCheck, StepFai
 }
 
 async fn write_seed_files(creation: &CreateContext) -> Result<(), StepFailure> {
-    let each = creation.control_plane_hosts().map(async |node| {
+    let writes = creation.control_plane_hosts().map(async |node| {
         for file in list_missing(creation, node).await? {
             let path = file.path.as_str();
             let directory = path.rsplit_once('/').map(|(directory, _)| directory);
@@ -99,7 +103,7 @@ async fn write_seed_files(creation: &CreateContext) -> Result<(), StepFailure> {
         }
         Ok(())
     });
-    finish_all(each).await
+    finish_all(writes).await
 }
 
 pub(super) fn init_step(creation: &Arc<CreateContext>) -> SharedStep {
@@ -125,9 +129,10 @@ async fn run_init(creation: &CreateContext) -> Result<(), StepFailure> {
         &creation.documents.init_text(&node.registration),
     )
     .await?;
+
     let settings = creation.describe_fixed_settings();
     creation
-        .run_stage(node, "init", ("joined", &settings))
+        .run_stage(node, "init", "joined", &settings)
         .await
         .map_err(|mut why| {
             if let ApiEndpoint::External { .. } = creation.spec.endpoint {

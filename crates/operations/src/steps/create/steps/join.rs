@@ -1,4 +1,5 @@
-//! The other machines join: control-plane nodes one at a time, as etcd demands, and the workers meanwhile.
+//! Joins the other machines: control-plane nodes one at a time, as etcd requires, and worker nodes
+//! meanwhile.
 
 use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
@@ -21,10 +22,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const STEP: &str = "join-nodes";
-/// How many workers join at a time. One API server answers them all.
+/// The number of worker nodes that join at a time. A single API server answers them all.
 const WORKERS_AT_ONCE: usize = 20;
 const TOKEN_LIFE: SignedDuration = SignedDuration::from_mins(15);
-/// What all control-plane nodes have in common, below [`KUBEADM_PKI`]. Copied over SSH: `--upload-certs` would put it into etcd.
+/// The files below [`KUBEADM_PKI`] that all control-plane nodes share. They are copied over SSH,
+/// because `--upload-certs` would store them in etcd.
 const SHARED: [&str; 8] = [
     "ca.crt",
     "ca.key",
@@ -72,6 +74,7 @@ async fn join_all_nodes(creation: &CreateContext) -> Result<(), StepFailure> {
             creation.init_node().host()
         )));
     }
+
     let joins = NodeJoins {
         creation,
         kube: creation.open_kube().await?,
@@ -89,7 +92,8 @@ async fn join_all_nodes(creation: &CreateContext) -> Result<(), StepFailure> {
 }
 
 impl NodeJoins<'_> {
-    /// etcd takes one learner at a time. So that of an earlier attempt is finished first, or removed if its host has left the inventory.
+    /// Joins the control-plane nodes one at a time. etcd accepts only one learner, so the learner
+    /// of an earlier attempt is finished first, or removed if its host has left the inventory.
     async fn join_planes(&self) -> Result<(), StepFailure> {
         let mut control_plane_hosts: Vec<&PlannedNode> =
             self.creation.control_plane_hosts().collect();
@@ -109,6 +113,7 @@ impl NodeJoins<'_> {
                 etcd.remove(learner.id).await?;
             }
         }
+
         for node in control_plane_hosts {
             self.join_node(node).await?;
         }
@@ -116,13 +121,15 @@ impl NodeJoins<'_> {
     }
 
     async fn join_node(&self, node: &PlannedNode) -> Result<(), StepFailure> {
-        let (creation, name) = (self.creation, &node.registration.name);
+        let creation = self.creation;
+        let name = &node.registration.name;
         creation.cx.check_cancelled()?;
         creation.run_tag(node, "wait").await?;
         let state = node.read_state().await?;
         if state.has_joined() {
             return Ok(());
         }
+
         if state.stage("certified").is_none() {
             self.wait_for_free_name(name).await?;
         }
@@ -134,14 +141,16 @@ impl NodeJoins<'_> {
                 node.host()
             ))
         })?;
+
         self.switch_to_endpoint(node).await?;
         creation.cx.progress(format!("{} has joined", node.host()));
         Ok(())
     }
 
-    /// An earlier machine of this name counts as Ready for a minute, and kubeadm refuses so long.
+    /// Waits until no Ready node has this name. The node of an earlier machine stays Ready for a
+    /// minute, and kubeadm refuses to join during that time.
     async fn wait_for_free_name(&self, name: &str) -> Result<(), StepFailure> {
-        let look = async || {
+        let probe = async || {
             Ok(match self.kube.node(name).await {
                 Ok(Some(node)) if is_ready(&node) => {
                     Err("another kubelet reports under that name".to_owned())
@@ -151,25 +160,26 @@ impl NodeJoins<'_> {
             })
         };
         self.creation
-            .wait_until(&format!("the node name {name}"), look)
+            .wait_until(&format!("the node name {name}"), probe)
             .await
     }
 
-    /// etcd may pause while it gains a member.
+    /// Revokes the node's bootstrap token. Retries, because etcd may pause while it adds a member.
     async fn revoke_token(&self, name: &str) -> Result<(), StepFailure> {
-        let look = async || {
+        let revoke = async || {
             Ok(self
                 .kube
                 .revoke_bootstrap_token(name)
                 .await
                 .map_err(|error| error.to_string()))
         };
-        self.creation.wait_until("the API server", look).await
+        self.creation.wait_until("the API server", revoke).await
     }
 
     async fn run_join(&self, node: &PlannedNode) -> Result<(), StepFailure> {
-        let (creation, own) = (self.creation, &node.registration);
-        if own.is_plane {
+        let creation = self.creation;
+        let registration = &node.registration;
+        if registration.is_plane {
             node.remote
                 .make_directories(&[KUBEADM_ETCD_PKI], "755")
                 .await?;
@@ -184,6 +194,7 @@ impl NodeJoins<'_> {
                     .await?;
             }
         }
+
         let authority = self.shared[&format!("{KUBEADM_PKI}/ca.crt")].bytes.expose();
         let cluster = KubeconfigCluster {
             server: creation.init_server(),
@@ -192,31 +203,35 @@ impl NodeJoins<'_> {
         let create = async || {
             let token = self
                 .kube
-                .create_bootstrap_token(&own.name, TOKEN_LIFE)
+                .create_bootstrap_token(&registration.name, TOKEN_LIFE)
                 .await;
             Ok(token.map_err(|error| error.to_string()))
         };
         let token = creation.wait_until("the API server", create).await?;
+
         let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
         let access = node.write_file("join.conf", &access).await?;
-        node.write_file("join.yaml", &own.join_text(&access))
+        node.write_file("join.yaml", &registration.join_text(&access))
             .await?;
         creation.run_tag(node, "join").await
     }
 
-    /// The kubelet has joined through one API server, and must not depend on it.
+    /// Points the kubelet at the cluster's endpoint, so that it doesn't depend on the one API
+    /// server through which it has joined.
     async fn switch_to_endpoint(&self, node: &PlannedNode) -> Result<(), StepFailure> {
-        let (creation, endpoint) = (self.creation, self.creation.endpoint_url());
-        if let Some((host, port)) = host_and_port(&endpoint).filter(|_| !node.registration.is_plane)
+        let creation = self.creation;
+        let endpoint = creation.endpoint_url();
+        if !node.registration.is_plane
+            && let Some((host, port)) = host_and_port(&endpoint)
         {
-            let look = async || {
+            let probe = async || {
                 let answers = api_route::is_ready(&node.remote, &host, port).await;
                 Ok(answers
                     .then_some(())
                     .ok_or_else(|| format!("no API server answers at {endpoint}")))
             };
             creation
-                .wait_until(&format!("the API endpoint of {}", node.host()), look)
+                .wait_until(&format!("the API endpoint of {}", node.host()), probe)
                 .await?;
         }
         creation.run_tag(node, "endpoint").await

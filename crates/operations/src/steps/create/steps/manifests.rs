@@ -1,4 +1,4 @@
-//! The inventory's manifests are applied, by the kubectl of a control-plane node.
+//! Applies the inventory's manifests with the kubectl of a control-plane node.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 #[derive(Clone, Copy)]
 pub(super) enum ManifestKind {
-    /// Before the joins, so that each node becomes Ready as soon as it can.
+    /// Applied before the other nodes join, so that each becomes Ready as soon as it can.
     Network,
-    /// After them: one may need the running pods of another.
+    /// Applied after all nodes have joined, because one add-on may need the running pods of another.
     Addons,
 }
 
@@ -21,6 +21,8 @@ struct ManifestBatch {
     files: Vec<ManifestText>,
 }
 
+/// Returns the step that applies the manifests of this kind, or `None` if there are none or the
+/// cluster is created from a seed.
 pub(super) fn step(
     creation: &Arc<CreateContext>,
     kind: ManifestKind,
@@ -40,6 +42,7 @@ pub(super) fn step(
     if creation.has_seed() || paths.is_empty() {
         return Ok(None);
     }
+
     let names: Vec<_> = paths
         .iter()
         .map(|path| path.display().to_string())
@@ -60,7 +63,8 @@ pub(super) fn step(
 }
 
 impl ManifestBatch {
-    /// A manifest that was corrected after a failure is applied again.
+    /// Returns the hash of all manifests, so that a manifest that was corrected after a failure is
+    /// applied again.
     fn hash_files(&self) -> String {
         let mut sum = Sha256::new();
         for file in &self.files {
@@ -78,7 +82,8 @@ impl ManifestBatch {
     }
 
     async fn apply_all(&self) -> Result<(), StepFailure> {
-        let (creation, node) = (&self.creation, self.creation.init_node());
+        let creation = &self.creation;
+        let node = creation.init_node();
         for file in &self.files {
             node.write_file("manifest.yaml", file.text.expose()).await?;
             let what = format!("the manifest {}", file.path.display());

@@ -1,4 +1,4 @@
-//! The first and the last step: machines are marked as those of a cluster that is being made.
+//! The first and the last step: they set and remove the marks of an unfinished cluster.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
@@ -59,7 +59,8 @@ async fn check_removed(creation: &CreateContext) -> Result<StepCheck, StepFailur
     ))
 }
 
-/// The machine of `kubeadm init` comes last: its mark says that the cluster is verified.
+/// Removes the marks. The machine of `kubeadm init` comes last, because it records that the
+/// cluster is verified.
 async fn remove_marks(creation: &CreateContext) -> Result<(), StepFailure> {
     let remove = |node| creation.run_tag(node, "unmark");
     finish_all(creation.nodes[1..].iter().map(&remove)).await?;

@@ -12,7 +12,7 @@ use crate::engine::{PlanPart, StepFailure};
 use manifests::ManifestKind;
 
 impl CreationFindings {
-    /// All steps to a cluster that is verified.
+    /// Returns all steps that lead to a verified cluster.
     ///
     /// # Errors
     /// A manifest of the inventory can't be read.
@@ -24,6 +24,7 @@ impl CreationFindings {
         let Some(preparation) = &self.preparation else {
             return Ok(last);
         };
+
         let first = vec![
             marks::set_step(creation),
             preparation.step(),

@@ -1,4 +1,5 @@
-//! What kubeadm reads beside its documents: patches, the files that flags name, and the key that encrypts Secrets.
+//! Writes the files that kubeadm needs besides its configuration: patches, the files that flags
+//! name, and the key that encrypts Secrets.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};
@@ -19,7 +20,8 @@ pub(super) fn step(creation: &Arc<CreateContext>) -> SharedStep {
         .bind_context(creation)
 }
 
-/// An earlier try may have made it, and Secrets may have been written with it.
+/// Returns the file with the keys that encrypt Secrets, and creates it if it is missing. A file of
+/// an earlier attempt is kept, because Secrets may have been written with its key.
 async fn find_keys(creation: &CreateContext) -> Result<Secret<Vec<u8>>, StepFailure> {
     let first = &creation.init_node().remote;
     let found = first.read(OWN_FILE).await;
@@ -49,25 +51,30 @@ async fn write_file(node: &PlannedNode, path: &str, content: &[u8]) -> Result<()
 
 async fn run(creation: &CreateContext) -> Result<String, StepFailure> {
     let documents = &creation.documents;
-    // kubeadm init only warns of an unknown key. What a backup set has recorded has worked.
+    // `kubeadm init` only warns of an unknown key, so validate first. Settings from a backup set
+    // need no check: they have worked before.
     if !creation.has_seed() {
         let others = [&documents.kubelet, &documents.proxy];
         kubeadm::validate(
             &creation.init_node().remote,
-            (&documents.cluster, &Json::Null),
+            &documents.cluster,
+            &Json::Null,
             &others,
         )
         .await?;
     }
+
     let keys = &if documents.has_new_key {
         Some(find_keys(creation).await?)
     } else {
         None
     };
-    let each = creation.nodes.iter().map(async |node| {
+
+    let writes = creation.nodes.iter().map(async |node| {
         if node.read_state().await?.has_joined() {
             return Ok(());
         }
+
         let DeclaredNodeFiles { patches, files } = &node.files;
         node.remote.remove(KUBEADM_PATCHES).await?;
         for (path, text) in patches {
@@ -76,11 +83,13 @@ async fn run(creation: &CreateContext) -> Result<String, StepFailure> {
         for file in files {
             write_file(node, &file.path, file.content.expose()).await?;
         }
-        match keys.as_ref().filter(|_| node.registration.is_plane) {
-            Some(keys) => write_file(node, OWN_FILE, keys.expose()).await,
-            None => Ok(()),
+        match keys.as_ref() {
+            Some(keys) if node.registration.is_plane => {
+                write_file(node, OWN_FILE, keys.expose()).await
+            }
+            _ => Ok(()),
         }
     });
-    finish_all(each).await?;
+    finish_all(writes).await?;
     Ok("written".to_owned())
 }

@@ -1,4 +1,4 @@
-//! Nodes get their labels, and the cluster shows that it works.
+//! Sets the labels and taints of the nodes, and verifies that the cluster works.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
@@ -36,20 +36,20 @@ async fn check_labels(creation: &CreateContext) -> Result<StepCheck, StepFailure
 
 async fn set_labels(creation: &CreateContext) -> Result<(), StepFailure> {
     let kube = creation.open_kube().await?;
-    let each = creation.nodes.iter().map(async |node| {
+    let updates = creation.nodes.iter().map(async |node| {
         let name = &node.registration.name;
-        let look = async || {
-            let found = kube.node(name).await.ok().flatten();
-            Ok(found
+        let probe = async || {
+            let registered = kube.node(name).await.ok().flatten();
+            Ok(registered
                 .map(drop)
                 .ok_or_else(|| "it has not registered".to_owned()))
         };
         creation
-            .wait_until(&format!("the node {name}"), look)
+            .wait_until(&format!("the node {name}"), probe)
             .await?;
         node.marks.put_on(&kube, name).await
     });
-    finish_all(each).await
+    finish_all(updates).await
 }
 
 pub(super) fn step(creation: &Arc<CreateContext>) -> SharedStep {
@@ -79,6 +79,7 @@ async fn verify_cluster(creation: &CreateContext) -> Result<(), StepFailure> {
     creation
         .wait_until("etcd", || check_members(creation))
         .await?;
+
     if let Some(dns) = kube.object(DNS_DEPLOYMENT).await? {
         spread_dns(creation, &kube).await?;
         wait_for_dns(
@@ -88,6 +89,7 @@ async fn verify_cluster(creation: &CreateContext) -> Result<(), StepFailure> {
         )
         .await?;
     }
+
     let probe = PodProbe {
         site: &creation.cx.site,
         wait: creation.cx.wait(),
@@ -102,6 +104,7 @@ async fn verify_cluster(creation: &CreateContext) -> Result<(), StepFailure> {
             .map(|node| probe.verify_node(node.host(), creation.patience, must_work)),
     )
     .await?;
+
     creation.record_stage("verified", "").await
 }
 
@@ -110,12 +113,11 @@ async fn wait_for_node(
     kube: &KubeClient,
     node: &PlannedNode,
 ) -> Result<(), StepFailure> {
-    let (name, wanted) = (
-        &node.registration.name,
-        readiness::ReadinessConditions::default(),
-    );
+    let name = &node.registration.name;
+    let wanted = readiness::ReadinessConditions::default();
     let ready = readiness::wait(kube, name, &wanted, creation.patience, creation.cx.wait()).await;
     ready.map_err(|why| why.hint("check that the network add-on uses the range of `kube_pods_subnet`, and that its images can be pulled"))?;
+
     if node.registration.is_plane {
         api::wait_for_apiserver(
             &creation.cx.site,
@@ -128,6 +130,8 @@ async fn wait_for_node(
     Ok(())
 }
 
+/// Checks that etcd has one healthy voter for each control-plane node, and no other member. The
+/// inner error says why not.
 async fn check_members(creation: &CreateContext) -> Result<Result<(), String>, StepFailure> {
     let remotes: Vec<_> = creation
         .control_plane_hosts()
@@ -138,7 +142,7 @@ async fn check_members(creation: &CreateContext) -> Result<Result<(), String>, S
         let healthy = view
             .members
             .iter()
-            .filter(|one| one.healthy() && !one.member.learner);
+            .filter(|state| state.healthy() && !state.member.learner);
         match (healthy.count(), view.members.len()) {
             (healthy, all) if healthy == all && all == remotes.len() => Ok(()),
             (healthy, all) => Err(format!(
@@ -161,7 +165,8 @@ async fn list_dns_pods(kube: &KubeClient) -> Result<Vec<Pod>, String> {
     Ok(pods)
 }
 
-/// All DNS pods go to the node that is Ready first, and would fail with it. One is moved: they prefer different nodes.
+/// Evicts one DNS pod if all run on the same node; its successor prefers another node. They all
+/// start on the node that is Ready first, and would fail together with it.
 async fn spread_dns(creation: &CreateContext, kube: &KubeClient) -> Result<(), StepFailure> {
     if let Ok([first, rest @ ..]) = list_dns_pods(kube).await.as_deref()
         && !rest.is_empty()
@@ -185,7 +190,7 @@ async fn wait_for_dns(
     } else {
         replicas
     };
-    let look = async || {
+    let probe = async || {
         Ok(list_dns_pods(kube).await.and_then(|pods| {
             match pods.iter().filter(|pod| pod_is_ready(pod)).count() as u64 {
                 ready if ready >= wanted => Ok(()),
@@ -193,5 +198,5 @@ async fn wait_for_dns(
             }
         }))
     };
-    creation.wait_until("CoreDNS", look).await
+    creation.wait_until("CoreDNS", probe).await
 }

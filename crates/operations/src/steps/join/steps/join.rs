@@ -1,4 +1,4 @@
-//! New nodes show that they work, and then take pods.
+//! The step that joins new nodes, verifies that they work, and then lets them take pods.
 
 use super::names;
 use super::prove_machine::PROVEN;
@@ -23,7 +23,7 @@ use std::time::{Duration, Instant};
 
 struct JoiningNodes {
     node_join: Arc<JoinContext>,
-    /// Places among the new nodes.
+    /// The indices of these nodes in `new_nodes`.
     who: Range<usize>,
 }
 
@@ -62,9 +62,11 @@ pub(super) fn step(
 }
 
 async fn check(nodes: &JoiningNodes) -> Result<StepCheck, StepFailure> {
-    let (node_join, new_nodes) = (&nodes.node_join, nodes.new_nodes());
+    let node_join = &nodes.node_join;
+    let new_nodes = nodes.new_nodes();
     for new_node in new_nodes {
-        // A run that was killed just after the kubelet's start leaves a node that is Ready, without a cordon and without a test.
+        // A run that was killed just after the kubelet's start leaves a node that is Ready, but
+        // neither cordoned nor tested.
         if node_join.unmet_condition(new_node).await?.is_some()
             || new_node.remote.stat(PROVEN).await?.is_some()
         {
@@ -79,12 +81,12 @@ async fn check(nodes: &JoiningNodes) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(nodes: &JoiningNodes) -> Result<(), StepFailure> {
-    let each = nodes
+    let joins = nodes
         .new_nodes()
         .iter()
         .map(|new_node| nodes.node_join.join_one(new_node));
-    // One that fails doesn't stop the others in the middle: kubeadm's token would stay.
-    join_all(each).await.into_iter().collect()
+    // A failure must not interrupt the other joins, because their bootstrap tokens would remain.
+    join_all(joins).await.into_iter().collect()
 }
 
 async fn undo(nodes: &JoiningNodes) -> Result<String, StepFailure> {
@@ -92,7 +94,7 @@ async fn undo(nodes: &JoiningNodes) -> Result<String, StepFailure> {
 }
 
 impl JoinContext {
-    /// What is left to do until it takes pods; none: nothing.
+    /// Returns why the node can't take pods yet, or `None` if it can.
     async fn unmet_condition(&self, new_node: &NewNode) -> Result<Option<String>, StepFailure> {
         let name = &new_node.who.name;
         let Some(node) = self.node_of(new_node).await? else {
@@ -114,6 +116,7 @@ impl JoinContext {
 
     async fn join_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         self.register_node(new_node).await?;
+
         // All waits share `--ready-timeout`.
         let begin = Instant::now();
         let time_left = || {
@@ -123,17 +126,18 @@ impl JoinContext {
         if self.plane {
             api::wait_for_apiserver(&self.cx.site, &new_node.host, time_left(), self.cx.wait())
                 .await?;
-            // Without its scheduler it is Ready too, and the old node would be removed.
+            // The node is Ready even without its scheduler, and the old node would then be removed.
             supervise::start_and_wait(&new_node.remote, time_left(), self.cx.wait()).await?;
             let settings = self.adoption(new_node).settings(&self.peer.kubeconfig);
             if let Some(own) = kubeconfig::value(&settings, "server") {
                 self.turn_to(new_node, &own).await?;
             }
         } else if self.provisioner == NodeProvisioner::Kubeadm {
-            // The balancer of the node's own runs only when its kubelet does.
+            // The node's local load balancer runs only once its kubelet does.
             let server = self.cluster(new_node)?.server;
             self.turn_to(new_node, &server).await?;
         }
+
         let name = &new_node.who.name;
         let gone = || StepFailure::new(format!("the node {name} no longer exists"));
         let node = self.kube.node(name).await?.ok_or_else(gone)?;
@@ -147,14 +151,15 @@ impl JoinContext {
         let target = ProbeTarget {
             host: &new_node.host,
             node: &node,
-            // A control-plane node is of use without pods, and may be what brings a scheduler back.
+            // A control-plane node is useful without pods, and may bring back the only scheduler.
             taints: (is_new && !self.plane).then_some(new_node.marks.taints.as_slice()),
         };
+
         self.approve_serving_certificate(new_node).await;
         let wanted = readiness::ReadinessConditions::default();
         let admit = async {
             loop {
-                // The test pod runs while the node shows that it stays Ready.
+                // Run the test pod during the wait for the node to stay Ready.
                 let settle = readiness::wait(&self.kube, name, &wanted, time_left(), wait);
                 let test = async {
                     let is_fit = async || {
@@ -170,8 +175,9 @@ impl JoinContext {
                 };
                 let (settled, tested) = tokio::join!(settle, test);
                 settled.and(tested)?;
+
                 maintenance_cordon::release(&self.kube, name).await?;
-                // A pod that every node needs may have come late.
+                // Check again: a pod that every node needs may have been created late.
                 let Some(why) = self.unmet_condition(new_node).await? else {
                     return Ok(());
                 };
@@ -184,6 +190,7 @@ impl JoinContext {
                 wait.begin(name).pause(PAUSE, &why).await?;
             }
         };
+
         let (admitted, comparison) =
             tokio::join!(admit, self.compare_with_template(new_node, &node));
         admitted?;
@@ -202,35 +209,35 @@ impl JoinContext {
         Ok(())
     }
 
-    /// None: it is the first of its role.
+    /// Compares the new node with the template, and returns the message about it. Returns `None` if
+    /// the node is the first of its role, or the template's node is gone.
     async fn compare_with_template(
         &self,
         new_node: &NewNode,
         node: &Node,
     ) -> Result<Option<(MessageLevel, String)>, StepFailure> {
-        let (host, peer) = (new_node.host.as_str(), self.peer.remote.name.as_str());
-        let Some(template) = self
-            .kube
-            .node(&self.peer.who.name)
-            .await?
-            .filter(|_| self.peer.has_same_role)
-        else {
-            return Ok(None);
+        let host = new_node.host.as_str();
+        let peer = self.peer.remote.name.as_str();
+        let template = match self.kube.node(&self.peer.who.name).await? {
+            Some(template) if self.peer.has_same_role => template,
+            _ => return Ok(None),
         };
-        // Copies were checked when they arrived.
+
+        // Programs that kopsrun has copied were checked on arrival, so their size is enough.
         let check = if self.is_kubesprays() {
             ProgramCheck::Checksum
         } else {
             ProgramCheck::Size
         };
-        let found = diff::compare_hosts(
+        let differences = diff::compare_hosts(
             &self.cx.site,
             [(host, node), (peer, &template)],
             self.plane,
             check,
         )
         .await?;
-        Ok(Some(if found.is_empty() {
+
+        Ok(Some(if differences.is_empty() {
             (
                 MessageLevel::Info,
                 format!("its programs and settings are like those of {peer}"),
@@ -240,13 +247,13 @@ impl JoinContext {
                 MessageLevel::Warning,
                 format!(
                     "it differs from {peer} in: {} (kopsrun node diff {host} {peer})",
-                    diff::summarize_differences(&found)
+                    diff::summarize_differences(&differences)
                 ),
             )
         }))
     }
 
-    /// Its kubelet speaks to this API server.
+    /// Points the node's kubelet at this API server.
     async fn turn_to(&self, new_node: &NewNode, server: &str) -> Result<(), StepFailure> {
         let variables = [
             ("node_api_server", json!(server)),

@@ -1,4 +1,5 @@
-//! One file a step. Machines are prepared all at once; then one node joins and shows that it works, then the rest.
+//! The steps of a join. All machines are prepared at once. Then one node joins and is verified,
+//! and then the others join.
 
 mod join;
 mod prepare_machine;
@@ -12,15 +13,17 @@ use crate::steps::order::NodeParts;
 use crate::steps::route::move_endpoint;
 
 impl JoinFindings {
-    /// The steps by which the hosts become nodes. The cluster notices nothing of the first ones.
+    /// Returns the steps that turn the hosts into nodes. Those in `prepare` add no node yet.
     pub(crate) fn plan_parts(&self) -> NodeParts {
-        let (node_join, hosts) = (&self.context, &self.hosts);
+        let node_join = &self.context;
+        let hosts = &self.hosts;
         let join = |id: &str, range| join::step(id, hosts, node_join, range);
         let first = hosts
             .first()
             .map(|host| join(&format!("join-{host}"), 0..1));
         let others = (hosts.len() > 1).then(|| join("join-others", 1..hosts.len()));
         let runs_etcd = node_join.plane && node_join.peer.etcd_pod;
+
         NodeParts {
             prepare: PlanPart::from_notes(self.notes.clone())
                 .ends_with(self.packages.as_ref().map(|packages| packages.step()))

@@ -1,4 +1,5 @@
-//! Programs and settings come to all new machines at once. The cluster notices nothing.
+//! The step that puts programs and settings on all new machines at once. It doesn't affect the
+//! cluster.
 
 use super::prove_machine::PROVEN;
 use crate::engine::step::StepDefinition;
@@ -21,7 +22,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// `receive PATH BYTES SHA256` takes the next program from the stream. None is in place before it has the content that other nodes have confirmed.
+/// The shell function `receive PATH BYTES SHA256`, which reads the next program from the stream.
+/// A program is put in place only if it has the checksum that other nodes have confirmed.
 const RECEIVE: &str = r#"umask 022
 receive() {
   new=${1%/*}/.kopsrun-new
@@ -58,11 +60,13 @@ impl JoinContext {
         if self.is_kubesprays() {
             return Ok(StepCheck::Done("left to kubespray".to_owned()));
         }
+
         for new_node in &self.new_nodes {
             if new_node.is_prepared.load(Ordering::Relaxed) || self.is_node(new_node).await? {
                 continue;
             }
-            let (remote, plan) = (&new_node.remote, &new_node.plan);
+            let remote = &new_node.remote;
+            let plan = &new_node.plan;
             let is_proven =
                 self.node_of(new_node).await?.is_some() || remote.stat(PROVEN).await?.is_some();
             if !is_proven
@@ -76,32 +80,36 @@ impl JoinContext {
                 return Ok(StepCheck::Needed);
             }
         }
+
         let peer = &self.peer.remote.name;
         Ok(StepCheck::Done(format!(
             "binaries and settings match {peer}"
         )))
     }
 
-    /// All machines at once.
+    /// Prepares all machines at once.
     async fn prepare(&self) -> Result<(), StepFailure> {
-        let each = self
+        let preparations = self
             .new_nodes
             .iter()
             .map(|new_node| self.prepare_one(new_node));
-        futures::future::try_join_all(each).await.map(drop)
+        futures::future::try_join_all(preparations).await.map(drop)
     }
 
     async fn prepare_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         if self.is_node(new_node).await? {
             return Ok(());
         }
+
         let plan = &new_node.plan;
-        // A package, a bundle or the operator's playbook may bring a program. Then it is copied only if it still differs.
+        // A package, a bundle or the operator's playbook may install a program. Such a program is
+        // copied late, and only if it still differs.
         let is_own = matches!(self.provisioner, NodeProvisioner::Own(_));
         let (late, early): (Vec<_>, Vec<_>) = plan
             .programs
             .iter()
-            .partition(|one| is_own || self.peer.system.owner(&one.path).is_some());
+            .partition(|program| is_own || self.peer.system.owner(&program.path).is_some());
+
         let system = self.prepare_system(new_node).boxed().shared();
         let tools = async {
             system.clone().await?;
@@ -122,7 +130,8 @@ impl JoinContext {
             self.start_runtime(new_node).await?;
             self.provide_images(new_node).await
         };
-        // Neither is cut short: a package manager that is killed leaves a broken system.
+
+        // Let both finish: a package manager that is killed leaves a broken system.
         let (runtime, tools) = tokio::join!(runtime.boxed(), tools.clone());
         runtime.and(tools)?;
         self.try_kubelet(new_node).await?;
@@ -145,30 +154,32 @@ impl JoinContext {
         .await
     }
 
-    /// Packages, the kernel, users and links.
+    /// Sets up packages, kernel settings and modules, users, directories and links.
     async fn prepare_system(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let (system, packages, shares) = (
-            &self.peer.system,
-            &new_node.plan.packages,
-            &new_node.plan.files,
-        );
-        // On a node, the file says that its join is not finished.
+        let system = &self.peer.system;
+        let packages = &new_node.plan.packages;
+        let shares = &new_node.plan.files;
+
+        // Keep the file on a registered node, where it means that the join is unfinished.
         if self.node_of(new_node).await?.is_none() {
             new_node.remote.remove(PROVEN).await?;
         }
         package_manager::wait_until_free(&new_node.remote, self.cx.wait()).await?;
         self.install_from_bundle(new_node).await?;
         self.place_files(new_node, &packages.sources).await?;
+
         let owners = |index: usize| {
             let rights = shares.iter().flat_map(|share| match share {
                 NodeFile::File { rights, .. } => vec![rights],
                 NodeFile::Sibling(s) => vec![&s.rights, &s.key_rights],
             });
-            let of_directories = new_node
-                .plan
-                .directories
-                .iter()
-                .map(|one| if index == 1 { &one.owner } else { &one.group });
+            let of_directories = new_node.plan.directories.iter().map(|directory| {
+                if index == 1 {
+                    &directory.owner
+                } else {
+                    &directory.group
+                }
+            });
             let owners: BTreeSet<&String> = rights
                 .map(|rights| &rights[index])
                 .chain(of_directories)
@@ -177,30 +188,31 @@ impl JoinContext {
             json!(owners.iter().filter(named).collect::<Vec<_>>())
         };
 
-        let links = Vec::from_iter(
-            system
-                .links
-                .iter()
-                .map(|(path, to)| json!({ "path": path, "to": to })),
-        );
+        let links: Vec<_> = system
+            .links
+            .iter()
+            .map(|(path, to)| json!({ "path": path, "to": to }))
+            .collect();
         let versions = |is_exact: bool| {
-            let chosen = packages
+            let chosen: Vec<_> = packages
                 .missing
                 .iter()
-                .filter(|(_, one)| one.is_of_distribution != is_exact);
-            json!(Vec::from_iter(
-                chosen.map(|(name, one)| format!("{name}={}", one.version))
-            ))
+                .filter(|(_, package)| package.is_of_distribution != is_exact)
+                .map(|(name, package)| format!("{name}={}", package.version))
+                .collect();
+            json!(chosen)
         };
-        // Keys are made with it before the other tools are there.
-        let openssl = Vec::from_iter(new_node.plan.tools.get("openssl"));
+        let modules: Vec<_> = system.modules.keys().collect();
+        // openssl generates keys before the other tools are installed, so it comes first.
+        let openssl: Vec<_> = new_node.plan.tools.get("openssl").into_iter().collect();
+
         let vars = [
             ("node_packages", versions(true)),
             ("node_system_packages", versions(false)),
             ("node_held_packages", json!(packages.held)),
             ("node_tools", json!(openssl)),
             ("node_sysctls", json!(system.wanted_sysctls())),
-            ("node_modules", json!(Vec::from_iter(system.modules.keys()))),
+            ("node_modules", json!(modules)),
             ("node_links", json!(links)),
             ("node_directories", json!(new_node.plan.directories)),
             ("node_host_entries", json!(new_node.host_entries)),
@@ -214,15 +226,21 @@ impl JoinContext {
         self.run_part(new_node, "prepare", vars).await
     }
 
-    /// Most nodes work without some of them, so a machine without a package mirror may still join.
+    /// Installs the missing tools, and only warns of a failure. Most nodes work without some of
+    /// them, so a machine without a package mirror may still join.
     async fn install_tools(&self, new_node: &NewNode) {
-        let (host, tools) = (&new_node.host, &new_node.plan.tools);
+        let host = &new_node.host;
+        let tools = &new_node.plan.tools;
         if !tools.is_empty()
             && let Err(why) = self
                 .run_part(new_node, "tools", [("node_tools", json!(tools))])
                 .await
         {
-            let names = Vec::from_iter(tools.iter().map(String::as_str)).join(", ");
+            let names = tools
+                .iter()
+                .map(String::as_str)
+                .collect::<Vec<_>>()
+                .join(", ");
             self.cx.warn(
                 Some(host),
                 format!(
@@ -233,7 +251,7 @@ impl JoinContext {
         }
     }
 
-    /// In one stream, of which the controller keeps nothing.
+    /// Copies the missing programs from the template in one stream. The controller stores nothing.
     async fn copy_programs(
         &self,
         new_node: &NewNode,
@@ -243,17 +261,24 @@ impl JoinContext {
         if missing.is_empty() {
             return Ok(());
         }
-        let paths = Vec::from_iter(missing.iter().map(|one| quote(&one.path))).join(" ");
-        let calls = Vec::from_iter(missing.iter().map(|one| {
-            format!(
-                "receive {} {} {}",
-                quote(&one.path),
-                one.size,
-                quote(&one.sha256)
-            )
-        }))
-        .join("\n");
-        let (source, total) = (&self.peer.remote, missing.iter().map(|one| one.size).sum());
+
+        let paths: Vec<_> = missing.iter().map(|program| quote(&program.path)).collect();
+        let paths = paths.join(" ");
+        let calls = missing
+            .iter()
+            .map(|program| {
+                format!(
+                    "receive {} {} {}",
+                    quote(&program.path),
+                    program.size,
+                    quote(&program.sha256)
+                )
+            })
+            .collect::<Vec<_>>()
+            .join("\n");
+
+        let source = &self.peer.remote;
+        let total = missing.iter().map(|program| program.size).sum();
         let meter = ProgressMeter::new(
             &self.cx,
             &format!("programs from {} to {}: ", source.name, new_node.host),
@@ -271,7 +296,7 @@ impl JoinContext {
     }
 }
 
-/// Those that the machine hasn't, or has otherwise.
+/// Returns the programs that the machine lacks, or has with another checksum.
 async fn find_missing_programs<'a>(
     new_node: &NewNode,
     mut wanted: Vec<&'a NodeProgram>,
@@ -279,8 +304,8 @@ async fn find_missing_programs<'a>(
     if wanted.is_empty() {
         return Ok(wanted);
     }
-    let paths = Vec::from_iter(wanted.iter().map(|one| &*one.path));
-    let there = read_checksums(&new_node.remote, &paths).await?;
-    wanted.retain(|one| there.get(&*one.path) != Some(&one.sha256));
+    let paths: Vec<_> = wanted.iter().map(|program| &*program.path).collect();
+    let checksums = read_checksums(&new_node.remote, &paths).await?;
+    wanted.retain(|program| checksums.get(&*program.path) != Some(&program.sha256));
     Ok(wanted)
 }

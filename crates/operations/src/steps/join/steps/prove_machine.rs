@@ -1,4 +1,5 @@
-//! The end of `prepare-machine`: the runtime and the kubelet work on this machine. That is known before a node or a member is removed.
+//! The end of `prepare-machine`: verifies that the runtime and the kubelet work on the machine,
+//! before any node or etcd member is removed.
 
 use crate::engine::StepFailure;
 use crate::facts::host::read_unit_log;
@@ -7,7 +8,7 @@ use crate::steps::join::join_context::{JoinContext, NewNode};
 use kopsrun_cluster::machine::{ComponentKind, ProcessSelector};
 use serde_json::json;
 
-/// On a machine that has passed, until it is a node or reboots.
+/// The file that marks a machine that has passed these checks, until it is a node or reboots.
 pub(super) const PROVEN: &str = "/run/kopsrun-prepared";
 
 impl JoinContext {
@@ -25,25 +26,30 @@ impl JoinContext {
         Ok(())
     }
 
+    /// Starts the kubelet without the cluster as a test, and writes [`PROVEN`] if it works.
     pub(super) async fn try_kubelet(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let (host, remote) = (&new_node.host, &new_node.remote);
+        let host = &new_node.host;
+        let remote = &new_node.remote;
         let pods =
             remote.select_processes(ProcessSelector::ControlGroup("kubepods".to_owned()), None);
-        // An earlier run has started the real one. The trial would stop its pods, which may be an etcd member.
+        // An earlier run has started the real kubelet. The test would stop its pods, which may
+        // include an etcd member.
         if self.node_of(new_node).await?.is_some() || !pods.await?.is_empty() {
             return Ok(());
         }
-        // The runtime calls these only for the first pod.
-        let helpers = new_node.plan.programs.iter().filter(|one| {
+
+        // The runtime first calls these programs when a pod starts, so test them separately.
+        let helpers = new_node.plan.programs.iter().filter(|program| {
             ["/runc", "/crun", "/conmon"]
                 .iter()
-                .any(|name| one.path.ends_with(name))
+                .any(|name| program.path.ends_with(name))
         });
-        let helpers = Vec::from_iter(helpers.map(|one| &*one.path));
+        let helpers: Vec<_> = helpers.map(|program| &*program.path).collect();
+
         let machine = read_machine(remote).await?;
         let kubelet = machine.component(ComponentKind::Kubelet);
         let (config, program) = kubelet
-            .and_then(|one| Some((&one.config, one.program_on_host()?)))
+            .and_then(|kubelet| Some((&kubelet.config, kubelet.program_on_host()?)))
             .ok_or_else(|| {
                 StepFailure::new(format!(
                     "{host}: the command line of the kubelet can't be read from its unit"
@@ -54,7 +60,8 @@ impl JoinContext {
             .flags
             .iter()
             .map(|(name, value)| format!("--{name}={value}"));
-        let command = Vec::from_iter([program.to_string()].into_iter().chain(flags));
+        let command: Vec<_> = [program.to_string()].into_iter().chain(flags).collect();
+
         let variables = [
             ("node_runtime_helpers", json!(helpers)),
             ("node_kubelet_command", json!(command)),
@@ -63,6 +70,7 @@ impl JoinContext {
             remote.write(PROVEN, b"", ["0644", "0", "0"], false).await?;
             return Ok(());
         };
+
         let failure = StepFailure::new(format!("the kubelet doesn't work on {why}"));
         let is_about_cri = |line: &str| {
             line.contains("level=fatal")
@@ -79,7 +87,7 @@ impl JoinContext {
     }
 }
 
-/// With the last line of the unit's own log that matches.
+/// Adds hints to the failure: the last matching line of the unit's log, and how to read that log.
 async fn add_log(
     mut failure: StepFailure,
     new_node: &NewNode,

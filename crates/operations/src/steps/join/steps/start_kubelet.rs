@@ -1,4 +1,5 @@
-//! The machine becomes a node that takes no pods yet. A step of its own where its kubelet has to run etcd; else the first half of `join`.
+//! Registers a machine as a node that takes no pods yet. This is a separate step if the kubelet has
+//! to run etcd, and otherwise the first half of the step `join`.
 
 use super::prove_machine::PROVEN;
 use crate::engine::host_files;
@@ -26,11 +27,11 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long kubeadm's token is good. A join takes a minute.
+/// The lifetime of kubeadm's bootstrap token. A join takes about a minute.
 const INVITED: SignedDuration = SignedDuration::from_mins(15);
-/// How long a kubelet may take at most to name itself to the cluster.
+/// The longest time that a kubelet may take to register its node.
 const APPEAR: Duration = Duration::from_secs(120);
-/// What kubeadm is given, on the machine: only root can read it, and it is taken away at once.
+/// kubeadm's join configuration on the machine. Only root can read it, and it is removed after use.
 const JOIN: &str = "/run/kopsrun-join.yaml";
 const JOIN_ACCESS: &str = "/run/kopsrun-join.conf";
 const PRIVATE: [&str; 3] = ["0600", "root", "root"];
@@ -52,7 +53,7 @@ impl JoinContext {
     async fn check_enlisted(&self) -> Result<StepCheck, StepFailure> {
         for new_node in &self.new_nodes {
             let node = self.node_of(new_node).await?;
-            // Its marks come last: without them it may get pods that aren't meant for it.
+            // Labels and taints are set last. Without them the node may get pods not meant for it.
             if !node.is_some_and(|node| new_node.marks.are_on(&node)) {
                 return Ok(StepCheck::Needed);
             }
@@ -61,14 +62,14 @@ impl JoinContext {
     }
 
     async fn enlist_all(&self) -> Result<(), StepFailure> {
-        let each = self
+        let registrations = self
             .new_nodes
             .iter()
             .map(|new_node| self.register_node(new_node));
-        futures::future::try_join_all(each).await.map(drop)
+        futures::future::try_join_all(registrations).await.map(drop)
     }
 
-    /// The machine is a node that takes no pods yet.
+    /// Registers the machine as a node that takes no pods yet, and removes its bootstrap token.
     pub(super) async fn register_node(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let registered = self.register(new_node).await;
         registered.and(self.remove_token(new_node).await)
@@ -85,8 +86,10 @@ impl JoinContext {
         } else if is_new && !self.is_kubesprays() {
             self.start_stopped_services(new_node).await?;
         }
-        self.appears(new_node).await?;
-        // Before it is ready and gets pods that aren't meant for it. What is in service stays there.
+        self.wait_for_registration(new_node).await?;
+
+        // Cordon before the node is Ready and gets pods that aren't meant for it. A node that is
+        // already in service stays in service.
         if is_new {
             self.cordon(name).await?;
         }
@@ -94,27 +97,28 @@ impl JoinContext {
             self.restore_settings(new_node).await?;
         }
         new_node.remote.remove(PROVEN).await?;
+
         for (key, value) in &self.annotations {
             self.kube.set_annotation(name, key, value).await?;
         }
         new_node.marks.put_on(&self.kube, name).await?;
-        // Without it kubeadm doesn't upgrade the node, whoever has made it.
+        // Without this annotation kubeadm doesn't upgrade the node, however it was set up.
         if let Some(socket) = &self.socket {
             self.kube.set_annotation(name, SOCKET, socket).await?;
         }
         Ok(())
     }
 
-    /// Its kubelet gets into the cluster.
+    /// Starts the kubelet with access to the cluster, in the way of the provisioner.
     async fn start_kubelet(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         match &self.provisioner {
             NodeProvisioner::Kubeadm => {
                 self.join_by_kubeadm(new_node).await?;
-                // kubeadm starts the kubelet alone.
+                // kubeadm starts only the kubelet.
                 let others = self.peer.services.iter().filter(|name| *name != "kubelet");
                 self.start_services(new_node, others.collect()).await?;
             }
-            // A step file of the operator's finds everything as ours does.
+            // The operator's own step file gets the same preparation as kopsrun's.
             NodeProvisioner::Binaries | NodeProvisioner::Own(_) => {
                 self.certify(new_node).await?;
                 self.start_services(new_node, self.peer.services.iter().collect())
@@ -125,7 +129,8 @@ impl JoinContext {
                     .cx
                     .with_site(kubespray::with_host_last(&self.cx.site, &new_node.host)?);
                 let playbook = self.choose_kubespray_playbook();
-                // It would make all etcd certificates again, with a script that only a run without --limit installs.
+                // kubespray would otherwise issue all etcd certificates again, with a script that
+                // only a run without --limit installs.
                 let all = || vars([("force_etcd_cert_refresh", json!(false))]);
                 kubespray.run(kubespray::FACTS, None, all(), cx).await?;
                 let host = Some(new_node.host.as_str());
@@ -135,14 +140,15 @@ impl JoinContext {
         Ok(())
     }
 
-    /// A node is Ready with its kubelet alone, also where a killed run has not started kube-proxy.
+    /// Starts the template's services that don't run on the new node. A node is Ready with only
+    /// its kubelet, even if a killed run has not started kube-proxy.
     async fn start_stopped_services(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let machine = read_machine(&new_node.remote).await?;
         let is_running = |name: &str| {
             machine
                 .components
                 .iter()
-                .any(|one| one.kind.program() == name && one.process.is_some())
+                .any(|component| component.kind.program() == name && component.process.is_some())
         };
         let stopped = self.peer.services.iter().filter(|name| !is_running(name));
         self.start_services(new_node, stopped.collect()).await
@@ -160,8 +166,9 @@ impl JoinContext {
         self.run_part(new_node, "start", services).await
     }
 
-    async fn appears(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let (name, limit) = (&new_node.who.name, APPEAR.min(self.patience));
+    async fn wait_for_registration(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let name = &new_node.who.name;
+        let limit = APPEAR.min(self.patience);
         let look = async || Ok(self.node_of(new_node).await?.map(drop).ok_or(String::new()));
         let late = |_| {
             StepFailure::new(format!(
@@ -178,6 +185,7 @@ impl JoinContext {
             .wait()
             .until(&format!("{name} to register"), (PAUSE, limit), look, late)
             .await;
+
         if waited.is_err()
             && !self.cx.stop.is_cancelled()
             && let Some(complaint) = read_last_error(&new_node.remote).await
@@ -187,16 +195,17 @@ impl JoinContext {
         waited
     }
 
-    /// A certificate for the kubelet, whose key is made on the machine and stays there.
+    /// Gives the kubelet a client certificate and a kubeconfig. The key is generated on the machine
+    /// and stays there.
     async fn certify(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let (remote, name) = (&new_node.remote, &new_node.who.name);
+        let remote = &new_node.remote;
+        let name = &new_node.who.name;
         let dir = "/var/lib/kubelet/pki";
         self.run_part(new_node, "kubelet-key", [("node_kubelet_pki", json!(dir))])
             .await?;
-        let (key, subject) = (
-            format!("{dir}/kopsrun.key"),
-            format!("/O=system:nodes/CN=system:node:{name}"),
-        );
+
+        let key = format!("{dir}/kopsrun.key");
+        let subject = format!("/O=system:nodes/CN=system:node:{name}");
         let request = remote
             .command(&["openssl", "req", "-new", "-key", &key, "-subj", &subject])
             .await?;
@@ -215,6 +224,7 @@ impl JoinContext {
             [("node_kubelet_pki", json!(dir))],
         )
         .await?;
+
         let credentials = ["client-certificate", "client-key"]
             .map(|key| format!("{key}: {}", kubeconfig::CERTIFICATE));
         let text = self.cluster(new_node)?.kubeconfig("kubelet", &credentials);
@@ -226,7 +236,7 @@ impl JoinContext {
 
     async fn join_by_kubeadm(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let mut cluster = self.cluster(new_node)?;
-        // The API server of a new control-plane node needs this kubelet.
+        // A new control-plane node's own API server runs only once this kubelet does.
         if self.plane || is_local(&cluster.server) {
             cluster.server = self.any_server()?;
         }
@@ -235,7 +245,8 @@ impl JoinContext {
             .create_bootstrap_token(&new_node.who.name, INVITED)
             .await?;
         let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
-        // From 1.34 on, kubeadm notes the socket in a file.
+
+        // From 1.34 on, kubeadm records the runtime's socket in a file.
         let instance = self
             .peer
             .files
@@ -251,6 +262,7 @@ impl JoinContext {
             socket.as_deref().or(self.socket.as_deref()),
             JOIN_ACCESS,
         );
+
         let remote = &new_node.remote;
         remote
             .write(JOIN_ACCESS, access.as_bytes(), PRIVATE, false)
@@ -269,7 +281,8 @@ impl JoinContext {
         .await
     }
 
-    /// kubeadm writes the kubelet's settings from a ConfigMap, which doesn't know what was changed on the nodes.
+    /// Restores the planned kubelet settings after `kubeadm join`. kubeadm writes them from a
+    /// ConfigMap, which lacks the changes that were made on the nodes.
     async fn restore_settings(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let written =
             host_files::files(&new_node.remote, &[KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG]).await?;
@@ -287,6 +300,7 @@ impl JoinContext {
                 }
                 _ => false,
             });
+
         self.place_files(new_node, &files).await?;
         if is_changed {
             new_node
@@ -297,7 +311,8 @@ impl JoinContext {
         Ok(())
     }
 
-    /// What lets machines in doesn't outlive its use, whatever came of it, and whichever run made it.
+    /// Revokes the bootstrap token and deletes its files, whether or not the join has succeeded,
+    /// and whichever run has created them.
     async fn remove_token(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         if self.provisioner != NodeProvisioner::Kubeadm {
             return Ok(());
@@ -310,7 +325,7 @@ impl JoinContext {
     }
 }
 
-/// The kubelet's last error, without the time and the line of its source.
+/// Returns the kubelet's last logged error without its time and source line, or `None`.
 async fn read_last_error(remote: &RemoteHost) -> Option<String> {
     let log = read_unit_log(remote, KUBELET_UNIT).await;
     let mut errors = log.iter().filter(|line| line.starts_with(['E', 'F']));

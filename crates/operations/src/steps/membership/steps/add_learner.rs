@@ -1,4 +1,4 @@
-//! A learner doesn't count for the quorum.
+//! Adds the new member as a learner, which doesn't count towards quorum.
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
@@ -44,7 +44,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     Ok(())
 }
 
-/// A learner is free to go; a voter is not touched.
+/// Removes the new member if it is still a learner. A voter is never removed.
 async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> {
     match member_change.new_member().await? {
         Some(m) if m.learner => {

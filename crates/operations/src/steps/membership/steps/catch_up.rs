@@ -1,4 +1,4 @@
-//! The learner gets all data before it votes.
+//! Waits until the learner has all data, before it becomes a voter.
 
 use super::{BETWEEN, MembershipStep, StepForecast, StepNames};
 use crate::engine;
@@ -7,11 +7,11 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::steps::membership::membership_context::MembershipContext;
 use std::time::{Duration, Instant};
 
-/// The learner is level when it is at most this many entries behind the leader…
+/// The learner has caught up when it is at most this many entries behind the leader.
 const LEVEL: u64 = 100;
-/// …this many times in a row.
+/// The number of consecutive checks in which the learner must be within [`LEVEL`].
 const SAMPLES: u32 = 3;
-/// How long a learner may take without coming any nearer.
+/// The time that a learner may take without reducing its lag.
 const STALLED: Duration = Duration::from_secs(120);
 
 pub(super) const STEP: MembershipStep = MembershipStep {
@@ -34,7 +34,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
         match entries_behind(member_change).await {
             Ok(None) => return Ok(StepCheck::Done("already a voter".to_owned())),
             Ok(Some(lag)) if lag <= LEVEL => {}
-            // Not level, or not answering yet: waiting for it is what the step is for.
+            // The learner is behind or doesn't answer yet, and this step exists to wait for that.
             Ok(Some(_)) | Err(_) => return Ok(StepCheck::Needed),
         }
         if sample + 1 < SAMPLES {
@@ -49,21 +49,26 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     let limit = member_change.allow_for_database(STALLED).await;
     let mut wait = member_change.cx.wait().begin("the learner");
-    let (mut first, mut least, mut nearer) = (None, u64::MAX, Instant::now());
+    let mut first = None;
+    let mut least = u64::MAX;
+    let mut last_progress = Instant::now();
     loop {
         if matches!(check(member_change).await?, StepCheck::Done(_)) {
             return Ok(());
         }
+
         let result = entries_behind(member_change).await;
         let mut reason = String::new();
         if let Ok(Some(lag)) = result {
             let first = *first.get_or_insert(lag);
             if lag < least {
-                (least, nearer) = (lag, Instant::now());
+                least = lag;
+                last_progress = Instant::now();
             }
             reason = format!("{lag} entries behind{}", eta(wait.duration(), first, lag));
         }
-        if nearer.elapsed() > limit {
+
+        if last_progress.elapsed() > limit {
             return Err(match result {
                 Err(why) => why,
                 Ok(_) => StepFailure::new(format!(
@@ -77,15 +82,16 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     }
 }
 
-/// Entries by which the newcomer is behind the leader; none: it is a voter already.
+/// Returns the number of entries that the learner is behind the leader, or `None` if it is a voter.
 async fn entries_behind(member_change: &MembershipContext) -> Result<Option<u64>, StepFailure> {
-    let new_node = member_change
+    let member = member_change
         .new_member()
         .await?
         .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
-    if !new_node.learner {
+    if !member.learner {
         return Ok(None);
     }
+
     let view = member_change.etcd.cluster_view().await?;
     let applied = |id: u64| {
         view.by_id(id)
@@ -93,7 +99,7 @@ async fn entries_behind(member_change: &MembershipContext) -> Result<Option<u64>
             .map(|s| s.applied_index)
     };
     let leader = view.leader.and_then(applied);
-    match (leader, applied(new_node.id)) {
+    match (leader, applied(member.id)) {
         (Some(leader), Some(learner)) => Ok(Some(leader.saturating_sub(learner))),
         (None, _) => Err(StepFailure::new("the members don't agree on a leader")),
         (_, None) => Err(StepFailure::new("the learner doesn't answer")
@@ -101,7 +107,7 @@ async fn entries_behind(member_change: &MembershipContext) -> Result<Option<u64>
     }
 }
 
-/// How long it will take at the rate so far.
+/// Describes the remaining time at the rate so far. Returns an empty string without progress.
 fn eta(elapsed: Duration, first: u64, lag: u64) -> String {
     let gained = first.saturating_sub(lag);
     if gained == 0 {

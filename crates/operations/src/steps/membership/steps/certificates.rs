@@ -1,4 +1,4 @@
-//! From the machine, from a backup, or newly issued.
+//! Installs the new member's certificates, from a backup or newly issued, if the machine has none.
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
@@ -34,22 +34,24 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
         .sentence(sentence)
 }
 
-/// Done: all files that the settings name are there, and those of the backup are as they were.
+/// Returns `Done` if the machine has all files that the settings name, and those from a backup are
+/// equal to the backup's.
 async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
     if member_change.issues {
-        let (shares, adoption) = issue(
+        let (files, names) = issue(
             &member_change.cx.site,
             &member_change.template_member,
             &member_change.target,
         )
         .await?;
-        let missing = credentials::missing_files(&shares, &member_change.remote, &adoption).await?;
+        let missing = credentials::missing_files(&files, &member_change.remote, &names).await?;
         return Ok(if missing.is_empty() {
             StepCheck::Done(format!("issued on {}", member_change.template_member.host))
         } else {
             StepCheck::Needed
         });
     }
+
     let missing = absent(member_change).await?;
     if !missing.is_empty() {
         return Ok(match &member_change.set {
@@ -60,6 +62,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
             ),
         });
     }
+
     let Some(set) = &member_change.set else {
         return Ok(StepCheck::Done("present on the machine".to_owned()));
     };
@@ -71,8 +74,8 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
         if entry.sha256.is_empty() {
             continue;
         }
-        let there = read(&member_change.remote, &entry.path).await?;
-        let hash: Option<String> = there.map(|c| hex::encode(Sha256::digest(c.expose())));
+        let content = read(&member_change.remote, &entry.path).await?;
+        let hash: Option<String> = content.map(|c| hex::encode(Sha256::digest(c.expose())));
         if hash.as_ref() != Some(&entry.sha256) {
             return Ok(StepCheck::Needed);
         }
@@ -83,9 +86,11 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
     )))
 }
 
-/// etcd would start with certificates that its peers refuse, so what is still wrong is said here.
+/// Installs the certificates, and fails if any is still unusable. etcd itself would start even with
+/// certificates that its peers refuse.
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     install(member_change).await?;
+
     let template = &member_change.template_member;
     let live = LiveAuthorities::read(&template.remote, &template.settings).await?;
     let settings = new_member_settings(template, &member_change.target);
@@ -93,13 +98,13 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
         check_member_certificates(&member_change.remote, &settings, &BTreeSet::new(), &live)
             .await?;
     let faulty = verdicts.iter().filter(|verdict| !verdict.wrong.is_empty());
-    let mut faults = Vec::from_iter(
-        faulty.map(|verdict| format!("{}: {}", verdict.path, verdict.wrong.join(", "))),
-    );
+    let mut faults: Vec<String> = faulty
+        .map(|verdict| format!("{}: {}", verdict.path, verdict.wrong.join(", ")))
+        .collect();
+
     if faults.is_empty() && member_change.issues {
-        let (shares, adoption) =
-            issue(&member_change.cx.site, template, &member_change.target).await?;
-        let missing = credentials::missing_files(&shares, &member_change.remote, &adoption).await?;
+        let (files, names) = issue(&member_change.cx.site, template, &member_change.target).await?;
+        let missing = credentials::missing_files(&files, &member_change.remote, &names).await?;
         faults.extend(
             missing
                 .iter()
@@ -113,6 +118,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
                 .map(|path| format!("{path} is missing")),
         );
     }
+
     if faults.is_empty() {
         Ok(())
     } else {
@@ -126,7 +132,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
 
 async fn install(member_change: &MembershipContext) -> Result<(), StepFailure> {
     if member_change.issues {
-        let (shares, adoption) = issue(
+        let (files, names) = issue(
             &member_change.cx.site,
             &member_change.template_member,
             &member_change.target,
@@ -135,13 +141,14 @@ async fn install(member_change: &MembershipContext) -> Result<(), StepFailure> {
         let signer = &member_change.template_member.remote;
         return credentials::place(
             &member_change.cx,
-            &shares,
+            &files,
             &member_change.remote,
             signer,
-            &adoption,
+            &names,
         )
         .await;
     }
+
     let Some(set) = &member_change.set else {
         return Ok(());
     };
@@ -150,7 +157,7 @@ async fn install(member_change: &MembershipContext) -> Result<(), StepFailure> {
         keys: member_change.cx.site.backup_keys.clone(),
         ..RestoreOptions::default()
     };
-    // Compared with the live authority when the plan was made.
+    // The certificates were already checked against the current CA when the plan was made.
     let live = BTreeMap::new();
     kopsrun_backup::restore(
         set,
@@ -164,7 +171,8 @@ async fn install(member_change: &MembershipContext) -> Result<(), StepFailure> {
     .map_err(|halfway| halfway.error.into())
 }
 
-/// A note for each file belongs in the record, and on the screen only with `-v`.
+/// An event sink that lowers notes from info to debug level. The note for each restored file
+/// belongs in the run record, but on the screen only with `-v`.
 struct DetailSink<'a>(&'a dyn EventSink);
 
 impl EventSink for DetailSink<'_> {
@@ -182,7 +190,8 @@ impl EventSink for DetailSink<'_> {
     }
 }
 
-/// What the machine gets from a set. The lost machine may have named any path, so the healthy member's settings choose the directories.
+/// Returns the paths to restore from a backup set. The lost machine may have listed any path, so
+/// the healthy member's settings decide which directories are allowed.
 fn paths_in_set(member_change: &MembershipContext, set: &BackupSet) -> Vec<String> {
     let settings = new_member_settings(&member_change.template_member, &member_change.target);
     let named = named_paths(&settings);
@@ -200,7 +209,7 @@ fn paths_in_set(member_change: &MembershipContext, set: &BackupSet) -> Vec<Strin
     paths.into_iter().chain(named).collect()
 }
 
-/// Of the files that etcd's settings name, those that the machine lacks.
+/// Returns the files that etcd's settings name and that the machine lacks.
 async fn absent(member_change: &MembershipContext) -> Result<Vec<String>, StepFailure> {
     let mut missing = Vec::new();
     for path in named_paths(&new_member_settings(

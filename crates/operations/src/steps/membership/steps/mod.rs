@@ -1,4 +1,5 @@
-//! One file a step. A member joins by two lists of steps and leaves by one; a replacement is these lists in one of three orders.
+//! The steps of a membership change, one in each file. A member joins with the lists `PREPARE` and
+//! `JOIN`, and leaves with `LEAVE`. A replacement runs these lists in one of three orders.
 
 mod add_learner;
 mod catch_up;
@@ -18,7 +19,7 @@ use kopsrun_cluster::etcd::quorum::MembershipChange;
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
 use std::time::Duration;
 
-/// The cluster notices nothing of these.
+/// The steps that change only the new machine, and don't affect the cluster.
 const PREPARE: &[MembershipStep] = &[stop_old::STEP, prepare::STEP, certificates::STEP];
 const JOIN: &[MembershipStep] = &[
     add_learner::STEP,
@@ -45,14 +46,14 @@ pub(super) struct MembershipStep {
     pub(super) define: fn(&StepNames) -> StepDefinition<MembershipContext>,
 }
 
-/// What the facts say about a step.
+/// The state of a step, as predicted from the facts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StepForecast {
-    /// It has no place in this plan.
+    /// The step is not part of this plan.
     Omitted,
     Done,
     Needed,
-    /// It is needed, and changes the member list.
+    /// The step is needed, and changes the member list.
     Changes(MembershipChange),
 }
 
@@ -64,11 +65,11 @@ impl StepForecast {
 
 pub(super) struct PlanInput<'a> {
     pub(super) facts: &'a MembershipFacts,
-    /// The member that leaves, while it is in the list.
+    /// The member to remove, if it is still in the member list.
     pub(super) old: Option<&'a ObservedMember>,
-    /// The new member as far as it exists already.
+    /// The new member, if it is already in the member list.
     pub(super) new: Option<&'a EtcdMember>,
-    /// Nobody is replaced.
+    /// True if a member is only added, and none is replaced.
     pub(super) adds: bool,
 }
 
@@ -78,7 +79,7 @@ impl PlanInput<'_> {
     }
 }
 
-/// The names that titles need; known before anything is connected.
+/// The names for the titles of the steps. They are known before any host is connected.
 #[derive(Debug, Default)]
 pub(super) struct StepNames {
     pub(super) node: String,
@@ -86,6 +87,7 @@ pub(super) struct StepNames {
     pub(super) address: String,
 }
 
+/// The base interval between two probes of etcd.
 const BETWEEN: Duration = Duration::from_millis(100);
 
 fn label(view: &ClusterView, id: u64) -> String {

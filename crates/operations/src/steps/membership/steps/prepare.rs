@@ -1,4 +1,4 @@
-//! The machine gets what the other members have.
+//! Installs the etcd binary, the settings and the service, as the other members have them.
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::host_files;
@@ -36,13 +36,14 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
 }
 
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
-    let look = member_change.inspect_target().await?;
+    let inspection = member_change.inspect_target().await?;
     let TemplateMember {
         remote, service, ..
     } = &member_change.template_member;
+
     let mut more = Vec::new();
     // The operator may name a program with -e etcd_binary=PATH.
-    if member_change.lacks_program(&look)
+    if member_change.lacks_program(&inspection)
         && !member_change
             .cx
             .site
@@ -60,18 +61,20 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
             json!(fetch_binaries(member_change, false).await?),
         ));
     }
-    if service.is_in_docker() && !look.has_runtime {
+    if service.is_in_docker() && !inspection.has_runtime {
         more.push(("etcd_packages", json!(find_docker_packages(remote).await?)));
     }
     if !service.pod {
         more.push(("etcd_files", list_files(member_change).await?));
     }
+
     member_change
         .run_playbook_tag(&member_change.target.host, "prepare", &more)
         .await
 }
 
-/// The packages that Docker's programs come from on a healthy member. Empty: no package has them.
+/// Returns the packages that provide Docker's programs on a healthy member's host, or an empty list
+/// if no package does.
 pub(in crate::steps::membership) async fn find_docker_packages(
     remote: &RemoteHost,
 ) -> Result<Vec<String>, StepFailure> {
@@ -83,13 +86,13 @@ pub(in crate::steps::membership) async fn find_docker_packages(
         .collect())
 }
 
-/// The new member's files, with the mode and the owner that they have on the template member.
+/// Lists the new member's files, with the mode and the owner that they have on the template member.
 async fn list_files(member_change: &MembershipContext) -> Result<Json, StepFailure> {
     let files = member_change.member_files().await?;
     let paths: Vec<&str> = files.iter().map(|(path, _)| path.as_str()).collect();
     let originals = host_files::files(&member_change.template_member.remote, &paths).await?;
     let entry = |(path, text): &(String, String)| {
-        // The original is a link.
+        // The defaults are for a file whose original is a link.
         let usual = || {
             [
                 if text.starts_with("#!") {
@@ -108,19 +111,20 @@ async fn list_files(member_change: &MembershipContext) -> Result<Json, StepFailu
     Ok(files.iter().map(entry).collect())
 }
 
-/// With what lies beside it and restores snapshots: when all members have been replaced in time, nobody else would have that.
+/// Downloads etcd (if `with_etcd` is true), and the etcdctl and etcdutl beside it, from the
+/// template member. These tools restore snapshots: without a copy, no host would have them once all
+/// members have been replaced.
 async fn fetch_binaries(
     member_change: &MembershipContext,
     with_etcd: bool,
 ) -> Result<Vec<Json>, StepFailure> {
-    let (remote, program) = (
-        &member_change.template_member.remote,
-        member_change.template_member.service.program(),
-    );
+    let remote = &member_change.template_member.remote;
+    let program = member_change.template_member.service.program();
     let fits = copy_binary::check_same_architecture(remote, &member_change.remote).await;
     fits.map_err(|why| {
         why.hint("install the same etcd version on the new machine, or give the path of a binary: -e etcd_binary=PATH")
     })?;
+
     let text = format!("copying etcd from {}", member_change.template_member.host);
     member_change.cx.progress(text);
     let directory = program.rsplit_once('/').map_or("", |(above, _)| above);
@@ -134,11 +138,12 @@ async fn fetch_binaries(
             paths.push(path);
         }
     }
-    paths.extend(with_etcd.then(|| program.clone()));
-    let (cache_dir, mut fetched) = (
-        copy_binary::binary_cache_dir(&member_change.cx.run),
-        Vec::new(),
-    );
+    if with_etcd {
+        paths.push(program.clone());
+    }
+
+    let cache_dir = copy_binary::binary_cache_dir(&member_change.cx.run);
+    let mut fetched = Vec::new();
     for path in paths {
         let copy = cache_dir.entry(path.rsplit('/').next().unwrap_or(&path));
         copy_binary::download_binary(remote, &path, &copy).await?;

@@ -1,4 +1,5 @@
-//! A voter is only taken away again by a removal that has to be judged anew.
+//! Promotes the learner to a voter. This is a point of no return, because removing a voter needs a
+//! new check of the quorum rules.
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
@@ -35,9 +36,9 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
 
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     member_change.cx.verify_cluster_lock().await?;
-    let new_node = member_change
+    let member = member_change
         .new_member()
         .await?
         .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
-    Ok(member_change.etcd.promote(new_node.id).await?)
+    Ok(member_change.etcd.promote(member.id).await?)
 }

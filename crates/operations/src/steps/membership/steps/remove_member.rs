@@ -1,4 +1,4 @@
-//! A member leaves, for `remove-node` and for `replace-node`. A removed id never comes back.
+//! Removes an etcd member, for `remove-node` and `replace-node`. A removed id can never rejoin.
 
 use super::{BETWEEN, MembershipStep, StepForecast};
 use crate::engine::step::StepDefinition;
@@ -11,7 +11,7 @@ use kopsrun_cluster::etcd::quorum::{self, MembershipChange};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::time::Duration;
 
-/// How long a cluster that can't bear a removal is asked again.
+/// The time to wait for a cluster that can't tolerate the removal yet.
 const PASSES: Duration = Duration::from_secs(15);
 
 pub(super) const STEP: MembershipStep = MembershipStep {
@@ -28,13 +28,13 @@ pub(super) const STEP: MembershipStep = MembershipStep {
 
 /// An operation that removes a member.
 pub(crate) trait MemberRemoval: Send + Sync + 'static {
-    /// The cluster and the member's id; none: an earlier run has removed it.
+    /// Returns the cluster and the member's id, or `None` if an earlier run has removed the member.
     fn leaving_member(&self) -> Option<(&EtcdCluster, u64)>;
 
-    /// Cancelled by Ctrl-C.
+    /// Returns the context of the run, which Ctrl-C cancels.
     fn cx(&self) -> &RunContext;
 
-    /// The last check before the removal, against a view taken just now.
+    /// Makes the last check before the removal, against a fresh view of the cluster.
     fn check_removal(
         &self,
         view: &ClusterView,
@@ -61,18 +61,21 @@ async fn check<C: MemberRemoval>(member_change: &C) -> Result<StepCheck, StepFai
     Ok(StepCheck::done_if(view.by_id(id).is_none(), result))
 }
 
-/// A refusal comes from here, not from `check`: it changes nothing, so the steps before it are undone.
+/// Removes the member. Refusals come from here instead of from `check`: a refusal changes nothing,
+/// so the earlier steps are then undone.
 async fn run<C: MemberRemoval>(member_change: &C) -> Result<(), StepFailure> {
     let Some((etcd, id)) = member_change.leaving_member() else {
         return Ok(());
     };
-    // A member that has just become a voter may cost the others a moment.
+
+    // Just after a promotion, the other members may be unhealthy for a moment.
     let view = wait_for_view(etcd, member_change.cx(), |view| {
         view.by_id(id).is_none_or(|seen| {
             seen.member.learner || quorum::may_remove(view.voters(), !seen.healthy()).is_ok()
         })
     })
     .await?;
+
     member_change.cx().check_cancelled()?;
     if view.stale {
         return Err(quorum_lost());
@@ -88,7 +91,8 @@ fn quorum_lost() -> StepFailure {
     StepFailure::new("quorum is lost: the member list can't be confirmed")
 }
 
-/// The first view that the quorum confirms and that `is_settled`, or else the last one.
+/// Returns the first view that the quorum confirms and that `is_settled` accepts. Returns the last
+/// view after the time limit or Ctrl-C.
 async fn wait_for_view(
     etcd: &EtcdCluster,
     cx: &RunContext,
@@ -119,7 +123,9 @@ impl MemberRemoval for MembershipContext {
         member: &ObservedMember,
     ) -> Result<(), StepFailure> {
         step_rules::removal(&self.node.host, self.branch, view, member)?;
-        // Proof that the old member can't come back: the machine at its address is in our hands, without etcd or its data.
+
+        // Prove that the old member can't come back: kopsrun controls the machine at its address,
+        // and that machine has neither an etcd process nor its data.
         if self.branch == MembershipOrder::RemoveFirst && self.target.host == self.node.host {
             match super::stop_old::check(self).await? {
                 StepCheck::Done(_) => {}
@@ -132,6 +138,7 @@ impl MemberRemoval for MembershipContext {
                 StepCheck::Blocked(why) => return Err(why),
             }
         }
+
         self.cx.verify_cluster_lock().await
     }
 }

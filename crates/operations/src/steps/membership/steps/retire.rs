@@ -1,4 +1,4 @@
-//! The etcd of the removed member ends.
+//! Stops the etcd process of the removed member, and moves its data aside.
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
@@ -22,7 +22,8 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
         .sentence(sentence)
 }
 
-/// Done: the removed member's etcd is stopped, or its machine is out of reach and out of the cluster.
+/// Returns `Done` if the removed member's etcd is stopped and its data directory is clear, or if
+/// its machine is unreachable. A removed member can't rejoin.
 async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let Some(remote) = &member_change.old_remote else {
         return Ok(StepCheck::Done(format!(
@@ -30,10 +31,11 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
             member_change.node.host
         )));
     };
-    let look =
+
+    let inspection =
         inspect_machine::inspect_machine(remote, &member_change.template_member.service).await?;
-    Ok(match look.data() {
-        DataDirState::None if !look.running => {
+    Ok(match inspection.data() {
+        DataDirState::None if !inspection.running => {
             StepCheck::Done("no etcd runs, its data directory is clear".to_owned())
         }
         DataDirState::Of(identity)

@@ -1,4 +1,4 @@
-//! The new member starts and joins.
+//! Starts the new member, and waits until it has joined the cluster.
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
@@ -8,9 +8,10 @@ use crate::steps::membership::membership_context::MembershipContext;
 use kopsrun_cluster::{EtcdMember, MemberHealth};
 use std::time::Duration;
 
-/// How long a member may take from its start until it has published its name: an election may come in between, and for a static pod
-/// its image is fetched first.
+/// The time that a member may take from its start until it has published its name. A leader
+/// election may happen in between.
 const START: Duration = Duration::from_secs(90);
+/// The limit in place of [`START`] if etcd runs from an image, which has to be pulled first.
 const START_POD: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -33,7 +34,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
         .undo(undo)
 }
 
-/// Done: the new member has published its name and answers.
+/// Returns `Done` if the new member has published its name and answers.
 async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let Some(new) = member_change.new_member().await? else {
         return Ok(StepCheck::Blocked(StepFailure::new(
@@ -53,7 +54,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
 }
 
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
-    // Data that aren't the newcomer's would keep it from joining, or worse.
+    // Data of another member would keep the new member from joining, or worse.
     if !matches!(
         super::stop_old::check(member_change).await?,
         StepCheck::Done(_)
@@ -63,9 +64,11 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
             member_change.target.host
         )));
     }
+
     member_change
         .run_playbook_tag(&member_change.target.host, "start", &[])
         .await?;
+
     let mut wait = member_change
         .cx
         .wait()
@@ -85,7 +88,8 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     Ok(())
 }
 
-/// A learner's process and data are of no use once the learner is removed. A voter is left alone.
+/// Stops a learner and moves its data aside, since both are useless once the learner is removed. A
+/// voter is left alone.
 async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> {
     if member_change
         .new_member()
@@ -94,11 +98,12 @@ async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> 
     {
         return Ok("etcd keeps running: the member is a voter".to_owned());
     }
-    let look = member_change.inspect_target().await?;
-    // A pod that isn't there yet may come: the kubelet has its manifest.
+
+    let inspection = member_change.inspect_target().await?;
+    // A static pod that isn't running yet may still start, because the kubelet has its manifest.
     if !member_change.template_member.service.pod
-        && !look.running
-        && look.data() == DataDirState::None
+        && !inspection.running
+        && inspection.data() == DataDirState::None
     {
         return Ok("etcd is not running".to_owned());
     }

@@ -1,4 +1,4 @@
-//! No earlier etcd can come back on the machine.
+//! Makes sure that no earlier etcd can come back on the new member's machine.
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
@@ -22,15 +22,15 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
         .sentence(sentence)
 }
 
-/// Done: nothing of an earlier member runs or lies on the machine of the new one.
+/// Returns `Done` if the new machine has neither a process nor data of an earlier member.
 pub(super) async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    let look = member_change.inspect_target().await?;
+    let inspection = member_change.inspect_target().await?;
     let view = member_change.etcd.cluster_view().await?;
     let new = member_change.new_member().await?;
-    let found = (look.running, look.data());
     Ok(step_rules::check_old_etcd(
         &member_change.target.host,
-        found,
+        inspection.running,
+        inspection.data(),
         &view,
         new.as_ref(),
     ))

@@ -1,4 +1,4 @@
-//! The proof: all members serve the same data.
+//! Verifies that all members are healthy and serve the same data.
 
 use super::{BETWEEN, MembershipStep, StepForecast, StepNames, label};
 use crate::engine::step::StepDefinition;
@@ -8,7 +8,7 @@ use crate::wording::count_of;
 use kopsrun_cluster::{ClusterView, EtcdMember, LOCK_KEY, MemberHealth};
 use std::time::Duration;
 
-/// How long the cluster may take to be well again after the last change.
+/// The time that the cluster may take to become healthy again after the last change.
 const SETTLE: Duration = Duration::from_secs(60);
 
 pub(super) const STEP: MembershipStep = MembershipStep {
@@ -37,11 +37,11 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
         .uninterruptible()
         .begin("etcd to be healthy");
     loop {
-        let judged = match member_change.etcd.cluster_view().await {
+        let result = match member_change.etcd.cluster_view().await {
             Ok(view) => check_result(member_change, &view).await,
             Err(error) => Err(error.into()),
         };
-        match judged {
+        match result {
             Ok(sentence) => {
                 member_change.verified.get_or_init(|| sentence);
                 return Ok(());
@@ -52,48 +52,54 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     }
 }
 
-/// Everything that has to be true in the end; the error names the first thing that isn't.
+/// Checks everything that must be true after the change, and returns a summary. The error names the
+/// first condition that fails.
 async fn check_result(
     member_change: &MembershipContext,
     view: &ClusterView,
 ) -> Result<String, StepFailure> {
-    let no = |text: String| Err(StepFailure::new(text));
+    let fail = |text: String| Err(StepFailure::new(text));
     let voters = view.voters();
     if view.stale {
-        return no("quorum is lost".to_owned());
+        return fail("quorum is lost".to_owned());
     }
     if let Some(old) = member_change.old.as_ref().and_then(|o| view.by_id(o.id)) {
-        return no(format!(
+        return fail(format!(
             "the old member {:x} is still in the member list",
             old.member.id
         ));
     }
     if voters.learners > 0 {
-        return no("there is still a learner".to_owned());
+        return fail("there is still a learner".to_owned());
     }
     if voters.total != member_change.voters {
-        return no(format!(
+        return fail(format!(
             "the cluster has {}, expected {}",
             count_of(voters.total, "voter"),
             member_change.voters
         ));
     }
-    if let Some(sick) = view.members.iter().find(|s| !s.healthy()) {
-        let why = match &sick.health {
+
+    if let Some(unhealthy) = view.members.iter().find(|s| !s.healthy()) {
+        let why = match &unhealthy.health {
             MemberHealth::Sick { reason } => reason.as_str(),
             _ => "it never started",
         };
-        return no(format!("{} is not healthy: {why}", sick.member.label()));
+        return fail(format!(
+            "{} is not healthy: {why}",
+            unhealthy.member.label()
+        ));
     }
     let Some(leader) = view.leader else {
-        return no("the members don't agree on a leader".to_owned());
+        return fail("the members don't agree on a leader".to_owned());
     };
     if !view.alarms.is_empty() {
-        return no(format!("alarms: {}", view.alarms.join(", ")));
+        return fail(format!("alarms: {}", view.alarms.join(", ")));
     }
+
     let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
     let Some(new) = member_change.target.find(members.iter()) else {
-        return no(format!(
+        return fail(format!(
             "{} is not an etcd member",
             member_change.target.host
         ));
@@ -101,11 +107,12 @@ async fn check_result(
     if let Some(mark) = &member_change.mark
         && member_change.etcd.get_from(new, LOCK_KEY).await?.as_deref() != Some(mark.as_bytes())
     {
-        return no(format!(
+        return fail(format!(
             "{} is missing a key that was written before the change",
             member_change.target.host
         ));
     }
+
     let (revision, same) = member_change.etcd.compare_hashes(&members).await?;
     if !same {
         return Err(StepFailure::new(format!(
@@ -113,6 +120,7 @@ async fn check_result(
         ))
         .hint("compare the members before you change anything else: kopsrun etcd status"));
     }
+
     Ok(format!(
         "{}, all healthy, {} more may fail, leader {}, equal data at revision {revision}",
         count_of(voters.total, "voter"),

@@ -1,4 +1,4 @@
-//! No new pods come.
+//! The step that cordons the node, so that it gets no new pods.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -23,7 +23,7 @@ async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
     Ok(match cordoned_by(&node) {
         None => StepCheck::Needed,
         Some(cordon) if cordon.by == removal.mark => StepCheck::Done("cordoned".to_owned()),
-        // Left by a run that died: from now on it is this run's to take back.
+        // An interrupted run left this cordon. This run takes it over, and so may undo it.
         Some(cordon) if maintenance_cordon::by_a_run(&cordon) => StepCheck::Needed,
         Some(cordon) => StepCheck::Done(format!("already cordoned by {}", cordon.by)),
     })

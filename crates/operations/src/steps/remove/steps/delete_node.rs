@@ -1,4 +1,5 @@
-//! What the cluster forgets with a node (its labels, its address range) doesn't come back.
+//! The step that deletes the Node object. It can't be undone: the node's labels and its pod CIDR
+//! are lost.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -20,14 +21,16 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
     Ok(match removal.node().await? {
         None => already_gone(),
-        // From the request on it can go at any moment, so it must never take pods again.
+        // Once its deletion is requested, the node can disappear at any moment, so it must never
+        // accept pods again.
         Some(node) => {
             require_no_deletion(&node).map_or_else(StepCheck::Blocked, |()| StepCheck::Needed)
         }
     })
 }
 
-/// Looked at again at the last moment: a kubelet that speaks would bring the node back at once.
+/// Deletes the node and waits for its finalizers. First checks once more that the kubelet is
+/// stopped, because a running kubelet would register the node again at once.
 async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     if removal.remote.is_none() {
         require_unreachable(removal).await?;
@@ -37,10 +40,13 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
             removal.node
         )));
     } else {
-        // A stopped kubelet leaves its containers running; Kubernetes starts their pods elsewhere as soon as the node has gone.
+        // A stopped kubelet leaves its containers running, and Kubernetes starts their pods
+        // elsewhere as soon as the node is deleted.
         crate::steps::leave::end_pods(&removal.cx, removal.machine()?).await?;
     }
+
     removal.kube.delete_node(&removal.node).await?;
+
     let look = async || {
         Ok(removal
             .node()

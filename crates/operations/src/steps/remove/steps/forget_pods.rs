@@ -1,4 +1,4 @@
-//! Instead of a drain, where the machine is off.
+//! The step that force-deletes pods. It replaces the drain if the machine is powered off.
 
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;

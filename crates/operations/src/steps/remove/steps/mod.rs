@@ -1,4 +1,4 @@
-//! One file a step. `plan` chooses among them.
+//! The steps of a drain or removal, one in each file. `plan` chooses among them.
 
 pub(super) mod cordon;
 pub(super) mod delete_node;

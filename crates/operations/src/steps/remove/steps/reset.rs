@@ -1,4 +1,4 @@
-//! The machine loses its access to the cluster.
+//! The step that resets the machine, so that it loses its access to the cluster.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
@@ -20,21 +20,24 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .sentence(sentence)
 }
 
-/// Without its kubeconfig no kubelet comes back.
+/// Reports the step as done once the kubeconfig is gone: without it, the kubelet can't rejoin.
 async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
     use kopsrun_cluster::host_access::HostAccess;
     let path = read_machine(removal.machine()?).await?.kubelet_kubeconfig();
-    let there = removal.machine()?.read(&path).await;
-    let there = there.map_err(|error| StepFailure::new(format!("{}: {error}", removal.node)))?;
-    Ok(match there {
+    let kubeconfig = removal.machine()?.read(&path).await;
+    let kubeconfig =
+        kubeconfig.map_err(|error| StepFailure::new(format!("{}: {error}", removal.node)))?;
+    Ok(match kubeconfig {
         None => StepCheck::Done("the kubelet's kubeconfig is deleted".to_owned()),
         Some(_) => StepCheck::Needed,
     })
 }
 
 async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
-    let (cx, host) = (&removal.cx, &removal.host);
-    // kubeadm reset empties the directory of the CAs.
+    let cx = &removal.cx;
+    let host = &removal.host;
+
+    // kubeadm reset empties the directory of the CAs, so first save keys that no other host has.
     let last_copies = if removal.plane {
         remove_keys::list_last_copies(&cx.site, host).await?
     } else {
@@ -56,5 +59,6 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
             ),
         );
     }
+
     removal.run_playbook_tag("reset").await
 }

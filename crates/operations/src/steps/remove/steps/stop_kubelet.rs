@@ -1,4 +1,4 @@
-//! A kubelet that runs would bring its node back.
+//! The step that stops the kubelet, which would otherwise register the deleted node again.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -16,14 +16,15 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let (machine, services) = (removal.machine()?, removal.services());
+    let machine = removal.machine()?;
+    let services = removal.services();
     let [active, enabled] =
         ["is-active", "is-enabled"].map(|verb| [&["systemctl", verb][..], &services].concat());
     let (active, enabled) = tokio::try_join!(machine.query(&active), machine.query(&enabled))?;
-    let words = Vec::from_iter(active.output.lines().chain(enabled.output.lines()));
-    let comes_back = words
-        .iter()
-        .any(|word| matches!(*word, "active" | "activating" | "reloading" | "enabled"));
+
+    let mut states = active.output.lines().chain(enabled.output.lines());
+    let comes_back =
+        states.any(|state| matches!(state, "active" | "activating" | "reloading" | "enabled"));
     Ok(if comes_back {
         StepCheck::Needed
     } else {

@@ -1,4 +1,4 @@
-//! Volumes are detached before the node goes.
+//! The step that waits for volumes to detach before the node is deleted.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -20,7 +20,9 @@ async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
     if attached.is_empty() {
         return Ok(StepCheck::Done("no volumes attached".to_owned()));
     }
-    // Nobody unmounts them there. Kubernetes takes them away by force when the node has gone.
+
+    // Without a kubelet, nothing unmounts the volumes. Kubernetes force-detaches them after the
+    // node is deleted.
     if removal
         .node()
         .await?
@@ -50,6 +52,7 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
         ))
         .hint("check the log of the CSI attacher, and: kubectl describe volumeattachment")
     };
+
     let limit = Duration::from_secs(removal.drain.timeout);
     removal
         .cx

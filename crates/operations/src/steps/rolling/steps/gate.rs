@@ -1,4 +1,5 @@
-//! Before steps that disturb the cluster and are no wave: they keep to window, gate and kured's lock too.
+//! The step that checks the maintenance window, the Prometheus gate and kured's lock. It comes
+//! before disruptive steps that are not a wave of nodes.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};

@@ -1,4 +1,4 @@
-//! One file a step.
+//! The steps of a rolling change, one in each file.
 
 pub(crate) mod gate;
 pub(crate) mod stage;

@@ -1,4 +1,4 @@
-//! Everything is on all machines before the first node goes out of service.
+//! The step that stages a change on all machines before the first node goes out of service.
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};

@@ -1,4 +1,5 @@
-//! The step for a node, or for nodes that share the budget: out of service, changed, proven, back in service.
+//! The step that changes one node, or several that share the budget. Each node is taken out of
+//! service, changed, verified, and returned to service.
 
 use crate::engine::hooks::{HookMoment, HookVariables};
 use crate::engine::step::StepDefinition;
@@ -13,16 +14,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The id of a step names at most so many nodes.
+/// The maximum number of node names in the id of a step.
 const NAMES_IN_ID: usize = 10;
 
-/// How far this run has come with a node, for taking it back.
+/// The progress of this run on one node. The undo depends on it.
 #[derive(Clone, PartialEq)]
 enum NodeProgress {
+    /// This run takes the node out of service, and its software is the old one.
     Held,
-    /// Its software isn't what it was; why it isn't as it should be.
+    /// The node's software may have changed. Holds the failure's message, once there is one.
     Changed(String),
-    /// It was seen changed and in service, and is not looked at again: the other nodes may take hours.
+    /// The node was seen changed and in service. It is not checked again, because the other nodes
+    /// may take hours.
     Done,
 }
 
@@ -30,11 +33,11 @@ struct NodeWave {
     id: String,
     rollout: Arc<RollingContext>,
     targets: Vec<RollingTarget>,
-    /// By host.
+    /// The progress, by host name.
     progress: Mutex<BTreeMap<String, NodeProgress>>,
 }
 
-/// `what` happens between drain and uncordon.
+/// Builds the step. `what` describes the work between drain and uncordon.
 pub(crate) fn step(
     rollout: &Arc<RollingContext>,
     targets: Vec<RollingTarget>,
@@ -50,6 +53,7 @@ pub(crate) fn step(
     } else {
         format!("{}: {what}", names.join(", "))
     };
+
     let wave = NodeWave {
         id: format!(
             "{}-{}{}",
@@ -61,18 +65,20 @@ pub(crate) fn step(
         targets,
         progress: Mutex::default(),
     };
+
     StepDefinition::new(&wave.id, check, run)
         .title(title)
         .sentence(sentence)
         .undo(undo)
         .undo_only_if(|wave| {
             let progress = wave.lock_progress();
-            progress.values().any(|one| *one != NodeProgress::Done)
+            progress.values().any(|state| *state != NodeProgress::Done)
         })
         .bind_context(&Arc::new(wave))
 }
 
-/// The id is in many events. Other nodes give another id, because a plan that was shown is recognised by it.
+/// Returns the part of the step id that identifies the nodes. Long lists are hashed, because the
+/// id is in many events. Other nodes must give another id: it identifies a plan that was shown.
 fn identify_nodes(names: &[&str]) -> String {
     let all = names.join("+");
     if names.len() <= NAMES_IN_ID {
@@ -86,7 +92,7 @@ fn identify_nodes(names: &[&str]) -> String {
 }
 
 impl RollingContext {
-    /// Ctrl-C shortens it.
+    /// Sleeps for `time`, or until Ctrl-C.
     async fn sleep(&self, time: Duration, what: &str) {
         self.cx.wait().begin(what).pause(time, "").await.ok();
     }
@@ -116,7 +122,7 @@ async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::Done(how.to_owned()))
 }
 
-/// One node that fails doesn't stop the others in the middle.
+/// Changes the nodes. If one fails, those that have started still finish.
 async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
     let rollout = &wave.rollout;
     if rollout.progress.probe_worked.get().is_some() && !rollout.options.pause.is_zero() {
@@ -127,20 +133,26 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
             )
             .await;
     }
+
     let question = format!("Continue with {}?", list_some(names(&wave.targets)));
     if rollout.options.confirm_each && !rollout.cx.site.confirm(question, Vec::new()).await {
         rollout.cx.stop.cancel();
     }
+
     let admit = async |waiting: &BTreeSet<usize>, running: &BTreeSet<usize>| {
         rollout.cx.wait().check_cancelled()?;
         let name = |index: &usize| wave.targets[*index].name.as_str();
-        let running = Vec::from_iter(running.iter().map(name));
-        let candidates = Vec::from_iter(waiting.iter().map(name));
+        let running: Vec<_> = running.iter().map(name).collect();
+        let candidates: Vec<_> = waiting.iter().map(name).collect();
         let chosen = rollout.choose_next(&candidates, &running).await?;
-        let mut next = Vec::from_iter(waiting.iter().copied());
+        let mut next: Vec<_> = waiting.iter().copied().collect();
         next.retain(|index| chosen.contains(name(index)));
+
         if !next.is_empty() {
-            let targets = Vec::from_iter(next.iter().map(|index| wave.targets[*index].clone()));
+            let targets: Vec<_> = next
+                .iter()
+                .map(|index| wave.targets[*index].clone())
+                .collect();
             rollout.check_before_start(&targets, &running).await?;
         }
         Ok(next)
@@ -149,10 +161,15 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
     sliding_window::change_nodes(wave.targets.len(), admit, change).await
 }
 
-/// Nodes whose software is the old one are in service again. The others wait for a decision.
+/// Returns unchanged nodes to service. Fails if a node may have been changed: the operator must
+/// decide what happens to it.
 async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
-    let (rollout, progress) = (&*wave.rollout, wave.lock_progress().clone());
-    let (mut released, mut stuck, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
+    let rollout = &*wave.rollout;
+    let progress = wave.lock_progress().clone();
+
+    let mut released = Vec::new();
+    let mut stuck = Vec::new();
+    let mut reasons = Vec::new();
     for target in &wave.targets {
         match progress.get(&target.host) {
             Some(NodeProgress::Held) => {
@@ -168,6 +185,7 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
             Some(NodeProgress::Done) | None => {}
         }
     }
+
     if stuck.is_empty() {
         return Ok(released.join("; "));
     }
@@ -204,10 +222,13 @@ impl NodeWave {
         Ok(!is_out && rollout.change.is_applied(rollout, target).await?)
     }
 
-    /// The step's own check comes after all nodes: too late for the node that takes the place of this one.
+    /// Changes one node and, in a wave of several, checks it at once. The step's own check runs
+    /// after all nodes, which is too late for the node that takes this one's slot.
     async fn complete_node(&self, target: &RollingTarget) -> Result<(), StepFailure> {
-        let (cx, name) = (&self.rollout.cx, &target.name);
+        let cx = &self.rollout.cx;
+        let name = &target.name;
         let finished = &self.rollout.progress.finished;
+
         finished.lock().await.remove(name);
         let changed = self.change_node(target).await;
         self.note_result(&target.host, &changed);
@@ -215,6 +236,7 @@ impl NodeWave {
         if !target.plane {
             finished.lock().await.insert(name.clone());
         }
+
         if self.targets.len() == 1 {
             return Ok(());
         }
@@ -232,9 +254,12 @@ impl NodeWave {
         };
         let wait = cx.wait().uninterruptible();
         wait.until(name, (PAUSE, PAUSE * LOOKS), look, late).await?;
+
         let mut progress = self.lock_progress();
         progress.insert(target.host.clone(), NodeProgress::Done);
-        let done = progress.values().filter(|one| **one == NodeProgress::Done);
+        let done = progress
+            .values()
+            .filter(|state| **state == NodeProgress::Done);
         let text = format!("done ({} of {})", done.count(), self.targets.len());
         cx.inform(Some(&target.host), text);
         Ok(())
@@ -269,16 +294,22 @@ impl NodeWave {
             .await
     }
 
-    /// All of it, however far an earlier run came: what Kubernetes says of a node is old when its kubelet is silent.
+    /// Drains, changes, verifies and uncordons one node. It repeats all of this, however far an
+    /// earlier run came, because a node's status is stale while its kubelet doesn't report.
     async fn change_node(&self, target: &RollingTarget) -> Result<(), StepFailure> {
-        let (rollout, name, host) = (&*self.rollout, &target.name, &target.host);
-        // One that an earlier run has left out of service may be half changed: it stays out when this run gives up.
+        let rollout = &*self.rollout;
+        let name = &target.name;
+        let host = &target.host;
+
+        // A node that an earlier run left out of service may be half changed, so an undo of this
+        // run must not return it to service.
         if target.is_node && !rollout.is_held(name).await? {
             self.lock_progress()
                 .insert(host.clone(), NodeProgress::Held);
         }
         self.hook(HookMoment::Before, target).await?;
         rollout.change.note_service(rollout, host, false)?;
+
         let mut ready = target.ready.clone();
         if target.is_node {
             rollout.cordon(name).await?;
@@ -291,6 +322,7 @@ impl NodeWave {
             .await?;
             ready.heartbeat = rollout.kube.heartbeat(name).await?;
         }
+
         let change = async {
             self.lock_progress()
                 .insert(host.clone(), NodeProgress::Changed(String::new()));
@@ -298,17 +330,20 @@ impl NodeWave {
             Ok(Vec::new())
         };
         rollout.reconfigure(target).run(change).await?;
+
         self.wait_until_fit(target, &ready).await?;
         if target.is_node {
             rollout
                 .verify_pods(host, rollout.options.ready_timeout.0)
                 .await?;
         }
+
         self.hook(HookMoment::After, target).await?;
         if target.is_node {
             maintenance_cordon::release(&rollout.kube, name).await?;
         }
         rollout.change.note_service(rollout, host, true)?;
+
         if rollout.options.soak.is_zero() {
             return Ok(());
         }
@@ -326,17 +361,17 @@ impl NodeWave {
         fit
     }
 
-    /// What was begun is brought to its end, also when the operator stops the run.
+    /// Waits until the node and its control-plane components are healthy. The wait continues even
+    /// if the operator stops the run, so that a started node is finished.
     async fn wait_until_fit(
         &self,
         target: &RollingTarget,
         ready: &readiness::ReadinessConditions,
     ) -> Result<(), StepFailure> {
         let rollout = &self.rollout;
-        let (wait, limit) = (
-            rollout.cx.wait().uninterruptible(),
-            rollout.options.ready_timeout.0,
-        );
+        let wait = rollout.cx.wait().uninterruptible();
+        let limit = rollout.options.ready_timeout.0;
+
         let node = async {
             if !target.is_node {
                 return Ok(());
@@ -350,7 +385,8 @@ impl NodeWave {
             supervise::wait_until_stable(&rollout.cx.site, &target.host, limit, wait).await
         };
         tokio::try_join!(node, components)?;
-        // A new kubelet starts static pods again, some seconds after its node is ready.
+
+        // A new kubelet restarts static pods some seconds after its node is Ready.
         if target.plane {
             api::wait_for_apiserver(&rollout.cx.site, &target.host, limit, wait).await?;
         }

@@ -1,4 +1,5 @@
-//! A CA and a certificate for one drill. The cluster's own would let its users in, and may have expired in an old set.
+//! A CA and a certificate for one drill. The cluster's own CA would admit the cluster's users, and
+//! may have expired in an old set.
 
 use super::etcd_directory::EtcdDirectory;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -10,7 +11,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use serde_json::json;
 use std::io;
 
-/// PEM. The API server and its only client show the same certificate.
+/// Credentials in PEM format. The API server and its only client present the same certificate.
 pub(super) struct DrillCredentials {
     pub(super) ca: String,
     pub(super) certificate: String,
@@ -21,12 +22,15 @@ impl DrillCredentials {
     pub(super) fn generate() -> Result<Self, rcgen::Error> {
         let mut ca = CertificateParams::new(Vec::new())?;
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        (ca.distinguished_name).push(DnType::CommonName, "kopsrun-drill-ca");
+        ca.distinguished_name
+            .push(DnType::CommonName, "kopsrun-drill-ca");
         let ca_key = KeyPair::generate()?;
         let ca_pem = ca.self_signed(&ca_key)?.pem();
-        // The name by which `KubeClient` checks every API server.
+
+        // `KubeClient` verifies every API server's certificate against this name.
         let mut leaf = CertificateParams::new(["kubernetes".to_owned()])?;
-        (leaf.distinguished_name).push(DnType::CommonName, "kopsrun-drill");
+        leaf.distinguished_name
+            .push(DnType::CommonName, "kopsrun-drill");
         let key = KeyPair::generate()?;
         Ok(Self {
             ca: ca_pem,
@@ -55,7 +59,8 @@ impl DrillCredentials {
     }
 }
 
-/// Shows the temporary API server to `KubeClient` as that of a host, whose only file is the drill's kubeconfig.
+/// An adapter through which `KubeClient` sees the temporary API server as that of a host. The
+/// host's only file is the drill's kubeconfig.
 pub(super) struct DrillHostAccess {
     directory: EtcdDirectory,
     kubeconfig: Secret<Vec<u8>>,

@@ -1,5 +1,6 @@
-//! The private directory of a temporary etcd, on the controller or on a node. The API server works in it too: etcd's socket is there,
-//! and whatever removes a killed drill's etcd ends all processes in that directory.
+//! The private directory of a temporary etcd, on the controller or on a node. The API server runs
+//! in it too: etcd's socket is there, and the cleanup after a killed drill ends all processes in
+//! that directory.
 
 use super::ApiDrillError;
 use kopsrun_cluster::etcd::temporary_etcd::NodeEtcd;
@@ -43,7 +44,7 @@ impl EtcdDirectory {
         }
     }
 
-    /// The output of a shell script that runs in the directory.
+    /// Runs a shell script in the directory, and returns its output.
     pub(super) async fn run_script(&self, script: &str) -> Result<String, RemoteHostError> {
         let script = format!("umask 077; {script}");
         let path = match self {
@@ -53,6 +54,7 @@ impl EtcdDirectory {
                 return remote.script(&script).await;
             }
         };
+
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", &script]).current_dir(path);
         shell.env_clear().env("PATH", "/usr/bin:/bin");

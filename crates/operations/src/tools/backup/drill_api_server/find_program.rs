@@ -1,4 +1,4 @@
-//! A kube-apiserver of the set's version. A node's program runs only on that node.
+//! Finds a kube-apiserver of the set's version. A node's program is run only on that node.
 
 use crate::tools::backup::drill::DrillPrograms;
 use futures::future::join_all;
@@ -40,23 +40,27 @@ impl ApiServerProgram {
         remote: &RemoteHost,
         of_set: Option<ReleaseVersion>,
     ) -> Option<Self> {
-        // The one that a supervisor has, which may be in a container, then those that root has installed.
+        // Try the supervised program first, which may be in a container, then the installed ones.
         let machine = MachineModel::read(remote).await.ok()?;
-        let own = machine
+        let supervised = machine
             .instances(ComponentKind::ApiServer)
             .filter_map(ComponentState::program_on_host);
         let installed = PROGRAM_DIRECTORIES.map(|directory| format!("{directory}/kube-apiserver"));
-        let ask = own.chain(installed).map(async |path| {
+        let queries = supervised.chain(installed).map(async |path| {
             let version = remote.query(&[&path, "--version"]).await.ok()?.output;
             let version = ReleaseVersion::parse(&version)?;
             Some(Self { path, version })
         });
-        let found = join_all(Vec::from_iter(ask)).await.into_iter().flatten();
+        let found = join_all(queries.collect::<Vec<_>>())
+            .await
+            .into_iter()
+            .flatten();
         choose_program(found.collect(), of_set)
     }
 }
 
-/// The set's version, else another patch release of it. Where the set names none, the first: that is the one in use.
+/// Chooses the set's version, or else another patch release of the same minor version. If the set
+/// names no version, chooses the first program, which is the one in use.
 fn choose_program(
     found: Vec<ApiServerProgram>,
     of_set: Option<ReleaseVersion>,
@@ -64,8 +68,8 @@ fn choose_program(
     let minor = |version: ReleaseVersion| (version.major, version.minor);
     found
         .into_iter()
-        .filter(|one| of_set.is_none_or(|version| minor(version) == minor(one.version)))
-        .min_by_key(|one| Some(one.version) != of_set)
+        .filter(|program| of_set.is_none_or(|version| minor(version) == minor(program.version)))
+        .min_by_key(|program| Some(program.version) != of_set)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Starting and ending the temporary API server. None of the cluster's own flags is used: they lead to its etcd, webhooks and logs.
+//! Starts and stops the temporary API server. It uses none of the cluster's own flags, because they
+//! lead to the cluster's etcd, webhooks and logs.
 
 use super::ApiDrillError;
 use super::credentials::DrillCredentials;
@@ -18,11 +19,13 @@ use tokio::time::sleep;
 const ANSWERS: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(300);
 const HEARTBEAT: Duration = Duration::from_secs(10);
-/// An API server with an empty etcd needs a third of it. The rest is the margin of a node that serves a cluster.
+/// The memory that is required for an empty etcd, in bytes. The API server needs a third of it, and
+/// the rest is a margin for a node that serves a cluster.
 const BASE_MEMORY: u64 = 768 << 20;
 const ENCRYPTION_FILE: &str = "encryption.yaml";
 
-/// Calls to webhooks (admission and conversion), aggregated APIs, kubelets and pods all go through the egress selector. Nobody listens there.
+/// An egress selector that leads to a socket on which nothing listens. It blocks all calls to
+/// webhooks (admission and conversion), aggregated APIs, kubelets and pods.
 const NO_EGRESS: &str = "apiVersion: apiserver.k8s.io/v1beta1
 kind: EgressSelectorConfiguration
 egressSelections:
@@ -33,7 +36,7 @@ egressSelections:
 const FLAGS: &[&str] = &[
     "--etcd-servers=unix://client:1",
     "--bind-address=127.0.0.1",
-    // It has to name an address: this one is reserved for documentation.
+    // The API server must advertise an address. This one is reserved for documentation.
     "--advertise-address=192.0.2.1",
     "--endpoint-reconciler-type=none",
     "--service-cluster-ip-range=10.96.0.0/12",
@@ -47,7 +50,7 @@ const FLAGS: &[&str] = &[
     "--service-account-issuer=kopsrun-drill",
     "--service-account-key-file=api.crt",
     "--service-account-signing-key-file=api.key",
-    // Each read is to come from etcd, and memory is not spent on a second copy of it.
+    // Every read must come from etcd, and a second copy of the data would waste memory.
     "--watch-cache=false",
     // Deleted objects are read from the history.
     "--etcd-compaction-interval=0",
@@ -55,15 +58,17 @@ const FLAGS: &[&str] = &[
     "--profiling=false",
 ];
 
-/// Runs its arguments, and cleans up for a controller that was killed: one that lives creates `api.alive` again and again.
-/// The program is the first to go when memory is short.
-/// This is shell because it has to outlive the agent.
+/// A script that runs its arguments, and cleans up if the controller was killed. A live controller
+/// keeps creating `api.alive`. The OOM killer chooses the program first.
+///
+/// This is a shell script because it must outlive the agent.
 const SUPERVISE: &str = "echo 1000 >/proc/self/oom_score_adj; \
     { nice -n 19 \"$@\"; echo $? >api.ended; } & \
     while rm api.alive; do sleep 60; done; d=$(pwd -P); cd /; \
     for p in /proc/[0-9]*; do [ \"$(readlink $p/cwd)\" != \"$d\" ] || kill -KILL ${p#/proc/}; done; rm -rf \"$d\"";
 
-/// An API server writes some objects of its own when it starts, and ends if the cluster's admission rules refuse them.
+/// Lists the admission plugins to disable in this minor version. An API server writes some objects
+/// of its own at start, and exits if the cluster's admission rules refuse them.
 pub(super) fn list_disabled_plugins(minor: u32) -> Vec<&'static str> {
     let plugins = [
         (0, "MutatingAdmissionWebhook"),
@@ -75,7 +80,7 @@ pub(super) fn list_disabled_plugins(minor: u32) -> Vec<&'static str> {
     known.map(|(_, name)| *name).collect()
 }
 
-/// Below the ports of Services and of outgoing connections.
+/// Chooses a port below the ranges for Services and for outgoing connections.
 fn choose_port() -> u16 {
     20_000 + (jiff::Timestamp::now().subsec_microsecond() % 10_000) as u16
 }
@@ -98,11 +103,14 @@ fn list_flags(minor: u32, port: u16, is_encrypted: bool) -> Vec<String> {
     let mut flags: Vec<String> = FLAGS.iter().map(|&flag| flag.to_owned()).collect();
     flags.push(format!("--disable-admission-plugins={}", known.join(",")));
     flags.push(format!("--secure-port={port}"));
-    flags.extend(is_encrypted.then(|| format!("--encryption-provider-config={ENCRYPTION_FILE}")));
+    if is_encrypted {
+        flags.push(format!("--encryption-provider-config={ENCRYPTION_FILE}"));
+    }
     flags
 }
 
-/// The API server keeps all pods and Secrets in memory, and the machine may run the real one too.
+/// Checks that enough memory is available. The API server keeps all pods and Secrets in memory, and
+/// the machine may run the real one too.
 pub(super) async fn check_memory(
     directory: &EtcdDirectory,
     snapshot_size: u64,
@@ -125,7 +133,8 @@ pub(super) async fn check_memory(
     }
 }
 
-/// Returns when it answers. It may never get ready: it doesn't while a Secret can't be decrypted.
+/// Starts the API server, and returns a client as soon as it answers. Readiness is not awaited: an
+/// API server never becomes ready while a Secret can't be decrypted.
 pub(super) async fn start(
     directory: &EtcdDirectory,
     program: &ApiServerProgram,
@@ -143,47 +152,49 @@ pub(super) async fn start(
     for (name, content) in files.into_iter().chain(keys) {
         directory.write_private(name, content).await?;
     }
-    // The container that a node's program lies in may end.
+
+    // Copy a node's program, because the container that holds it may exit.
     let provide = match directory {
         EtcdDirectory::Controller(_) => "ln -s",
         EtcdDirectory::Node(..) => "cp -L",
     };
     let provide = format!("{provide} {} drill-apiserver", quote(&program.path));
     directory.run_script(&provide).await?;
+
     for _ in 0..5 {
         let port = choose_port();
         let flags = list_flags(program.version.minor, port, keys.is_some()).join(" ");
-        // It has another name, so that nothing takes it for the node's API server.
+        // The program has another name, so that nothing mistakes it for the node's API server.
         supervise(directory, &format!("./drill-apiserver {flags}")).await?;
         if let Some(kube) = wait_for_answer(directory, &credentials, port).await? {
             return Ok(kube);
         }
         stop(directory).await;
     }
+
     let why = format!("{} has no free port", directory.host_name());
     Err(ApiDrillError::Unavailable(why))
 }
 
-/// None: the port is taken.
+/// Waits until the API server answers. Returns `None` if the port is already in use.
 async fn wait_for_answer(
     directory: &EtcdDirectory,
     credentials: &DrillCredentials,
     port: u16,
 ) -> Result<Option<KubeClient>, ApiDrillError> {
-    let (access, begin) = (
-        Arc::new(credentials.access(directory, port)),
-        Instant::now(),
-    );
+    let access = Arc::new(credentials.access(directory, port));
+    let begin = Instant::now();
     loop {
         let why = match KubeClient::open(vec![access.clone()]).await {
             Ok(kube) => return Ok(Some(kube)),
             Err(why) => why,
         };
+
         let script =
             "[ ! -s api.ended ] || { tail -n 2 api.log; echo exit code $(cat api.ended); }";
         let why = match directory.run_script(script).await?.trim() {
             log if log.contains("address already in use") => return Ok(None),
-            // That says nothing about the set.
+            // A killed API server is no evidence against the set.
             log if log.ends_with("exit code 137") => {
                 return Err(ApiDrillError::Unavailable(KILLED.to_owned()));
             }
@@ -202,7 +213,7 @@ async fn wait_for_answer(
 
 pub(super) const KILLED: &str = "the temporary API server was killed, probably for lack of memory";
 
-/// An error about the encryption configuration may quote it.
+/// Summarizes the log, but hides errors about the encryption configuration, which may quote keys.
 fn describe_exit(log: &str) -> String {
     let about_keys = ["encryption", "provider", "secret"];
     let lower = log.to_lowercase();
@@ -213,6 +224,7 @@ fn describe_exit(log: &str) -> String {
     }
 }
 
+/// Keeps creating `api.alive`, so that [`SUPERVISE`] doesn't clean up.
 pub(super) async fn keep_alive(directory: &EtcdDirectory) -> Infallible {
     loop {
         sleep(HEARTBEAT).await;
@@ -220,7 +232,7 @@ pub(super) async fn keep_alive(directory: &EtcdDirectory) -> Infallible {
     }
 }
 
-/// Its files go with etcd's directory.
+/// Kills the API server. Its files are removed with etcd's directory.
 pub(super) async fn stop(directory: &EtcdDirectory) {
     let script = "[ ! -s api.pid ] || kill -s KILL -- -$(cat api.pid); rm -f api.pid";
     let _ends_by_itself = directory.run_script(script).await;

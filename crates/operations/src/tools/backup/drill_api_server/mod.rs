@@ -1,7 +1,8 @@
-//! The second part of a drill: a real API server beside the temporary etcd reads what a restored cluster would need.
+//! The second part of a drill: a real API server beside the temporary etcd reads the objects that a
+//! restored cluster would need.
 //!
-//! It runs on the controller only with the operator's own program. Otherwise it runs on a control-plane node: no other host may get
-//! the encryption keys.
+//! The API server runs on the controller only if the operator has provided the program. Otherwise
+//! it runs on a control-plane node, because no other host may get the encryption keys.
 
 mod credentials;
 mod etcd_directory;
@@ -38,16 +39,16 @@ pub(super) struct ApiServerDrill<'a> {
     pub(super) site: &'a ClusterSite,
     pub(super) set: &'a BackupSet,
     pub(super) snapshot: &'a SnapshotManifest,
-    /// The snapshot, unpacked.
+    /// The path of the unpacked snapshot.
     pub(super) file: &'a Path,
     pub(super) programs: &'a DrillPrograms,
     pub(super) sink: &'a dyn EventSink,
     pub(super) stop: &'a CancellationToken,
 }
 
-/// Why nothing was read.
+/// The reason why no objects were read.
 enum ApiDrillError {
-    /// No API server could be started, for a reason that says nothing about the set.
+    /// No API server could be started, for a reason that is no evidence against the set.
     Unavailable(String),
     Failed(StepFailure),
 }
@@ -59,7 +60,8 @@ impl From<StepFailure> for ApiDrillError {
 }
 
 impl ApiServerDrill<'_> {
-    /// None: no API server was started, and a note says why.
+    /// Reads the set's objects through an API server. Returns `None` if no API server was started,
+    /// after a note with the reason.
     pub(super) async fn run(
         &self,
         etcd: &RestoredEtcd,
@@ -69,6 +71,7 @@ impl ApiServerDrill<'_> {
             note(self.sink, MessageLevel::Info, text.to_owned());
             return Ok(None);
         }
+
         let stored = &self.snapshot.summary.resources;
         let read =
             |kube, has_keys| async move { read_objects::read_all(&kube, stored, has_keys).await };
@@ -86,7 +89,8 @@ impl ApiServerDrill<'_> {
         }
     }
 
-    /// `read` gets a client of the API server, and whether that has encryption keys.
+    /// Starts an API server and calls `read` with a client for it. The second argument of `read` is
+    /// true if the API server has encryption keys.
     pub(super) async fn read_with<T, F: Future<Output = Result<T, StepFailure>>>(
         &self,
         etcd: &RestoredEtcd,
@@ -101,7 +105,7 @@ impl ApiServerDrill<'_> {
         }
     }
 
-    /// With the API server's version.
+    /// Runs `read` wherever an API server can start. Returns its result and the server's version.
     async fn read_anywhere<T, F: Future<Output = Result<T, StepFailure>>>(
         &self,
         etcd: &RestoredEtcd,
@@ -110,6 +114,7 @@ impl ApiServerDrill<'_> {
         let config = self.read_encryption_config().await?;
         let config = config.as_ref();
         let mut control_plane_hosts = groups::control_plane_hosts(self.site);
+
         match &etcd.etcd {
             TrialResult::Here(_) => {
                 let found = ApiServerProgram::find_on_controller(self.programs, self.version());
@@ -129,7 +134,8 @@ impl ApiServerDrill<'_> {
             }
             TrialResult::Node(_) => {}
         }
-        // Whoever names the programs wants the drill on the controller.
+
+        // An operator who names a directory of programs wants the drill on the controller.
         if self.programs.configured.is_some() {
             control_plane_hosts.clear();
         }
@@ -140,6 +146,7 @@ impl ApiServerDrill<'_> {
                 return Ok(reads);
             }
         }
+
         let version = self.version();
         let version = version.map_or_else(String::new, |v| format!(" v{}.{}", v.major, v.minor));
         Err(ApiDrillError::Unavailable(format!(
@@ -147,7 +154,8 @@ impl ApiServerDrill<'_> {
         )))
     }
 
-    /// None: the node lacks one of the two programs.
+    /// Runs `read` on a node, with a second temporary etcd there. Returns `None` if the node lacks
+    /// kube-apiserver or etcd.
     async fn read_with_second_etcd<T, F: Future<Output = Result<T, StepFailure>>>(
         &self,
         remote: &RemoteHost,
@@ -157,14 +165,17 @@ impl ApiServerDrill<'_> {
         let Some(program) = self.find_on_node(remote).await else {
             return Ok(None);
         };
+
         let of = ReleaseVersion::parse(&self.snapshot.etcd_version).unwrap_or_default();
         let Some(mut etcd) =
-            drill_host::on_node(self.site, (of, None), None, Some(remote), self.sink).await
+            drill_host::on_node(self.site, of, None, None, Some(remote), self.sink).await
         else {
             return Ok(None);
         };
+
         let reads = async {
-            // The first etcd has shown that the snapshot is sound, so a failure here says nothing about the set.
+            // The first etcd has shown that the snapshot is intact, so a failure here is no
+            // evidence against the set.
             etcd.start(self.file).await?;
             self.read_in(&EtcdDirectory::on_node(&etcd), &program, config, read)
                 .await
@@ -182,13 +193,16 @@ impl ApiServerDrill<'_> {
         read: &impl Fn(KubeClient, bool) -> F,
     ) -> Result<(T, ReleaseVersion), ApiDrillError> {
         launch::check_memory(directory, self.snapshot.size).await?;
-        let (version, host) = (program.version, directory.host_name());
+
+        let version = program.version;
+        let host = directory.host_name();
         let text = format!("starting a temporary API server v{version} on {host}");
         note(self.sink, MessageLevel::Info, text);
+
         let read = async {
             let kube = launch::start(directory, program, config).await?;
             let reads = read(kube, config.is_some()).await;
-            // Neither this nor a lost connection says anything about the set.
+            // Neither a killed API server nor a lost connection is evidence against the set.
             if reads.is_err()
                 && directory
                     .run_script("cat api.ended 2>/dev/null; :")
@@ -200,6 +214,7 @@ impl ApiServerDrill<'_> {
             }
             Ok((reads?, version))
         };
+
         let reads = tokio::select! {
             reads = read => reads,
             never = launch::keep_alive(directory) => match never {},
@@ -209,10 +224,10 @@ impl ApiServerDrill<'_> {
         reads
     }
 
-    /// None: the set doesn't say, as an imported snapshot.
+    /// Returns the set's Kubernetes version, or `None` if it has none, as in an imported snapshot.
     fn version(&self) -> Option<ReleaseVersion> {
         let text = self.set.manifest.kubernetes_version.as_deref()?;
-        // Distributions add to the tag: v1.31.4_vmware.1.
+        // Distributions add a suffix to the tag, as in v1.31.4_vmware.1.
         ReleaseVersion::parse(text.split('_').next()?)
     }
 
@@ -220,7 +235,8 @@ impl ApiServerDrill<'_> {
         ApiServerProgram::find_on_node(remote, self.version()).await
     }
 
-    /// That of the first control-plane node in the set that has one. A set with only a snapshot is restored with the nodes' keys.
+    /// Returns the encryption configuration of the first control-plane node in the set that has
+    /// one. A set with only a snapshot is restored with the live nodes' keys, so it gets those.
     async fn read_encryption_config(&self) -> Result<Option<Secret<Vec<u8>>>, ApiDrillError> {
         let mut file = self.set_keys().await?;
         if self.set.manifest.nodes.is_empty() {
@@ -256,7 +272,7 @@ impl ApiServerDrill<'_> {
                     "the set has no encryption keys, so those of {host} are used; a set from `kopsrun backup create` has its own"
                 );
                 note(self.sink, MessageLevel::Warning, text);
-                let retired = retired.map(|one| one.content).unwrap_or_default();
+                let retired = retired.map(|file| file.content).unwrap_or_default();
                 return Some(file.content.with_readers(retired.keys()));
             }
         }
@@ -264,7 +280,7 @@ impl ApiServerDrill<'_> {
     }
 }
 
-/// The text of the encryption configuration of the first control-plane node in the set that has one.
+/// Reads the encryption configuration of the first control-plane node in the set that has one.
 pub(crate) async fn read_set_encryption(
     site: &ClusterSite,
     set: &BackupSet,

@@ -1,4 +1,5 @@
-//! What a drill reads through the API server. Objects are counted and dropped; the snapshot says how many there must be.
+//! Reads objects through the API server of a drill. They are counted and dropped. The snapshot says
+//! how many there must be.
 
 use crate::engine;
 use crate::engine::StepFailure;
@@ -11,9 +12,9 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// An object has at most 1.5 MiB, so a page stays below the limit of an answer.
+/// Objects per page. An object has at most 1.5 MiB, so a page stays below the limit for a response.
 const PAGE: u64 = 100;
-/// For one page: the API server answers before it knows the custom resources.
+/// The time limit for one page. The API server answers before it knows the custom resources.
 const PATIENCE: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(200);
 const WEBHOOKS: [&str; 2] = [
@@ -21,7 +22,8 @@ const WEBHOOKS: [&str; 2] = [
     "validatingwebhookconfigurations",
 ];
 
-/// `stored`: the objects in the snapshot, by resource.
+/// Reads all Secrets, webhook configurations and custom resources. `stored` has the number of
+/// objects in the snapshot for each resource.
 pub(super) async fn read_all(
     kube: &KubeClient,
     stored: &BTreeMap<String, u64>,
@@ -32,7 +34,8 @@ pub(super) async fn read_all(
         StepFailure::new(format!("the API server can't read the {what}: {why}"))
     };
     let mut reads = ApiServerReads::default();
-    // All of them, not one: after a key rotation they have different keys.
+
+    // Read every Secret, because after a key rotation they are encrypted with different keys.
     let secrets = list(kube, "/api/v1/secrets", count("secrets"), |_| {}).await;
     reads.secrets = secrets.map_err(|why| {
         failure("Secrets", why)
@@ -40,12 +43,14 @@ pub(super) async fn read_all(
             .hint("check that all API servers can read all Secrets, then take a new set: kopsrun backup create")
             .hint(crate::tools::backup::drill::ETCD_ONLY_HINT)
     })?;
+
     for resource in WEBHOOKS {
         let path = format!("/apis/admissionregistration.k8s.io/v1/{resource}");
-        let add = |one: &Json| reads.webhooks += items(&one["webhooks"]).count() as u64;
+        let add = |object: &Json| reads.webhooks += items(&object["webhooks"]).count() as u64;
         let listed = list(kube, &path, count(resource), add).await;
         listed.map_err(|why| failure(resource, why))?;
     }
+
     let mut kinds = Vec::new();
     let add = |definition: &Json| {
         let name = definition["metadata"]["name"].as_str().unwrap_or_default();
@@ -56,6 +61,7 @@ pub(super) async fn read_all(
     let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
     let listed = list(kube, path, count(DEFINITIONS), add).await;
     listed.map_err(|why| failure("CustomResourceDefinitions", why))?;
+
     for (name, path) in kinds {
         let Some(path) = path else {
             reads.unread_kinds.push(name);
@@ -63,7 +69,8 @@ pub(super) async fn read_all(
         };
         match list(kube, &path, count(&name), |_| {}).await {
             Ok(count) => reads.custom_resources += count,
-            // Objects in an older version. They are decrypted and decoded before the webhook is called.
+            // These objects are stored in an older version. They were decrypted and decoded before
+            // the webhook was called.
             Err(why) if why.contains("conversion webhook") => reads.unread_kinds.push(name),
             Err(why) => return Err(failure(&name, why)),
         }
@@ -75,27 +82,30 @@ fn list_path(definition: &Json) -> Option<String> {
     Some(ServedResource::from_definition(definition)?.path(None))
 }
 
-/// How many objects there are; an error if fewer than `stored`.
+/// Visits the objects at `path` and returns their number. Fails if there are fewer than `stored`.
 pub(super) async fn list(
     kube: &KubeClient,
     path: &str,
     stored: u64,
     visit: impl FnMut(&Json),
 ) -> Result<u64, String> {
-    match visit_pages(kube, (path, ""), stored, visit).await? {
+    match visit_pages(kube, path, "", stored, visit).await? {
         count if count < stored => Err(format!("it lists {count}, but the snapshot has {stored}")),
         count => Ok(count),
     }
 }
 
-/// Returns how many objects there are. `query` is for the first page. It ends after about `most` objects.
+/// Visits the objects at `path` page by page, and returns their number. `query` applies to the
+/// first page. Stops after about `most` objects.
 pub(crate) async fn visit_pages(
     kube: &KubeClient,
-    (path, query): (&str, &str),
+    path: &str,
+    query: &str,
     most: u64,
     mut visit: impl FnMut(&Json),
 ) -> Result<u64, String> {
-    let (mut count, mut query) = (0, query.to_owned());
+    let mut count = 0;
+    let mut query = query.to_owned();
     for _ in 0..most / PAGE + 2 {
         let page = read_page(kube, &format!("{path}?limit={PAGE}&{query}")).await?;
         for object in items(&page["items"]) {

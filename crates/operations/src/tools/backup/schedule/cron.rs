@@ -1,4 +1,4 @@
-//! The five fields of a crontab (crontab(5)) as a calendar of systemd.
+//! Converts the five fields of a crontab entry (crontab(5)) to a systemd calendar expression.
 
 use std::collections::BTreeSet;
 
@@ -15,11 +15,11 @@ const SHORT: [(&str, &str); 6] = [
     ("@yearly", "0 0 1 1 *"),
 ];
 
-/// The calendar, and the five fields themselves.
+/// Returns the calendar expression, and the five fields in normalized form.
 ///
 /// # Errors
-/// The field that isn't understood; a day of the month beside a day of the week, which cron takes as "or" and a calendar
-/// as "and".
+/// A field is invalid. Or both a day of the month and a weekday are set, which cron combines with
+/// "or" and systemd with "and".
 pub(super) fn calendar(text: &str) -> Result<(String, String), String> {
     let short = SHORT.iter().find(|(name, _)| *name == text.trim());
     let text = short.map_or(text, |(_, fields)| fields);
@@ -34,6 +34,7 @@ pub(super) fn calendar(text: &str) -> Result<(String, String), String> {
             "'{text}' sets both a day of the month and a weekday, which is not supported: create two jobs"
         ));
     }
+
     let weekdays = match weekday.as_str() {
         "*" => String::new(),
         days => format!("{} ", names(days)?),
@@ -52,7 +53,7 @@ pub(super) fn calendar(text: &str) -> Result<(String, String), String> {
     Ok((calendar, fields.join(" ")))
 }
 
-/// One field: `*`, `*/6`, `1-5`, `1-5/2`, `0,30`.
+/// Converts one field, such as `*`, `*/6`, `1-5`, `1-5/2` or `0,30`.
 fn convert_field(field: &str, least: u32, most: u32, names: &[&str]) -> Result<String, String> {
     let items: Result<Vec<String>, String> = field
         .split(',')
@@ -69,7 +70,7 @@ fn convert_field(field: &str, least: u32, most: u32, names: &[&str]) -> Result<S
     Ok(items?.join(","))
 }
 
-/// First and last value, and the step where there is one.
+/// Parses one item of a field. Returns its first value, its last value, and its step if it has one.
 fn range(
     item: &str,
     least: u32,
@@ -86,6 +87,7 @@ fn range(
             .filter(|n| (least..=most).contains(n))
             .ok_or_else(wrong)
     };
+
     let (body, step) = match item.split_once('/') {
         Some((body, step)) => {
             let step = step.parse().ok().filter(|step| *step > 0);
@@ -96,9 +98,9 @@ fn range(
     let (from, to) = match (body, body.split_once('-')) {
         ("*", _) => (least, most),
         (_, Some((from, to))) => (value(from)?, value(to)?),
-        // With a step it goes on to the end.
-        (one, None) if step.is_some() => (value(one)?, most),
-        (one, None) => (value(one)?, value(one)?),
+        // A single value with a step means the range from that value to the maximum.
+        (single, None) if step.is_some() => (value(single)?, most),
+        (single, None) => (value(single)?, value(single)?),
     };
     if from <= to {
         Ok((from, to, step))
@@ -107,7 +109,7 @@ fn range(
     }
 }
 
-/// Days of the week one by one: 0 and 7 are both Sunday.
+/// Expands a weekday field to a list of day names. 0 and 7 both mean Sunday.
 fn names(field: &str) -> Result<String, String> {
     let known: Vec<String> = DAYS.iter().map(|day| day.to_lowercase()).collect();
     let known: Vec<&str> = known.iter().map(String::as_str).collect();

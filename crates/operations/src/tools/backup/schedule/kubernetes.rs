@@ -1,4 +1,4 @@
-//! A job as a CronJob of Kubernetes, for controllers that live in a cluster.
+//! Renders a backup job as a Kubernetes CronJob, for a controller that runs in a cluster.
 
 use super::ScheduledJob;
 use kopsrun_safe_types::foreign::JoinName;
@@ -17,26 +17,28 @@ const FILES: [&str; 7] = [
     "--connection-password-file=",
 ];
 
-/// What the manifest needs beside the job.
+/// The settings that the manifest needs in addition to the job.
 pub struct PodOptions<'a> {
     /// An image that holds kopsrun.
     pub image: &'a str,
     pub home: &'a Path,
-    /// Files of this controller that aren't named by the job: keys of SSH, known hosts, credentials of stores.
+    /// Files of the controller that the job doesn't name: SSH keys, known hosts, store credentials.
     pub files: &'a [PathBuf],
-    /// Where the state of kopsrun lies.
+    /// The state directory of kopsrun.
     pub state: &'a Path,
 }
 
-/// The manifest. What the job reads comes from a Secret, for which the command stands in its head.
+/// Returns the manifest. The files that the job reads come from a Secret, and a comment at the top
+/// of the manifest has the command that creates it.
 ///
 /// # Errors
-/// cron has no such calendar, or the job reads a directory, which a Secret can't hold.
+/// The schedule has no cron form, or the job reads a directory, which a Secret can't hold.
 pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, String> {
     let schedule = job.timing.cron.as_ref();
     let schedule = schedule
         .ok_or("a CronJob can't use a systemd calendar expression: use --every or --cron")?;
     let name = format!("kopsrun-{}", job.name).to_lowercase();
+
     let words = job.create.iter().chain(job.drill.iter().flatten());
     let named = words.filter_map(|word| {
         let path = FILES.iter().find_map(|option| word.strip_prefix(option));
@@ -46,6 +48,7 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
     });
     let variables = list_variable_files(job)
         .map_err(|error| format!("the inventory's variables can't be listed: {error}"))?;
+
     let mut files: BTreeMap<PathBuf, String> = BTreeMap::new();
     for path in named.chain(variables).chain(pod.files.iter().cloned()) {
         if path.is_dir() {
@@ -64,6 +67,7 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
         .join("schedules")
         .entry(format!("{}.json", job.name));
     files.insert(job_file, "job.json".to_owned());
+
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
     let mut secret = format!("# kubectl -n kube-system create secret generic {name}");
     let mut mounts = String::new();
@@ -76,6 +80,7 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
             quoted(&path)
         ));
     }
+
     Ok(format!(
         "# Keys and settings come from a Secret. Create it first, and again when one of these files changes:\n{secret}\n#\n\
          # A CronJob runs only while the cluster's API server works. A systemd timer outside the cluster does not need it.\n\
@@ -110,7 +115,8 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
     ))
 }
 
-/// The files in `group_vars` and `host_vars` beside the job's inventories. The login and the stores are usually there.
+/// Lists the files in `group_vars` and `host_vars` beside the job's inventories. The login and the
+/// stores are usually configured there.
 fn list_variable_files(job: &ScheduledJob) -> io::Result<Vec<PathBuf>> {
     let mut pending = Vec::new();
     for inventory in job.inventories() {
@@ -131,7 +137,7 @@ fn list_variable_files(job: &ScheduledJob) -> io::Result<Vec<PathBuf>> {
     Ok(files)
 }
 
-/// A key of a Secret takes letters, digits, `-`, `_` and `.`.
+/// Turns a file name into a key of a Secret, which allows letters, digits, `-`, `_` and `.`.
 fn secret_key_name(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     name.chars()

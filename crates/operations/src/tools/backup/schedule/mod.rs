@@ -1,7 +1,7 @@
-//! Scheduled backups: what is done when, where that is written down, how it went.
+//! Scheduled backups: the jobs, their files, and their history.
 //!
-//! A job is a file of the state directory; systemd or cron only says when. Every run takes a set, proves it, lets old ones go,
-//! and tells how it went in a file for node_exporter.
+//! A job is a file in the state directory, and systemd or cron only triggers it. Every run takes a
+//! set, verifies it, prunes old sets, and writes its result to a file for node_exporter.
 
 mod cron;
 mod kubernetes;
@@ -24,26 +24,27 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// What is done, as words of kopsrun's own command line.
+/// A backup job. Its commands are stored as arguments of kopsrun's own command line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduledJob {
     pub name: String,
     pub timing: CalendarTiming,
-    /// Where it was set up; relative names are meant from here.
+    /// The directory in which the job was set up. Relative paths are resolved against it.
     pub directory: PathBuf,
-    /// `backup create …`, and what comes after it: one command line each.
+    /// The arguments of `backup create`. `drill` and `prune` are the commands that follow it.
     pub create: Vec<String>,
     #[serde(default)]
     pub drill: Option<Vec<String>>,
     #[serde(default)]
     pub prune: Option<Vec<String>>,
-    /// For node_exporter's textfile collector.
+    /// The file for node_exporter's textfile collector.
     #[serde(default)]
     pub metrics: Option<PathBuf>,
-    /// Asked for after each success; whoever waits for it notices when it doesn't come.
+    /// A URL that is requested after each success, so that a monitor notices a missing request.
     #[serde(default)]
     pub ping: Option<String>,
-    /// The controller's key that the operator was shown when the job was added. None where `create` says how to encrypt.
+    /// The controller's key that the operator was shown when the job was added. It is `None` if
+    /// `create` says how to encrypt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
 }
@@ -57,7 +58,8 @@ impl ScheduledJob {
         paths.any(|path| own.iter().any(|own| path.starts_with(own)))
     }
 
-    /// What names its cluster: inventories, or the directory whose settings name one.
+    /// Returns the paths that identify the job's cluster: its inventories, or else the directory
+    /// whose settings name one.
     fn inventories(&self) -> Vec<PathBuf> {
         let words = self.create.iter();
         let named = words.filter_map(|word| word.strip_prefix("--inventory="));
@@ -70,10 +72,11 @@ impl ScheduledJob {
         }
     }
 
-    /// Whether it can be kept beside the jobs that are there. The one of its name is replaced, if it is for the same cluster.
-    pub fn check_conflicts(&self, there: &[Self]) -> Result<(), StepFailure> {
+    /// Checks that this job can be stored beside the `existing` ones. It may replace a job of the
+    /// same name only if that job is for the same cluster.
+    pub fn check_conflicts(&self, existing: &[Self]) -> Result<(), StepFailure> {
         let name = &self.name;
-        let mut others = there.iter().filter(|other| other.name != *name);
+        let mut others = existing.iter().filter(|other| other.name != *name);
         if self.metrics.is_some()
             && let Some(other) = others.find(|other| other.metrics == self.metrics)
         {
@@ -83,7 +86,8 @@ impl ScheduledJob {
             ))
             .hint(format!("use a separate file for {name}: --metrics FILE")));
         }
-        let before = there.iter().find(|other| other.name == *name);
+
+        let before = existing.iter().find(|other| other.name == *name);
         let before = before.map(Self::inventories);
         match before.filter(|before| *before != self.inventories()) {
             None => Ok(()),
@@ -98,19 +102,19 @@ impl ScheduledJob {
     }
 }
 
-/// How a job went so far. Times are of the last run that came so far.
+/// The results of a job so far. Each timestamp is from the last run that reached that stage.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct JobHistory {
     pub started: Option<Timestamp>,
-    /// A set was taken.
+    /// The last time that a set was taken.
     pub succeeded: Option<Timestamp>,
-    /// And proven.
+    /// The last time that a set was verified.
     pub verified: Option<Timestamp>,
     pub seconds: f64,
     /// Failures since the last success.
     pub failures: u64,
     pub set: Option<String>,
-    /// Bytes of the set on the disk.
+    /// The size of the set on disk, in bytes.
     pub size: u64,
     pub revision: i64,
     pub message: String,
@@ -124,13 +128,14 @@ impl JobDirectory {
         self.0.entry(format!("{name}.{kind}"))
     }
 
-    /// Jobs that are being tried. No timer reads them.
+    /// Returns the directory for jobs that are being tested. No timer reads it.
     #[must_use]
     pub fn trials(&self) -> Self {
         Self(self.0.join("trials"))
     }
 
-    /// Letters, digits and dashes: it becomes a part of the names of units and files.
+    /// Returns true for a valid job name. It may have only letters, digits and dashes, because it
+    /// becomes part of the names of units and files.
     pub fn valid(name: &str) -> bool {
         !name.is_empty()
             && name.len() <= 64
@@ -151,7 +156,7 @@ impl JobDirectory {
         job.map_err(|why| io::Error::new(why.kind(), format!("{}: {why}", path.display())))
     }
 
-    /// All jobs by name.
+    /// Returns all jobs, sorted by name.
     pub fn list(&self) -> io::Result<Vec<ScheduledJob>> {
         self.list_names()?
             .iter()
@@ -159,7 +164,7 @@ impl JobDirectory {
             .collect()
     }
 
-    /// The names of all jobs, sorted, also of those whose files can't be read.
+    /// Returns the sorted names of all jobs, including those whose files can't be read.
     pub fn list_names(&self) -> io::Result<Vec<String>> {
         let entries = match fs::read_dir(&self.0) {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -199,7 +204,7 @@ impl JobDirectory {
         Ok(())
     }
 
-    /// Held while the job runs; None: it runs already.
+    /// Takes the lock that is held while the job runs. Returns `None` if it is already running.
     pub fn lock(&self, name: &str) -> io::Result<Option<File>> {
         DirBuilder::new()
             .recursive(true)
@@ -227,7 +232,7 @@ impl JobDirectory {
     }
 }
 
-/// The history as node_exporter's textfile collector reads it.
+/// Formats the history for node_exporter's textfile collector.
 pub fn metrics(name: &str, history: &JobHistory) -> String {
     let time = |at: Option<Timestamp>| at.map_or(0.0, |at| at.as_second() as f64);
     let all: [(&str, &str, f64); 8] = [
@@ -272,6 +277,7 @@ pub fn metrics(name: &str, history: &JobHistory) -> String {
             history.missing_hosts.len() as f64,
         ),
     ];
+
     all.iter()
         .map(|(metric, help, value)| {
             format!(
@@ -337,8 +343,10 @@ mod tests {
         let job = job();
         jobs.write(&job).expect("written");
         assert_eq!(jobs.list().expect("one"), [job]);
+
         let held = jobs.lock("etcd-backup").expect("locked");
         assert!(held.is_some() && jobs.lock("etcd-backup").expect("asked").is_none());
+
         let history = JobHistory {
             failures: 2,
             revision: 7,
@@ -346,11 +354,13 @@ mod tests {
         };
         jobs.remember("etcd-backup", &history).expect("written");
         assert_eq!(jobs.history("etcd-backup"), history);
+
         let text = metrics("etcd-backup", &history);
         assert!(
             text.contains("kopsrun_backup_failures{job=\"etcd-backup\"} 2\n"),
             "{text}"
         );
+
         jobs.remove("etcd-backup").expect("removed");
         assert!(jobs.list().expect("none").is_empty());
         for name in ["", "-x", "a/b", "a b", "a.b", "é"] {

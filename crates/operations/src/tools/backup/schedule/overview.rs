@@ -1,4 +1,4 @@
-//! What `status`, `doctor` and `backup schedule list` say of a job.
+//! The state of a scheduled job, as `status`, `doctor` and `backup schedule list` show it.
 
 use super::{ScheduledJob, UNITS, unit_names};
 use crate::engine::cluster_site::JobDirectory;
@@ -11,18 +11,19 @@ use std::process::Command;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobOverview {
     pub name: String,
-    /// As systemd says it. None: the job has no active timer here, as when cron starts it.
+    /// The time of the next run, as systemd prints it. `None` if the job has no active timer on the
+    /// controller, for example because cron starts it.
     pub next_run: Option<String>,
     pub last_run: Option<Timestamp>,
-    /// Why the last run failed.
+    /// The error of the last run, or `None` if it did not fail.
     pub last_error: Option<String>,
-    /// Hosts whose files the last set lacks.
+    /// Hosts whose files are missing from the last backup set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_hosts: Vec<String>,
 }
 
 impl JobOverview {
-    /// One line, such as `etcd-backup: next run Tue 2026-12-29 00:03:10 UTC`.
+    /// Returns one line, such as `etcd-backup: next run Tue 2026-12-29 00:03:10 UTC`.
     pub fn describe(&self) -> String {
         let next = match &self.next_run {
             Some(time) => format!("next run {time}"),
@@ -56,7 +57,7 @@ impl JobDirectory {
         }
     }
 
-    /// The jobs of the cluster with these inventories: paths, separated by commas.
+    /// Lists the jobs of one cluster. `inventories` holds its inventory paths, separated by commas.
     pub fn list_for_cluster(&self, inventories: &str) -> std::io::Result<Vec<JobOverview>> {
         let is_of_cluster =
             |job: &&ScheduledJob| job.is_for_inventory(inventories.split(',').map(Path::new));
@@ -66,10 +67,12 @@ impl JobDirectory {
     }
 }
 
+/// Asks systemd when `timer` fires next. Returns `None` if it is not installed or not active.
 fn read_next_run(timer: &str) -> Option<String> {
     if !Path::new(UNITS).entry(timer).exists() {
         return None;
     }
+
     let mut show = Command::new("systemctl");
     show.args([
         "show",

@@ -1,39 +1,44 @@
-//! When a job runs: as systemd's calendar says it (systemd.time(7)), so that a run that was missed is caught up.
+//! The times at which a job runs. They are stored as a calendar expression of systemd
+//! (systemd.time(7)), so that systemd can make up for a missed run.
 
 use super::cron;
 use serde::{Deserialize, Serialize};
 
-/// A calendar expression, and how far apart runs may be spread.
+/// A calendar expression, and the longest random delay of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CalendarTiming {
-    /// `OnCalendar=`.
+    /// The value of `OnCalendar=`.
     pub calendar: String,
-    /// Seconds of `RandomizedDelaySec=`: many controllers don't begin in one moment.
+    /// The value of `RandomizedDelaySec=`, in seconds. It keeps many controllers from starting at
+    /// the same moment.
     pub jitter: u64,
-    /// The five fields of a crontab, where there is such a line.
+    /// The five time fields of a crontab line. `None` if a calendar expression was given directly.
     pub cron: Option<String>,
 }
 
-/// Longer delays help nobody.
+/// The upper limit of the random delay, in seconds. A longer delay has no benefit.
 const MOST_JITTER: u64 = 1800;
 
 impl CalendarTiming {
-    /// `15m`, `6h`, `1d`, `1w`: minutes that divide an hour, hours that divide a day.
+    /// Parses an interval such as `15m`, `6h`, `1d` or `1w`. Minutes must divide an hour, and hours
+    /// must divide a day.
     ///
     /// # Errors
-    /// The calendar has no such rhythm.
+    /// The text is not such an interval.
     pub fn parse_interval(text: &str) -> Result<Self, String> {
         let wrong = || {
             format!(
                 "'{text}' is not a valid interval: use minutes that divide an hour (15m), hours that divide a day (6h), 1d or 1w"
             )
         };
+
         let unit = text.chars().last().ok_or_else(wrong)?;
         let count: u64 = text
             .strip_suffix(unit)
             .and_then(|n| n.parse().ok())
             .filter(|n| *n > 0)
             .ok_or_else(wrong)?;
+
         let (calendar, cron, seconds) = match (unit, count) {
             ('m', n) if n < 60 && 60 % n == 0 => (
                 format!("*-*-* *:00/{n}:00"),
@@ -53,6 +58,7 @@ impl CalendarTiming {
             ),
             _ => return Err(wrong()),
         };
+
         Ok(Self {
             calendar,
             jitter: (seconds / 10).min(MOST_JITTER),
@@ -60,10 +66,10 @@ impl CalendarTiming {
         })
     }
 
-    /// The five fields of a crontab.
+    /// Parses the five time fields of a crontab line.
     ///
     /// # Errors
-    /// The field that isn't understood.
+    /// A field is invalid. The error names it.
     pub fn cron(text: &str) -> Result<Self, String> {
         let (calendar, fields) = cron::calendar(text)?;
         Ok(Self {
@@ -73,7 +79,7 @@ impl CalendarTiming {
         })
     }
 
-    /// A calendar expression of systemd, taken as it is; systemd itself judges it.
+    /// Accepts a calendar expression of systemd unchanged. systemd itself validates it.
     pub fn calendar(text: &str) -> Self {
         Self {
             calendar: text.to_owned(),
@@ -101,6 +107,7 @@ mod tests {
             assert_eq!(timing.cron.as_deref(), Some(cron));
             assert_eq!(timing.jitter, jitter, "{text}");
         }
+
         for text in [
             "", "h", "0h", "7h", "25m", "60m", "3d", "6", "6 h", "-6h", "é",
         ] {

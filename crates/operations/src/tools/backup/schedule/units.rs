@@ -1,33 +1,35 @@
-//! The units of systemd for a job, and a line for crontab where there is no systemd.
+//! The systemd units of a job, and a crontab line for controllers without systemd.
 
 use super::ScheduledJob;
 use std::path::{Path, PathBuf};
 
-/// Where the units are installed.
+/// The directory in which the units are installed.
 pub const UNITS: &str = "/etc/systemd/system";
 
 const SANDBOX: &str = "NoNewPrivileges=true\nProtectSystem=strict\nPrivateTmp=true\nProtectKernelTunables=true\nProtectKernelModules=true\n\
     ProtectControlGroups=true\nLockPersonality=true\nRestrictRealtime=true\nRestrictSUIDSGID=true\n\
     RestrictAddressFamilies=AF_UNIX AF_INET AF_INET6 AF_NETLINK\n";
 
-/// Whose job it is. It runs with that user's keys and backup sets.
+/// The user account under which a job runs. The job uses that user's keys and backup sets.
 pub struct JobAccount<'a> {
     pub user: &'a str,
     pub home: &'a Path,
     /// The user's `XDG_STATE_HOME`.
     pub state_home: Option<&'a str>,
-    /// The controller is itself a host of the cluster. The job then needs sudo and `/var/lib`, which the unit's sandbox would forbid.
+    /// True if the controller is itself a host of the cluster. The job then needs sudo and
+    /// `/var/lib`, which the unit's sandbox would forbid.
     pub is_on_cluster_host: bool,
 }
 
-/// A file of systemd.
+/// The name and content of a systemd unit file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SystemdUnit {
     pub name: String,
     pub text: String,
 }
 
-/// A word of a command line in a unit file: quoted, specifiers and variables as they are (systemd.service(5)).
+/// Quotes one word for a unit file, so that systemd expands neither specifiers nor variables in it
+/// (systemd.service(5)).
 fn word(text: &str) -> String {
     let escaped = text
         .replace('\\', "\\\\")
@@ -37,13 +39,16 @@ fn word(text: &str) -> String {
     format!("\"{escaped}\"")
 }
 
-/// Of a job's service, its timer, and the service of its trial. No job's name has a dot.
+/// Returns the names of a job's service, its timer, and the service for its test run (`--trial`).
+/// The names of two jobs can't collide, because no job name contains a dot.
 pub fn unit_names(job: &str) -> [String; 3] {
     ["service", "timer", "trial.service"].map(|kind| format!("kopsrun-{job}.{kind}"))
 }
 
-/// In the order of [`unit_names`]. `writable` are the directories that the job writes to; everything else is read-only for it. One that isn't
-/// there, as a disk that isn't mounted, doesn't keep the job from running.
+/// Builds the units of a job, in the order of [`unit_names`].
+///
+/// `writable` lists the directories that the job writes to; everything else is read-only for it.
+/// A missing directory, such as a disk that isn't mounted, doesn't keep the job from running.
 pub fn units(
     job: &ScheduledJob,
     program: &Path,
@@ -59,6 +64,7 @@ pub fn units(
     } else {
         format!("{SANDBOX}{writable}")
     };
+
     let service = |options: &str| {
         format!(
             "# Written by kopsrun backup schedule add. To remove it: kopsrun backup schedule remove {job}\n\
@@ -69,14 +75,16 @@ pub fn units(
             program = word(&program.display().to_string()),
             user = account.user.replace('%', "%%"),
             home = word(&format!("HOME={}", account.home.display())),
-            state = (account.state_home).map_or_else(String::new, |dir| format!(
+            state = account.state_home.map_or_else(String::new, |dir| format!(
                 " {}",
                 word(&format!("XDG_STATE_HOME={dir}"))
             )),
             directory = job.directory.display(),
         )
     };
-    // One service never runs twice at once; a run that was missed while the machine was off is caught up.
+
+    // systemd never runs one service twice at once. With `Persistent=true`, it makes up for a run
+    // that was missed while the controller was powered off.
     let timer = format!(
         "# Written by kopsrun backup schedule add. To remove it: kopsrun backup schedule remove {job}\n\
          [Unit]\nDescription=kopsrun: timer for the scheduled backup {job}\n\n\
@@ -86,6 +94,7 @@ pub fn units(
         calendar = job.timing.calendar,
         jitter = job.timing.jitter,
     );
+
     let [service_name, timer_name, trial_name] = unit_names(&job.name);
     [
         (service_name, service("")),
@@ -95,11 +104,12 @@ pub fn units(
     .map(|(name, text)| SystemdUnit { name, text })
 }
 
-/// A line for crontab, where the job itself waits for its random delay; None where the calendar of systemd was used, which cron doesn't know.
+/// Returns a crontab line, with which the job itself waits for its random delay. Returns `None` if
+/// the job was configured with a calendar expression of systemd, which cron can't read.
 pub fn crontab(job: &ScheduledJob, program: &Path) -> Option<String> {
     let cron = job.timing.cron.as_ref()?;
     let program = program.display().to_string().replace('\'', r"'\''");
-    // A percent sign is a new line for cron.
+    // cron reads an unescaped percent sign as a newline.
     let line = format!(
         "{cron} '{program}' backup schedule run {} --spread",
         job.name
@@ -132,10 +142,12 @@ mod tests {
             state_home: Some("/srv/state"),
             is_on_cluster_host: false,
         };
+
         let [service, timer, _] = units(&job, program, &account, &["/var/$x".into()]);
         assert!(service.text.contains("\nUser=ops\n"));
         assert!(
-            (service.text)
+            service
+                .text
                 .contains("Environment=\"HOME=/home/ops\" \"XDG_STATE_HOME=/srv/state\"\n")
         );
         assert!(

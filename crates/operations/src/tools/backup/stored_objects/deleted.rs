@@ -21,25 +21,29 @@ pub struct RecentDeletion {
     pub key: ObjectKey,
     /// The last revision before its deletion began.
     pub revision: i64,
-    /// An object of that name exists again, perhaps with other content.
+    /// True if an object of that name exists again, perhaps with other content.
     pub exists: bool,
-    /// How many objects went with a namespace or a definition, without those that have an owner.
+    /// The number of objects that were deleted with this namespace or CustomResourceDefinition, not
+    /// counting those that have an owner. `None` for other resources.
     pub contents: Option<usize>,
 }
 
-/// With the files of the etcd and control-plane hosts, which have the keys of the Secrets.
+/// Saves etcd's history in a new backup set. The set includes the files of the etcd and
+/// control-plane hosts, because they hold the encryption keys of the Secrets.
 pub async fn save_history(
     site: &ClusterSite,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, StepFailure> {
-    let hosts = BTreeSet::from_iter(
-        [groups::list_group(site)?, groups::control_plane_hosts(site)].concat(),
-    );
+    let hosts: BTreeSet<_> = groups::list_group(site)?
+        .into_iter()
+        .chain(groups::control_plane_hosts(site))
+        .collect();
     let options = CreateBackupOptions {
-        hosts: Vec::from_iter(hosts),
+        hosts: hosts.into_iter().collect(),
         more: Vec::new(),
         seal: safety_set::choose_encryption(site, sink)?,
     };
+
     let set = Box::pin(create(site, &options, sink)).await?;
     sink.inform(
         None,
@@ -51,7 +55,7 @@ pub async fn save_history(
     Ok(set)
 }
 
-/// The newest first.
+/// Lists the deletions in the history of `set`, newest first.
 pub async fn list_deletions(
     site: &ClusterSite,
     set: &BackupSet,
@@ -59,6 +63,7 @@ pub async fn list_deletions(
     let snapshot = OpenSnapshot::read(site, set).await?;
     let selector = snapshot.key_selector();
     let deleted = selector.list_deleted();
+
     let mut counts = BTreeMap::<ObjectKey, usize>::new();
     for (key, revision) in &deleted {
         let container =
@@ -67,6 +72,7 @@ pub async fn list_deletions(
             .entry(container.unwrap_or_else(|| key.clone()))
             .or_default() += 1;
     }
+
     let describe = |(key, count): (ObjectKey, usize)| RecentDeletion {
         revision: deleted[&key],
         exists: selector.find_lifetime(&key, selector.end).is_some(),
@@ -75,15 +81,16 @@ pub async fn list_deletions(
             .then(|| count - 1),
         key,
     };
-    let mut all = Vec::from_iter(counts.into_iter().map(describe));
-    all.sort_by_key(|one| Reverse(one.revision));
-    Ok(all)
+    let mut deletions: Vec<_> = counts.into_iter().map(describe).collect();
+    deletions.sort_by_key(|deletion| Reverse(deletion.revision));
+    Ok(deletions)
 }
 
-/// `newest`, if its history has the deletions. Otherwise the newest earlier set that has the objects, also from a store.
+/// Chooses the backup set to restore from: `newest` if its history has the deletions, otherwise the
+/// newest earlier set that has the objects. That set may come from a store.
 ///
 /// # Errors
-/// An object exists and wasn't deleted lately, or no set has it.
+/// An object exists and wasn't deleted recently, or no set has it.
 pub async fn choose_set(
     site: &ClusterSite,
     newest: BackupSet,
@@ -92,13 +99,13 @@ pub async fn choose_set(
 ) -> Result<BackupSet, StepFailure> {
     let resources = list_resources(&node::open(site).await?).await?;
     let find_keys = |selector: &HistorySelector<'_>, typed: &str| {
-        Vec::from_iter(
-            selector
-                .find_keys((typed, selection.namespace.as_deref()), &resources, true)
-                .into_iter()
-                .cloned(),
-        )
+        selector
+            .find_keys(typed, selection.namespace.as_deref(), &resources, true)
+            .into_iter()
+            .cloned()
+            .collect::<Vec<_>>()
     };
+
     let now = OpenSnapshot::read(site, &newest).await?;
     let selector = now.key_selector();
     let is_in_history = |typed: &&String| {
@@ -110,10 +117,11 @@ pub async fn choose_set(
     let Some(first) = older.first() else {
         return Ok(newest);
     };
+
     if let Some(key) = older
         .iter()
         .flat_map(|typed| {
-            selector.find_keys((typed, selection.namespace.as_deref()), &resources, false)
+            selector.find_keys(typed, selection.namespace.as_deref(), &resources, false)
         })
         .next()
     {
@@ -125,19 +133,19 @@ pub async fn choose_set(
         });
         let failure = StepFailure {
             message: format!("{key} exists, and was not deleted in the last minutes"),
-            hints: Vec::from_iter(contents),
+            hints: contents.into_iter().collect(),
         };
         return Err(failure.hint("if it was created again since, or a restore was interrupted, name an earlier set before the objects; to list them: kopsrun backup list"));
     }
+
     if let Some(other) = recent.first() {
         return Err(selector
             .describe_missing(&format!("etcd's history has {other}, but not"), first)
             .hint("restore them with two commands, so that each comes from the newest data"));
     }
-    let (places, is_ours) = (
-        site.places(),
-        cluster_identity::sets_of_this_cluster(site).await?,
-    );
+
+    let places = site.places();
+    let is_ours = cluster_identity::sets_of_this_cluster(site).await?;
     let names = backup_locations::list_names(
         &places,
         &|set| set.manifest.snapshot.is_some() && is_ours(set),
@@ -153,7 +161,7 @@ pub async fn choose_set(
             let set = backup_locations::require_set(&places, name, sink).await?;
             let earlier = OpenSnapshot::read(site, &set).await?;
             let then = earlier.key_selector();
-            let keys = Vec::from_iter(older.iter().map(|typed| find_keys(&then, typed)));
+            let keys: Vec<_> = older.iter().map(|typed| find_keys(&then, typed)).collect();
             let is_deleted = keys
                 .iter()
                 .flatten()
@@ -166,7 +174,8 @@ pub async fn choose_set(
         };
         match search.await {
             Ok(Some((set, is_deleted))) => {
-                // If it exists at the end of that set, a deletion in its history is an older one.
+                // If the objects exist at the end of that set, a deletion in its history is an
+                // older one, and not the one to undo.
                 selection.is_deleted = is_deleted;
                 return Ok(set);
             }
@@ -174,6 +183,7 @@ pub async fn choose_set(
             Err(why) => sink.warn(None, format!("{name} is left out: {why}")),
         }
     }
+
     Err(selector
         .describe_missing("neither etcd's history nor a backup set has", first)
         .hint("list what was deleted lately: kopsrun restore objects --deleted"))

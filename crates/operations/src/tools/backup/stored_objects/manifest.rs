@@ -1,11 +1,11 @@
-//! From an object as it was stored to one that an API server takes. Pure.
+//! Turns a stored object into a manifest that an API server accepts. Does no I/O.
 
 use super::SnapshotObject;
 use super::select::{CLAIMS, DEFINITIONS, NAMESPACES, VOLUMES};
 use crate::facts::settings::items;
 use serde_json::Value as Json;
 
-/// They belong to the old object, or name the old UIDs of others.
+/// Metadata fields that belong to the old object, or that contain the old UIDs of other objects.
 const OLD_METADATA: [&str; 9] = [
     "uid",
     "resourceVersion",
@@ -18,14 +18,16 @@ const OLD_METADATA: [&str; 9] = [
     "ownerReferences",
 ];
 const JOB_LABELS: [&str; 2] = ["controller-uid", "batch.kubernetes.io/controller-uid"];
-/// With the first, a claim whose volume doesn't name its new UID ends as `Lost`.
+/// Annotations that record the binding of a claim. With `bind-completed`, a claim becomes `Lost` if
+/// its volume doesn't name the claim's new UID.
 const BINDING_NOTES: [&str; 3] = [
     "pv.kubernetes.io/bind-completed",
     "pv.kubernetes.io/bound-by-controller",
     "volume.kubernetes.io/selected-node",
 ];
 
-/// The order of creation. An operator acts as soon as its object exists, and would make a new password or an empty volume.
+/// The order in which objects are created. Custom resources come late: a Kubernetes operator acts
+/// as soon as its object exists, and would create a new password or an empty volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CreationStage {
     Definitions,
@@ -35,27 +37,30 @@ pub(crate) enum CreationStage {
     Volumes,
     Claims,
     Network,
-    /// They judge a pod only when it is created, so they have to be there first.
+    /// Quotas and policies. They check a pod only when it is created, so they must exist first.
     Limits,
     Workloads,
     CustomResources,
-    /// They could refuse the others: a webhook does until its pods run, and a policy until its parameters exist.
+    /// Objects that could block the others: a webhook refuses requests until its pods run, and a
+    /// policy until its parameters exist.
     Admission,
 }
 
-/// `pointer`: to a mapping, as RFC 6901 has it.
+/// Removes the fields `names` from the mapping at `pointer`, a JSON Pointer (RFC 6901).
 pub(crate) fn remove_fields(object: &mut Json, pointer: &str, names: &[&str]) {
     if let Some(Json::Object(fields)) = object.pointer_mut(pointer) {
         fields.retain(|name, _| !names.contains(&name.as_str()));
     }
 }
 
-/// `resource`: as etcd names it.
+/// Returns a copy of `object` without its status and the fields that are tied to the old object.
+/// `resource` is the name of its resource in etcd's keys.
 pub(crate) fn strip_identity(resource: &str, object: &Json) -> Json {
     let mut manifest = object.clone();
     let mut remove = |pointer, names: &[&str]| remove_fields(&mut manifest, pointer, names);
     remove("", &["status"]);
     remove("/metadata", &OLD_METADATA);
+
     match resource {
         "jobs" if object["spec"]["manualSelector"] != true => {
             remove("/spec", &["selector"]);
@@ -79,18 +84,20 @@ pub(crate) fn strip_identity(resource: &str, object: &Json) -> Json {
             );
         }
         CLAIMS => remove("/metadata/annotations", &BINDING_NOTES),
-        // With the claim's name kept, no other claim can take it.
+        // The claim's name stays, so that no other claim can bind the volume.
         VOLUMES => remove("/spec/claimRef", &["uid", "resourceVersion"]),
         _ => {}
     }
+
     if let Some(Json::Array(finalizers)) = manifest.pointer_mut("/metadata/finalizers") {
-        finalizers.retain(|one| one != "foregroundDeletion" && one != "orphan");
+        finalizers.retain(|name| name != "foregroundDeletion" && name != "orphan");
     }
     manifest
 }
 
 impl SnapshotObject {
-    /// What `kubectl apply` takes: without status, owners and anything else that is tied to a UID.
+    /// Returns the manifest for `kubectl apply`: without status, owners and anything else that is
+    /// tied to a UID.
     pub(crate) fn to_manifest(&self) -> Json {
         strip_identity(&self.key.resource, &self.body)
     }
@@ -119,7 +126,8 @@ impl SnapshotObject {
         }
     }
 
-    /// An admission policy that needs no other restored object, or a policy of Kyverno, Gatekeeper or a network add-on.
+    /// Returns true for an admission policy that needs no other restored object, and for a policy
+    /// of Kyverno, Gatekeeper or a network add-on.
     fn is_policy(&self) -> bool {
         let kind = &self.resource.kind;
         match self.resource.group() {
@@ -138,30 +146,35 @@ impl SnapshotObject {
             && (labels["status"] == "uninstalling" || labels["status"] == "uninstalled")
     }
 
-    /// Why it must not be created, whatever the cluster has now.
+    /// Returns the reason why this object must not be created, whatever the cluster has now.
+    /// Returns `None` if it may be created.
     pub(crate) fn find_skip_reason(&self) -> Option<&'static str> {
-        let (status, metadata) = (&self.body["status"], &self.body["metadata"]);
-        let is_end = |one: &Json| {
-            one["status"] == "True"
+        let status = &self.body["status"];
+        let metadata = &self.body["metadata"];
+
+        let is_end = |condition: &Json| {
+            condition["status"] == "True"
                 && ["Complete", "Failed", "SuccessCriteriaMet", "FailureTarget"]
                     .iter()
-                    .any(|end| one["type"] == *end)
+                    .any(|end| condition["type"] == *end)
         };
         let is_finished = match self.key.resource.as_str() {
             "jobs" => items(&status["conditions"]).any(is_end),
             "pods" => status["phase"] == "Succeeded" || status["phase"] == "Failed",
             _ => false,
         };
+
         let is_generated = match self.key.resource.as_str() {
             "endpoints" => items(&metadata["managedFields"])
-                .any(|one| one["manager"] == "kube-controller-manager"),
+                .any(|entry| entry["manager"] == "kube-controller-manager"),
             "apiservices.apiregistration.k8s.io" => metadata["labels"]
                 .get("kube-aggregator.kubernetes.io/automanaged")
                 .is_some(),
-            // Where they are encrypted, the snapshot's history didn't show their owners.
+            // If these are encrypted, the snapshot's history could not show their owners.
             "pods" | "replicasets" => items(&metadata["ownerReferences"]).next().is_some(),
             _ => false,
         };
+
         is_finished
             .then_some("they had finished, and would run again")
             .or(is_generated.then_some(super::RECREATED))

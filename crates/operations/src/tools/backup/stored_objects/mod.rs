@@ -1,4 +1,5 @@
-//! Kubernetes objects out of a backup set. The drill's API server decodes and decrypts them, and reads etcd's history for what was deleted.
+//! Reads Kubernetes objects from a backup set. The temporary API server of the restore drill
+//! decodes and decrypts them, and reads deleted objects from etcd's history.
 
 pub mod deleted;
 pub(crate) mod manifest;
@@ -22,21 +23,23 @@ use kopsrun_journal::EventSink;
 use read::SnapshotObjectReader;
 use select::HistorySelector;
 use serde_json::Value as Json;
+use std::collections::BTreeSet;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) const RECREATED: &str = "their controllers make them again";
 
-/// Why an object was read.
+/// The reason why an object was read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ObjectRole {
     Named,
-    /// It is in a namespace, of a definition, or has an owner that was asked for.
+    /// The object belongs to a selected namespace, CustomResourceDefinition or owner.
     Content,
-    /// The namespace, the definition or the volume of another one. It is created if it is missing, and never overwritten.
+    /// The namespace, CustomResourceDefinition or volume of another object. It is created if it is
+    /// missing, and never overwritten.
     Required,
 }
 
-/// It has no `Debug`, because it may be a Secret.
+/// An object that was read from a snapshot. The type has no `Debug`, because it may be a Secret.
 pub(crate) struct SnapshotObject {
     pub(crate) key: ObjectKey,
     pub(crate) resource: ServedResource,
@@ -47,15 +50,15 @@ pub(crate) struct SnapshotObject {
 
 #[derive(Default)]
 pub(crate) struct SelectedObjects {
-    /// In the order of creation.
+    /// The objects that were read, in the order in which they must be created.
     pub(crate) objects: Vec<SnapshotObject>,
-    /// Selected, but not read: [`RECREATED`].
+    /// Objects that were selected but not read, because their controllers create them again.
     pub(crate) recreated: Vec<ObjectKey>,
-    /// With the API server's reason.
+    /// Objects that could not be read, each with the API server's reason.
     pub(crate) unreadable: Vec<(ObjectKey, String)>,
-    /// Deleted in the same minutes, and not selected.
+    /// Objects that were deleted in the same minutes, but were not selected.
     pub(crate) other_deletions: Vec<ObjectKey>,
-    /// The history also has an older object of the same name.
+    /// Objects for which the history also has an older object of the same name.
     pub(crate) deleted_twice: Vec<ObjectKey>,
 }
 
@@ -67,7 +70,8 @@ struct OpenSnapshot {
 
 impl OpenSnapshot {
     async fn read(site: &ClusterSite, set: &BackupSet) -> Result<Self, StepFailure> {
-        let (set, keys) = (set.clone(), site.backup_keys.clone());
+        let set = set.clone();
+        let keys = site.backup_keys.clone();
         let read = move || {
             let file = inspect_backup::open(&set, &keys)?;
             let history =
@@ -91,7 +95,8 @@ impl OpenSnapshot {
     }
 }
 
-/// The objects of a set that could be restored, each with whether the live etcd lacks it. No value is read from there.
+/// Lists the objects of a backup set that could be restored, each with true if the live etcd lacks
+/// it. Reads only keys from the live etcd, no values.
 pub async fn list_objects(
     site: &ClusterSite,
     set: &BackupSet,
@@ -101,13 +106,16 @@ pub async fn list_objects(
         .0
         .list_key_revisions()
         .await?;
-    let live =
-        std::collections::BTreeSet::from_iter(live.keys().filter_map(|key| ObjectKey::parse(key)));
+    let live: BTreeSet<_> = live
+        .keys()
+        .filter_map(|key| ObjectKey::parse(key))
+        .collect();
+
     let mut history = OpenSnapshot::read(site, set).await?.history;
     history.retain(|key, lifetimes| {
         lifetimes
             .iter()
-            .any(|one| one.deleted.is_none() && !select::is_recreated(key, one))
+            .any(|lifetime| lifetime.deleted.is_none() && !select::is_recreated(key, lifetime))
     });
     Ok(history
         .keys()
@@ -115,7 +123,7 @@ pub async fn list_objects(
         .collect())
 }
 
-/// A backup set, and what it takes to read its objects.
+/// A backup set, and everything that is needed to read its objects.
 pub struct SetObjectSource<'a> {
     pub site: &'a ClusterSite,
     pub set: &'a BackupSet,
@@ -136,6 +144,7 @@ impl SetObjectSource<'_> {
             sink,
             stop,
         } = *self;
+
         let snapshot = OpenSnapshot::read(site, set).await?;
         let version = ReleaseVersion::parse(&snapshot.manifest.etcd_version).unwrap_or_default();
         let place = place(site, version, programs, None, sink).await?;
@@ -145,6 +154,7 @@ impl SetObjectSource<'_> {
                 "no temporary etcd starts from the backup set: {why}"
             ))
         })?;
+
         let server = ApiServerDrill {
             site,
             set,
@@ -169,17 +179,19 @@ impl SetObjectSource<'_> {
         };
         let found = Box::pin(server.read_with(&etcd, &read)).await;
         etcd.stop().await;
+
         let mut found = found?;
         found
             .objects
-            .sort_by_cached_key(|one| (one.creation_stage(), one.key.clone()));
+            .sort_by_cached_key(|object| (object.creation_stage(), object.key.clone()));
         Ok(found)
     }
 
-    /// What `kubectl apply` takes, in the order of creation. Secrets are not masked.
+    /// Returns the manifests for `kubectl apply`, in the order of creation. Secrets are not masked.
     ///
     /// # Errors
-    /// The set lacks a named object, no temporary API server can be started, or it can't read a selected object.
+    /// The set lacks a named object, or the temporary API server can't be started or can't read a
+    /// selected object.
     pub async fn read_manifests(
         &self,
         selection: &ObjectSelection,
@@ -188,9 +200,10 @@ impl SetObjectSource<'_> {
         if let Some((key, why)) = found.unreadable.first() {
             return Err(StepFailure::new(format!("{key} can't be read: {why}")));
         }
-        let is_wanted = |one: &&SnapshotObject| {
-            one.role == ObjectRole::Named
-                || one.role == ObjectRole::Content && one.find_skip_reason().is_none()
+
+        let is_wanted = |object: &&SnapshotObject| {
+            object.role == ObjectRole::Named
+                || object.role == ObjectRole::Content && object.find_skip_reason().is_none()
         };
         Ok(found
             .objects

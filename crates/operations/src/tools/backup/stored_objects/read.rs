@@ -22,7 +22,7 @@ pub(super) struct SnapshotObjectReader<'a> {
     kube: KubeClient,
     selector: &'a HistorySelector<'a>,
     resources: Vec<ServedResource>,
-    /// The definitions that the temporary API server lacks, by their names.
+    /// The CustomResourceDefinitions that the temporary API server lacks, by name.
     deleted_definitions: BTreeMap<String, SnapshotObject>,
     found: SelectedObjects,
 }
@@ -33,12 +33,12 @@ impl<'a> SnapshotObjectReader<'a> {
         selector: &'a HistorySelector<'a>,
         wait: WaitControl<'_>,
     ) -> Result<Self, StepFailure> {
-        // It answers before it knows its groups.
+        // The API server answers before it knows all of its API groups.
         let look = async || {
             let all = list_resources(&kube).await?;
             let is_whole = [DEFINITIONS, "deployments", "storageclasses"]
                 .iter()
-                .all(|name| all.iter().any(|one| one.is_stored_as(name)));
+                .all(|name| all.iter().any(|resource| resource.is_stored_as(name)));
             Ok(is_whole.then_some(all).ok_or_else(String::new))
         };
         let late = |_| StepFailure::new("the temporary API server doesn't list its resources");
@@ -50,6 +50,7 @@ impl<'a> SnapshotObjectReader<'a> {
                 late,
             )
             .await?;
+
         let mut reader = Self {
             kube,
             selector,
@@ -57,6 +58,7 @@ impl<'a> SnapshotObjectReader<'a> {
             deleted_definitions: BTreeMap::new(),
             found: SelectedObjects::default(),
         };
+
         let keys = selector
             .history
             .keys()
@@ -69,7 +71,7 @@ impl<'a> SnapshotObjectReader<'a> {
         {
             reader
                 .resources
-                .retain(|one| !one.is_stored_as(&definition.key.name));
+                .retain(|resource| !resource.is_stored_as(&definition.key.name));
             reader
                 .resources
                 .extend(ServedResource::from_definition(&definition.body));
@@ -92,20 +94,22 @@ impl<'a> SnapshotObjectReader<'a> {
             self.found.objects = self.read_keys(&roots, ObjectRole::Named).await?;
             return Ok(self.found);
         }
+
         let mut keys = selector.select_contents(&roots);
         keys.extend(roots.clone());
         let recreated = keys.extract_if(.., |key, at| {
             selector
                 .find_lifetime(key, *at)
-                .is_some_and(|one| is_recreated(key, one))
+                .is_some_and(|lifetime| is_recreated(key, lifetime))
         });
         self.found.recreated = recreated.map(|(key, _)| key).collect();
         let mut objects = self.read_keys(&keys, ObjectRole::Content).await?;
+
         if !selection.names.is_empty() {
             objects
                 .iter_mut()
-                .filter(|one| roots.contains_key(&one.key))
-                .for_each(|one| one.role = ObjectRole::Named);
+                .filter(|object| roots.contains_key(&object.key))
+                .for_each(|object| object.role = ObjectRole::Named);
             let unread = self.found.unreadable.len();
             add_children(
                 &mut objects,
@@ -115,19 +119,22 @@ impl<'a> SnapshotObjectReader<'a> {
                 )
                 .await?,
             );
-            // Most of these belong to others.
+            // Don't report unreadable candidates: most of them belong to other owners.
             self.found.unreadable.truncate(unread);
         }
-        let known = BTreeSet::from_iter(objects.iter().map(|one| &one.key));
-        let required = objects.iter().flat_map(|one| {
-            let volume = one.body["spec"]["volumeName"]
-                .as_str()
-                .filter(|_| one.key.resource == CLAIMS);
-            let keys = list_containers(&one.key)
+
+        let known: BTreeSet<_> = objects.iter().map(|object| &object.key).collect();
+        let required = objects.iter().flat_map(|object| {
+            let volume = if object.key.resource == CLAIMS {
+                object.body["spec"]["volumeName"].as_str()
+            } else {
+                None
+            };
+            let keys = list_containers(&object.key)
                 .chain(volume.map(|name| ObjectKey::new(None, VOLUMES, name)));
             keys.filter(|key| !known.contains(key)).filter_map(|key| {
                 selector
-                    .find_last_revision(&key, one.revision)
+                    .find_last_revision(&key, object.revision)
                     .map(|at| (key, at))
             })
         });
@@ -135,31 +142,37 @@ impl<'a> SnapshotObjectReader<'a> {
             .read_keys(&required.collect(), ObjectRole::Required)
             .await?;
         objects.extend(required);
+
         if selection.is_deleted {
-            for one in &mut objects {
-                self.rewind_helm_release(one).await;
+            for object in &mut objects {
+                self.rewind_helm_release(object).await;
             }
-            let twice = objects.iter().filter(|one| {
-                one.role != ObjectRole::Required
-                    && !selector.history[&one.key][0].includes_revision(one.revision)
+
+            let twice = objects.iter().filter(|object| {
+                object.role != ObjectRole::Required
+                    && !selector.history[&object.key][0].includes_revision(object.revision)
             });
-            self.found.deleted_twice = twice.map(|one| one.key.clone()).collect();
+            self.found.deleted_twice = twice.map(|object| object.key.clone()).collect();
+
             let mut others = selector.list_deleted();
             others.retain(|key, _| selector.find_lifetime(key, selector.end).is_none());
-            for one in &objects {
-                others.remove(&one.key);
+            for object in &objects {
+                others.remove(&object.key);
             }
             self.found.other_deletions = others.into_keys().collect();
         }
+
         Ok(SelectedObjects {
             objects,
             ..self.found
         })
     }
 
-    /// `helm uninstall` marks its record twice before it deletes it, and `helm upgrade` refuses such a release.
+    /// Replaces the record of a Helm release with its state before `helm uninstall`. That command
+    /// marks the record twice before it deletes it, and `helm upgrade` refuses such a release.
     async fn rewind_helm_release(&self, record: &mut SnapshotObject) {
-        // Otherwise it was uninstalled earlier, and only its record went with the namespace.
+        // If the record was not deleted in the next revision, the release was uninstalled earlier,
+        // and only its record was deleted with the namespace.
         let is_deleted_next = self
             .selector
             .find_lifetime(&record.key, record.revision + 1)
@@ -176,6 +189,7 @@ impl<'a> SnapshotObjectReader<'a> {
         }
     }
 
+    /// Reads each key at its revision. Keys that can't be read are added to `found.unreadable`.
     async fn read_keys(
         &mut self,
         keys: &KeyRevisions,
@@ -187,7 +201,8 @@ impl<'a> SnapshotObjectReader<'a> {
                 .entry((&key.resource, &key.namespace, *revision))
                 .or_default()
                 .push(key);
-            // Its objects are in etcd's history, and can be read as soon as it is served again.
+            // The objects of a deleted definition are still in etcd's history. They can be read as
+            // soon as the API server serves the definition again.
             if let Some(definition) = self.deleted_definitions.remove(&key.resource) {
                 let what = format!("create {} in the temporary API server", definition.key);
                 match self
@@ -204,12 +219,13 @@ impl<'a> SnapshotObjectReader<'a> {
                 }
             }
         }
-        let reads = Vec::from_iter(
-            lists
-                .iter()
-                .map(|((.., revision), keys)| self.read_list(keys, *revision, role)),
-        );
+
+        let reads: Vec<_> = lists
+            .iter()
+            .map(|((.., revision), keys)| self.read_list(keys, *revision, role))
+            .collect();
         let results: Vec<_> = stream::iter(reads).buffered(AT_ONCE).collect().await;
+
         let mut all = Vec::new();
         for (keys, result) in lists.into_values().zip(results) {
             match result {
@@ -223,7 +239,7 @@ impl<'a> SnapshotObjectReader<'a> {
         Ok(all)
     }
 
-    /// `keys`: of one resource in one namespace, in their order.
+    /// Reads `keys` at `revision`. They must be sorted, and of one resource in one namespace.
     async fn read_list(
         &self,
         keys: &[&ObjectKey],
@@ -233,20 +249,21 @@ impl<'a> SnapshotObjectReader<'a> {
         let resource = self
             .resources
             .iter()
-            .find(|one| one.is_stored_as(&keys[0].resource))
+            .find(|resource| resource.is_stored_as(&keys[0].resource))
             .ok_or("the temporary API server doesn't serve this resource")?;
         let only = match keys {
             [key] if is_plain(&key.name) => format!("&fieldSelector=metadata.name={}", key.name),
             _ => String::new(),
         };
+
         let mut all = Vec::new();
         let visit = |object: &Json| {
             let name = to_text(&object["metadata"]["name"]);
             if let Ok(index) = keys.binary_search_by_key(&&name, |key| &key.name) {
                 let mut body = object.clone();
-                // The items of a list have no type.
-                (body["apiVersion"], body["kind"]) =
-                    (json!(resource.api_version), json!(resource.kind));
+                // The items of a list have no `apiVersion` and `kind`.
+                body["apiVersion"] = json!(resource.api_version);
+                body["kind"] = json!(resource.kind);
                 all.push(SnapshotObject {
                     key: keys[index].clone(),
                     resource: resource.clone(),
@@ -256,14 +273,17 @@ impl<'a> SnapshotObjectReader<'a> {
                 });
             }
         };
+
         let query = format!("resourceVersion={revision}&resourceVersionMatch=Exact{only}");
         visit_pages(
             &self.kube,
-            (&resource.path(keys[0].namespace.as_deref()), &query),
+            &resource.path(keys[0].namespace.as_deref()),
+            &query,
             self.selector.history.len() as u64,
             visit,
         )
         .await?;
+
         if all.len() < keys.len() {
             return Err(format!(
                 "the temporary API server lists only {} of {}",
@@ -275,18 +295,17 @@ impl<'a> SnapshotObjectReader<'a> {
     }
 }
 
-/// Also the children of children.
+/// Adds the `candidates` that one of `objects` owns, directly or through other candidates.
 fn add_children(objects: &mut Vec<SnapshotObject>, mut candidates: Vec<SnapshotObject>) {
     let mut done = 0;
     while done < objects.len() {
-        let uids = BTreeSet::from_iter(
-            objects[done..]
-                .iter()
-                .map(|one| to_text(&one.body["metadata"]["uid"])),
-        );
+        let uids: BTreeSet<_> = objects[done..]
+            .iter()
+            .map(|object| to_text(&object.body["metadata"]["uid"]))
+            .collect();
         done = objects.len();
-        objects.extend(candidates.extract_if(.., |one| {
-            items(&one.body["metadata"]["ownerReferences"])
+        objects.extend(candidates.extract_if(.., |candidate| {
+            items(&candidate.body["metadata"]["ownerReferences"])
                 .any(|owner| uids.contains(&to_text(&owner["uid"])))
         }));
     }

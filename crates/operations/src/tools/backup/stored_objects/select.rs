@@ -1,4 +1,4 @@
-//! Which keys of a snapshot are meant, and at which revision each is read. Pure.
+//! Selects keys from a snapshot's history, and the revision at which each is read. Does no I/O.
 
 use crate::engine::StepFailure;
 use crate::facts::api_resources::ServedResource;
@@ -12,7 +12,7 @@ pub(crate) const DEFINITIONS: &str = "customresourcedefinitions.apiextensions.k8
 pub(crate) const VOLUMES: &str = "persistentvolumes";
 pub(crate) const CLAIMS: &str = "persistentvolumeclaims";
 
-/// They only describe what runs, and whoever wrote them writes them again.
+/// Resources that only describe the running cluster. Their writers create them again.
 const TRANSIENT: [&str; 13] = [
     "events",
     "leases",
@@ -28,7 +28,7 @@ const TRANSIENT: [&str; 13] = [
     "leasecandidates",
     "podcertificaterequests",
 ];
-/// Where they have an owner, that makes them again.
+/// Resources whose objects are created again by their owner, if they have one.
 const GENERATED: [&str; 4] = [
     "pods",
     "replicasets",
@@ -36,17 +36,17 @@ const GENERATED: [&str; 4] = [
     "endpointslices",
 ];
 
-/// The objects that the person asked for.
+/// The objects that the operator asked for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ObjectSelection {
-    /// Each is `TYPE/NAME`. None: all objects.
+    /// Names of the form `TYPE/NAME`. Empty selects all objects.
     pub names: Vec<String>,
-    /// None: `default` for `names`, and the whole cluster without them.
+    /// The namespace. `None` means `default` if there are `names`, and otherwise the whole cluster.
     pub namespace: Option<String>,
-    /// As they were before their last deletion, and not at the end of the snapshot.
+    /// Read the objects as they were before their last deletion, not at the end of the snapshot.
     pub is_deleted: bool,
-    /// Without the contents of a namespace, the children of an owner, and what they need.
+    /// Leave out the contents of a namespace, the children of an owner, and required objects.
     pub is_exact: bool,
 }
 
@@ -58,17 +58,20 @@ pub(super) struct HistorySelector<'a> {
     pub(super) end: i64,
 }
 
-/// Whether a restore leaves it out, as far as its key tells.
+/// Returns true if a restore leaves the object out because the cluster creates it again. Decides
+/// without reading the object's body.
 pub(super) fn is_recreated(key: &ObjectKey, lifetime: &ObjectLifetime) -> bool {
     let resource = key.resource.as_str();
     TRANSIENT.contains(&resource)
         || GENERATED.contains(&resource) && lifetime.has_owner == Some(true)
         || resource == "configmaps" && key.name == "kube-root-ca.crt"
-// Each join makes one and revokes it.
-|| resource == "secrets" && key.namespace.as_deref() == Some("kube-system") && key.name.starts_with("bootstrap-token-")
+        // Each join creates a bootstrap token and revokes it.
+        || resource == "secrets"
+            && key.namespace.as_deref() == Some("kube-system")
+            && key.name.starts_with("bootstrap-token-")
 }
 
-/// Its namespace and its CustomResourceDefinition, if it has them.
+/// Returns the keys of the object's namespace and CustomResourceDefinition, if it has them.
 pub(super) fn list_containers(key: &ObjectKey) -> impl Iterator<Item = ObjectKey> + use<> {
     let namespace = key
         .namespace
@@ -82,27 +85,35 @@ pub(super) fn list_containers(key: &ObjectKey) -> impl Iterator<Item = ObjectKey
 }
 
 impl HistorySelector<'_> {
-    /// The keys that `TYPE/NAME` may mean. `is_open`: an unknown type may be any custom resource, whose definition is deleted.
+    /// Returns the keys that `typed`, a `TYPE/NAME`, may mean. With `is_open`, an unknown type
+    /// matches any custom resource, because its definition may have been deleted.
     pub(super) fn find_keys(
         &self,
-        (typed, namespace): (&str, Option<&str>),
+        typed: &str,
+        namespace: Option<&str>,
         resources: &[ServedResource],
         is_open: bool,
     ) -> Vec<&ObjectKey> {
         let (kind, name) = typed.split_once('/').unwrap_or_default();
-        let meant = Vec::from_iter(resources.iter().filter(|one| one.is_called(kind)));
+        let meant: Vec<_> = resources
+            .iter()
+            .filter(|resource| resource.is_called(kind))
+            .collect();
         let fits = |key: &&ObjectKey| {
             key.name == name
                 && key
                     .namespace
                     .as_deref()
-                    .is_none_or(|own| own == namespace.unwrap_or("default"))
+                    .is_none_or(|actual| actual == namespace.unwrap_or("default"))
                 && (key.resource == kind
-                    || meant.iter().any(|one| one.is_stored_as(&key.resource))
+                    || meant
+                        .iter()
+                        .any(|resource| resource.is_stored_as(&key.resource))
                     || is_open && meant.is_empty() && key.resource.contains('.'))
         };
-        let mut keys = Vec::from_iter(self.history.keys().filter(fits));
-        // As with kubectl, a built-in resource has its name before a custom one.
+        let mut keys: Vec<_> = self.history.keys().filter(fits).collect();
+
+        // As in kubectl, a built-in resource takes precedence over a custom one of the same name.
         if keys.iter().any(|key| !key.resource.contains('.')) {
             keys.retain(|key| !key.resource.contains('.'));
         }
@@ -113,18 +124,20 @@ impl HistorySelector<'_> {
         self.history
             .get(key)?
             .iter()
-            .find(|one| one.includes_revision(revision))
+            .find(|lifetime| lifetime.includes_revision(revision))
     }
 
-    /// The revision before its last deletion began. If it went with its namespace or its definition, the revision before theirs did:
-    /// operators change things, and make them anew, while they are taken apart.
+    /// Returns the revision before the object's last deletion began, or `None` if there was none.
+    ///
+    /// If the object was deleted with its namespace or definition, returns the revision before that
+    /// deletion began: Kubernetes operators change and recreate objects while it is in progress.
     pub(super) fn find_deletion(&self, key: &ObjectKey) -> Option<i64> {
         let last = |key: &ObjectKey| {
             self.history
                 .get(key)?
                 .iter()
                 .rev()
-                .find_map(|one| Some(one.deleted? - 1))
+                .find_map(|lifetime| Some(lifetime.deleted? - 1))
         };
         let own = last(key)?;
         let with_container = list_containers(key).filter_map(|container| {
@@ -136,13 +149,14 @@ impl HistorySelector<'_> {
         with_container.chain([own]).min()
     }
 
-    /// The last revision up to `latest` at which it existed.
+    /// Returns the last revision up to `latest` at which the object existed, or `None` if it never
+    /// did.
     pub(super) fn find_last_revision(&self, key: &ObjectKey, latest: i64) -> Option<i64> {
         let lifetime = self
             .history
             .get(key)?
             .iter()
-            .rfind(|one| one.created <= latest)?;
+            .rfind(|lifetime| lifetime.created <= latest)?;
         Some(lifetime.deleted.map_or(latest, |end| latest.min(end - 1)))
     }
 
@@ -154,6 +168,8 @@ impl HistorySelector<'_> {
         }
     }
 
+    /// Returns the keys that `selection` selects directly, each with the revision to read.
+    ///
     /// # Errors
     /// The snapshot lacks a named object, or its name has several meanings.
     pub(super) fn select_roots(
@@ -174,12 +190,9 @@ impl HistorySelector<'_> {
                 })
                 .collect());
         }
-        let select = |typed: &String| match self.find_keys(
-            (typed, selection.namespace.as_deref()),
-            resources,
-            false,
-        )[..]
-        {
+
+        let namespace = selection.namespace.as_deref();
+        let select = |typed: &String| match self.find_keys(typed, namespace, resources, false)[..] {
             [key] => {
                 // A set from before the deletion has the object at its end.
                 let revision = self
@@ -214,7 +227,7 @@ impl HistorySelector<'_> {
         )
     }
 
-    /// What was in these namespaces, and of these definitions.
+    /// Returns the objects that belonged to the namespaces and definitions among `roots`.
     pub(super) fn select_contents(&self, roots: &KeyRevisions) -> KeyRevisions {
         let select = |key: &ObjectKey| {
             let moments =
@@ -229,22 +242,26 @@ impl HistorySelector<'_> {
         self.history.keys().filter_map(select).collect()
     }
 
-    /// The objects that one of `owners` may own. Only the API server can tell, because some are encrypted.
+    /// Returns the objects that one of `owners` may own. Only the API server can read the actual
+    /// owners, because some objects are encrypted.
     pub(super) fn select_possible_children(&self, owners: &KeyRevisions) -> KeyRevisions {
         let owning = owners
             .iter()
             .filter(|(key, _)| key.resource != NAMESPACES && key.resource != DEFINITIONS);
-        let places = BTreeSet::from_iter(owning.map(|(key, at)| (*at, &key.namespace)));
+        let places: BTreeSet<_> = owning.map(|(key, at)| (*at, &key.namespace)).collect();
+
         let select = |key: &ObjectKey| {
             let near = places
                 .iter()
                 .filter(|(_, namespace)| namespace.is_none() || **namespace == key.namespace);
             let may_be_owned = |at: &i64| {
-                self.find_lifetime(key, *at)
-                    .is_some_and(|one| one.has_owner != Some(false) && !is_recreated(key, one))
+                self.find_lifetime(key, *at).is_some_and(|lifetime| {
+                    lifetime.has_owner != Some(false) && !is_recreated(key, lifetime)
+                })
             };
             Some((key.clone(), near.map(|(at, _)| *at).find(may_be_owned)?))
         };
+
         self.history
             .keys()
             .filter(|key| !owners.contains_key(key))
@@ -252,7 +269,8 @@ impl HistorySelector<'_> {
             .collect()
     }
 
-    /// What somebody has deleted, with the revision before that; not what controllers make and remove all the time.
+    /// Lists the deleted objects, each with the revision before its deletion. Leaves out objects
+    /// that Kubernetes controllers create and remove all the time.
     pub(super) fn list_deleted(&self) -> KeyRevisions {
         let select = |key: &ObjectKey| {
             let revision = self.find_deletion(key)?;
@@ -270,7 +288,8 @@ impl HistorySelector<'_> {
 mod tests {
     use super::*;
 
-    /// Each is a key, and the revisions of its creation and deletion; 0: it exists.
+    /// Selects `names` as with `--deleted`, and returns `name@revision` for each object. A lifetime
+    /// is a key and the revisions of its creation and deletion; 0 means that it was not deleted.
     fn select_in(lifetimes: &[(&str, i64, i64)], names: &[&str]) -> String {
         let mut history = ObjectHistory::new();
         for &(key, created, deleted) in lifetimes {
@@ -281,6 +300,7 @@ mod tests {
                 has_owner: None,
             });
         }
+
         let selector = HistorySelector {
             history: &history,
             end: 99,
@@ -290,6 +310,7 @@ mod tests {
             is_deleted: true,
             ..ObjectSelection::default()
         };
+
         let mut all = selector.select_roots(&selection, &[]).expect("found");
         all.extend(selector.select_contents(&all));
         list_some(all.iter().map(|(key, at)| format!("{}@{at}", key.name)))

@@ -1,4 +1,5 @@
-//! The script that starts one component in a trial start: its own flags, but for those that would lead to the cluster. Pure.
+//! Builds the script that starts one component in a trial start. The component keeps its own flags,
+//! except those that would lead to the live cluster. The code does no I/O.
 
 use super::super::launch;
 use crate::facts::configuration::update::FileUpdate;
@@ -6,13 +7,15 @@ use kopsrun_backup::clean_path;
 use kopsrun_cluster::machine::layout::SCHEDULER_KUBECONFIG;
 use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
 use kopsrun_cluster::quote;
+use std::collections::BTreeSet;
 use std::path::Path;
 
-/// The program has another name, so that nothing takes it for the node's own.
+/// Returns another name for the program, so that nothing mistakes it for the node's own.
 pub(super) fn program_name(kind: ComponentKind) -> String {
     format!("trial-{}", kind.program())
 }
 
+/// Returns the component's flags, changed so that it can't reach the live cluster.
 pub(super) fn list_flags(
     kind: ComponentKind,
     config: &ComponentConfig,
@@ -23,15 +26,18 @@ pub(super) fn list_flags(
         flags.retain(|flag| flag.0 != name);
         flags.extend(value.map(|value| (name.to_owned(), value.to_owned())));
     };
+
     set("bind-address", Some("127.0.0.1"));
     set("cert-dir", Some("certificates"));
     set("log-file", None);
     if kind != ComponentKind::ApiServer {
-        // A standby reads only some of its settings, and the copy has the Lease of the real leader.
+        // A standby reads only some of its settings, and the copied data has the Lease of the real
+        // leader.
         set("leader-elect", Some("false"));
         set("master", None);
         return flags;
     }
+
     for name in [
         "etcd-cafile",
         "etcd-certfile",
@@ -43,9 +49,11 @@ pub(super) fn list_flags(
     }
     set("etcd-servers", Some("unix://client:1"));
     set("secure-port", Some("6443"));
-    // Each read is to come from etcd, and memory is not spent on a second copy of it.
+    // Every read must come from etcd, and a second copy of the data would waste memory.
     set("watch-cache", Some("false"));
-    // Without a default route it can't choose one. This one is reserved for documentation.
+
+    // Without a default route, the API server can't choose an address. These addresses are reserved
+    // for documentation.
     if config.flag("advertise-address").is_none() {
         let is_ipv6 = config
             .flag("service-cluster-ip-range")
@@ -55,6 +63,7 @@ pub(super) fn list_flags(
             Some(if is_ipv6 { "2001:db8::1" } else { "192.0.2.1" }),
         );
     }
+
     if config.mounts.is_none() && config.flag("audit-log-path").is_some() {
         set("audit-log-path", Some("audit.log"));
     }
@@ -64,20 +73,27 @@ pub(super) fn list_flags(
     {
         set("audit-webhook-mode", Some("batch"));
     }
+
     let disabled = launch::list_disabled_plugins(minor);
     for (_, list) in flags
         .iter_mut()
         .filter(|flag| flag.0 == "enable-admission-plugins")
     {
-        *list = Vec::from_iter(list.split(',').filter(|name| !disabled.contains(name))).join(",");
+        let enabled: Vec<_> = list
+            .split(',')
+            .filter(|name| !disabled.contains(name))
+            .collect();
+        *list = enabled.join(",");
     }
     flags.push(("disable-admission-plugins".to_owned(), disabled.join(",")));
     flags
 }
 
-/// `files`: new files of the host, which lie in the directory as `file.0`, `file.1` and so on.
+/// Returns the start script of a component. `files` are the host's new files, which are in the
+/// directory as `file.0`, `file.1` and so on.
 ///
-/// A pod gets a root with copies of its volumes, so it sees what it would see and writes nothing to the host.
+/// A static pod gets a root directory with copies of its volumes, so that it sees the same files as
+/// usual and writes nothing to the host.
 pub(super) fn write_script(
     kind: ComponentKind,
     config: &ComponentConfig,
@@ -87,6 +103,7 @@ pub(super) fn write_script(
     let program = program_name(kind);
     let is_pod = config.image.is_some();
     let mut lines = vec![". ./functions.sh".to_owned(), "root=".to_owned()];
+
     if is_pod {
         lines.push(format!("root=$(pwd -P)/{program}.root; mkdir \"$root\""));
         let mounts = config.mounts.iter().flatten();
@@ -96,7 +113,7 @@ pub(super) fn write_script(
                 outside.as_deref().unwrap_or("/nonexistent"),
             ))
         });
-        let mut mounts = Vec::from_iter(mounts);
+        let mut mounts: Vec<_> = mounts.collect();
         mounts.sort();
         for (inside, outside) in mounts {
             lines.push(format!("copy_volume {} {}", quote(outside), quote(&inside)));
@@ -111,6 +128,7 @@ pub(super) fn write_script(
             }
         }
     }
+
     if kind != ComponentKind::ApiServer {
         let named = config
             .flags
@@ -119,17 +137,18 @@ pub(super) fn write_script(
         let named = named
             .map(|flag| flag.1.as_str())
             .chain([SCHEDULER_KUBECONFIG]);
-        let paths =
-            std::collections::BTreeSet::from_iter(named.filter_map(|path| clean_path("/", path)));
+        let paths: BTreeSet<_> = named.filter_map(|path| clean_path("/", path)).collect();
         lines.extend(
             paths
                 .iter()
                 .map(|path| format!("redirect_kubeconfig {}", quote(path))),
         );
     }
+
     if is_pod {
         lines.push(format!("finish_root {program}"));
     }
+
     let is_name = |name: &str| {
         name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
             && name != "PATH"
@@ -139,9 +158,12 @@ pub(super) fn write_script(
     lines.extend(
         variables.map(|(name, value)| format!("export {}", quote(&format!("{name}={value}")))),
     );
-    let flags = list_flags(kind, config, minor).into_iter();
-    let flags =
-        Vec::from_iter(flags.map(|(name, value)| quote(&format!("--{name}={value}")))).join(" ");
+
+    let flags: Vec<_> = list_flags(kind, config, minor)
+        .into_iter()
+        .map(|(name, value)| quote(&format!("--{name}={value}")))
+        .collect();
+    let flags = flags.join(" ");
     let start = if is_pod { "chroot \"$root\" " } else { "" };
     lines.push(format!("exec {start}./{program} {flags}\n"));
     lines.join("\n")

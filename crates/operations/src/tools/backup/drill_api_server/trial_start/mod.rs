@@ -1,10 +1,11 @@
-//! The trial start: the API server, controller manager and scheduler as they will be, on a copy of the cluster's data.
+//! The trial start runs the API server, controller manager and scheduler with their future version
+//! and settings, on a copy of the cluster's data.
 //!
-//! They run on a control-plane node, with its flags and files, in a network namespace that has only loopback. The live etcd is never
-//! used: an API server writes to it when it starts.
+//! They run on a control-plane node, with its flags and files, in a network namespace that has only
+//! loopback. The live etcd is never used, because an API server writes to etcd when it starts.
 //!
-//! The API server signs tokens with the cluster's key, and runs without admission policies. So only root can reach it: through a Unix
-//! socket in the private directory, never through a port of the node.
+//! The API server signs tokens with the cluster's key, and runs without admission policies. So only
+//! root can reach it: through a Unix socket in the private directory, never through a port.
 
 mod command;
 mod objects;
@@ -42,21 +43,22 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// For the plan and the result.
+/// The limits of a trial start, as a sentence for the plan and the result.
 pub const NOT_SHOWN: &str = "a trial start can't show webhooks, aggregated APIs, identity providers, kubelets, or network and storage drivers";
 const PAUSE: Duration = Duration::from_millis(300);
-/// Until the API server is ready, plus a second for each megabyte of the snapshot.
+/// The time for the API server to become ready. One second per MiB of the snapshot is added.
 const START: Duration = Duration::from_secs(180);
-/// A controller manager starts its controllers after it has begun to serve.
+/// The time that the components must keep running after they begin to serve. A controller manager
+/// starts its controllers only then.
 const STAYS_UP: Duration = Duration::from_secs(5);
-/// It takes a moment to load the rules of RBAC.
+/// The time for the API server to load the RBAC rules.
 const SETTLE: Duration = Duration::from_secs(5);
 
-/// What differs from the control plane that runs.
+/// The differences from the running control plane.
 #[derive(Default)]
 pub(crate) struct TrialChange {
     pub(crate) version: Option<ReleaseVersion>,
-    /// Components without one keep their settings.
+    /// New static pod manifests. A component without one keeps its settings.
     pub(crate) manifests: BTreeMap<ComponentKind, Json>,
     pub(crate) files: Vec<FileUpdate>,
 }
@@ -67,7 +69,7 @@ struct TrialComponent {
     program: TrialProgram,
 }
 
-/// A trial start that can be made.
+/// A prepared trial start, with its host and its programs.
 pub(crate) struct TrialStart {
     remote: RemoteHost,
     components: Vec<TrialComponent>,
@@ -91,10 +93,11 @@ impl From<ApiDrillError> for StepFailure {
     }
 }
 
-/// `backup drill --to`: a trial start of another version on the data of a set. Returns a sentence.
+/// `backup drill --to`: runs a trial start of another version on the data of a set. Returns a
+/// sentence about what has worked.
 ///
 /// # Errors
-/// It can't be made, or it has failed.
+/// No host can run the trial start, or it has failed.
 pub async fn try_version(
     site: &ClusterSite,
     set: &BackupSet,
@@ -103,6 +106,7 @@ pub async fn try_version(
 ) -> Result<String, StepFailure> {
     let stored = set.manifest.snapshot.as_ref();
     let stored = stored.ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
+
     let hosts = groups::control_plane_hosts(site);
     let change = |_: &str| TrialChange {
         version: Some(version),
@@ -111,6 +115,7 @@ pub async fn try_version(
     let trial = TrialStart::prepare(site, &hosts, change)
         .await
         .map_err(StepFailure::new)?;
+
     let file = snapshot::open(set, stored, &site.backup_keys)?;
     let data = TrialData {
         file: file.path(),
@@ -122,10 +127,10 @@ pub async fn try_version(
 }
 
 impl TrialStart {
-    /// On the first of the hosts that can have one.
+    /// Prepares a trial start on the first of `hosts` that can run one.
     ///
     /// # Errors
-    /// Why none can.
+    /// No host can. The message has the reason of the last one that was tried.
     pub(crate) async fn prepare(
         site: &ClusterSite,
         hosts: &[String],
@@ -153,16 +158,20 @@ impl TrialStart {
                 "the API server needs its KMS plugin, which a trial start never calls",
             ));
         }
-        let (machine, mut components) = (read_machine(&remote).await?, Vec::new());
+
+        let machine = read_machine(&remote).await?;
+        let mut components = Vec::new();
         for kind in ComponentKind::CONTROL_PLANE {
             let name = kind.program();
             let state = machine
                 .component(kind)
-                .filter(|one| one.unresolved.is_none());
+                .filter(|state| state.unresolved.is_none());
             let state = state.ok_or_else(|| {
                 StepFailure::new(format!("the flags of {name} on {host} are unknown"))
             })?;
-            let config = (change.manifests.get(&kind))
+            let config = change
+                .manifests
+                .get(&kind)
                 .map_or_else(|| state.config.clone(), |pod| read_config(pod, kind));
             let programs = site.variable(host, variables::KUBERNETES_PROGRAMS)?;
             let program = TrialProgram::find(programs.as_deref(), state, &config, change.version);
@@ -175,6 +184,7 @@ impl TrialStart {
                 program,
             });
         }
+
         Ok(Self {
             remote,
             components,
@@ -186,10 +196,10 @@ impl TrialStart {
         &self.remote.name
     }
 
-    /// On a new snapshot. Returns a sentence about what has worked.
+    /// Runs the trial start on a new snapshot. Returns a sentence about what has worked.
     ///
     /// # Errors
-    /// A component ends or refuses a request, or the node has no room for the trial start.
+    /// A component exits or refuses a request, or the node lacks the resources for a trial start.
     pub(crate) async fn run(
         &self,
         site: &ClusterSite,
@@ -204,6 +214,7 @@ impl TrialStart {
         let taken = etcd.snapshot(&source.member, &mut into, &|_, _| {}).await;
         taken.map_err(|why| failed(&why))?;
         let checked = kopsrun_backup::snapshot::check(file.path()).map_err(|why| failed(&why))?;
+
         let data = TrialData {
             file: file.path(),
             size: checked.size,
@@ -221,13 +232,14 @@ impl TrialStart {
     ) -> Result<String, StepFailure> {
         let version = ReleaseVersion::parse(data.etcd_version).unwrap_or_default();
         let etcd =
-            drill_host::on_node(site, (version, None), None, Some(&self.remote), wait.sink).await;
+            drill_host::on_node(site, version, None, None, Some(&self.remote), wait.sink).await;
         let mut etcd = etcd.ok_or_else(|| {
             StepFailure::new(format!(
                 "{} has no etcd {version} with etcdctl",
                 self.host()
             ))
         })?;
+
         let directory = EtcdDirectory::on_node(&etcd);
         let work = async {
             launch::check_memory(&directory, data.size).await?;
@@ -242,6 +254,7 @@ impl TrialStart {
         result
     }
 
+    /// Starts the components on the restored etcd, and checks requests, controllers and objects.
     async fn try_components(
         &self,
         site: &ClusterSite,
@@ -249,7 +262,8 @@ impl TrialStart {
         data: &TrialData<'_>,
         wait: WaitControl<'_>,
     ) -> Result<String, StepFailure> {
-        let (directory, live) = (EtcdDirectory::on_node(etcd), node::open(site).await?);
+        let directory = EtcdDirectory::on_node(etcd);
+        let live = node::open(site).await?;
         let nodes = live.nodes().await?;
         let credentials = ClientCredentials::read(
             &live,
@@ -257,12 +271,14 @@ impl TrialStart {
             node::find(site, &nodes, self.host()).map(node::name),
         )
         .await?;
+
         let version = self.write_files(etcd, &directory).await?;
         let limit = START + Duration::from_secs(data.size >> 20);
         let trial = self.start_api_server(etcd, &directory, limit, wait).await?;
         directory
             .run_script(": >kube-controller-manager.go; : >kube-scheduler.go")
             .await?;
+
         let look = async || Ok(self.try_requests(&trial, &credentials).await);
         wait.until(
             "requests to the trial start",
@@ -271,15 +287,14 @@ impl TrialStart {
             StepFailure::new,
         )
         .await?;
-        let (mut waiting, mut serving) = (
-            wait.begin("the controller manager and the scheduler of the trial start"),
-            None,
-        );
-        while serving.is_none_or(|since: Instant| since.elapsed() < STAYS_UP) {
+
+        let mut waiting = wait.begin("the controller manager and the scheduler of the trial start");
+        let mut serving: Option<Instant> = None;
+        while serving.is_none_or(|since| since.elapsed() < STAYS_UP) {
             waiting.pause(PAUSE, "").await?;
             self.require_running(&directory).await?;
             let script = "grep -ls 'Serving securely' kube-controller-manager.log kube-scheduler.log | wc -l";
-            // One that serves no port says nothing.
+            // A component that serves no port never logs that line, so the wait has a limit.
             if serving.is_none()
                 && (directory.run_script(script).await?.trim() == "2"
                     || waiting.duration() > STAYS_UP * 6)
@@ -288,10 +303,12 @@ impl TrialStart {
             }
         }
         drop(waiting);
+
         let proof = controllers::prove_deployments(&trial, limit / 3, wait).await;
-        // A component that has ended says more than the missing pod.
+        // Report an exited component first: it explains more than the missing pod does.
         self.require_running(&directory).await?;
         proof?;
+
         let served = list_resources(&live).await?;
         let read = objects::check(
             &trial,
@@ -301,6 +318,7 @@ impl TrialStart {
         )
         .await?;
         self.require_running(&directory).await?;
+
         let read = if read > 0 {
             format!(", and read {}", count_of(read, "object"))
         } else {
@@ -312,7 +330,7 @@ impl TrialStart {
         ))
     }
 
-    /// Returns the version of the programs.
+    /// Puts the files, programs and scripts into the directory. Returns the programs' version.
     async fn write_files(
         &self,
         etcd: &NodeEtcd,
@@ -332,6 +350,7 @@ impl TrialStart {
                 .write_private(&format!("file.{index}"), content.expose())
                 .await?;
         }
+
         let mut version = ReleaseVersion::default();
         for TrialComponent {
             kind,
@@ -354,7 +373,7 @@ impl TrialStart {
         Ok(version)
     }
 
-    /// Returns when it is ready.
+    /// Starts the API server in its namespaces, and returns a client once it is ready.
     async fn start_api_server(
         &self,
         etcd: &NodeEtcd,
@@ -366,6 +385,7 @@ impl TrialStart {
             .map(ComponentKind::program)
             .join(" ");
         directory.run_script(": >kube-apiserver.go").await?;
+
         let socket = format!("{}/api.socket", etcd.dir);
         let command = format!(
             "systemd-socket-activate --listen {} unshare --net --mount --pid --fork --kill-child --mount-proc \
@@ -373,6 +393,7 @@ impl TrialStart {
             quote(&socket)
         );
         launch::supervise(directory, &command).await?;
+
         let access = Arc::new(TrialAccess {
             remote: self.remote.clone(),
             socket,
@@ -424,27 +445,27 @@ impl TrialStart {
         Ok(())
     }
 
+    /// Fails if a component has exited, with the last error from its log.
     async fn require_running(&self, directory: &EtcdDirectory) -> Result<(), StepFailure> {
         let script = r#"for name in kube-apiserver kube-controller-manager kube-scheduler api; do
             [ ! -s $name.ended ] || { echo $name; cat $name.ended; tail -n 2000 $name.log; break; }; done"#;
         let output = directory.run_script(script).await?;
-        Err(StepFailure::new(
-            match Vec::from_iter(output.splitn(3, '\n'))[..] {
-                [""] | [] => return Ok(()),
-                [_, "137", ..] => launch::KILLED.to_owned(),
-                ["api", _, log] => format!(
-                    "{} can't make the namespaces of a trial start: {}",
-                    self.host(),
-                    describe_last_error(log)
-                ),
-                [name, _, log] => format!("{name} would not start: {}", describe_last_error(log)),
-                _ => "a component has ended without a word".to_owned(),
-            },
-        ))
+        let parts: Vec<_> = output.splitn(3, '\n').collect();
+        Err(StepFailure::new(match parts[..] {
+            [""] | [] => return Ok(()),
+            [_, "137", ..] => launch::KILLED.to_owned(),
+            ["api", _, log] => format!(
+                "{} can't make the namespaces of a trial start: {}",
+                self.host(),
+                describe_last_error(log)
+            ),
+            [name, _, log] => format!("{name} would not start: {}", describe_last_error(log)),
+            _ => "a component has ended without a word".to_owned(),
+        }))
     }
 }
 
-/// Shows the trial start's API server to `KubeClient` as the host's own.
+/// An adapter through which `KubeClient` sees the trial start's API server as the host's own.
 struct TrialAccess {
     remote: RemoteHost,
     socket: String,

@@ -1,4 +1,5 @@
-//! What the stored objects say about a new API server: each must decode, and none may need an API version that it lacks.
+//! Checks the stored objects against a new API server. Each must decode, and none may need an API
+//! version that the server lacks.
 
 use super::super::read_objects;
 use crate::engine::StepFailure;
@@ -13,13 +14,15 @@ use std::io::Read;
 use std::path::Path;
 
 const MOST_SHOWN: usize = 10;
-/// Of a Helm release, unpacked.
+/// The maximum size of an unpacked Helm release, in bytes.
 const LARGEST_RELEASE: u64 = 64 << 20;
-/// Kubernetes' own components write with whatever version they have.
+/// Prefixes of Kubernetes' own field managers. They write with whichever API version they have.
 const OWN_MANAGERS: [&str; 3] = ["api-priority-and-fairness", "kube-", "kubelet"];
 
-/// Returns how many objects it has read. `stored`: the snapshot's objects by resource. `live`: what the cluster serves today.
-/// Without `is_new_version`, objects are read only where an API version vanishes.
+/// Reads the stored objects through the `trial` API server, and returns their number. `stored` has
+/// the snapshot's object count for each resource, and `live` what the cluster serves today.
+///
+/// Without `is_new_version`, objects are read only if an API version disappears.
 pub(super) async fn check(
     trial: &KubeClient,
     live: &[ServedResource],
@@ -27,26 +30,30 @@ pub(super) async fn check(
     is_new_version: bool,
 ) -> Result<u64, StepFailure> {
     let served = list_resources(trial).await?;
-    let vanished = Vec::from_iter(live.iter().filter(|old| !served.contains(old)));
+    let vanished: Vec<_> = live.iter().filter(|old| !served.contains(old)).collect();
     if vanished.is_empty() && !is_new_version {
         return Ok(0);
     }
-    let (mut count, mut users) = (0, BTreeSet::new());
+
+    let mut count = 0;
+    let mut users = BTreeSet::new();
     for (name, objects) in stored {
-        let Some(resource) = served.iter().find(|one| one.is_stored_as(name)) else {
-            let lost = vanished.iter().find(|one| one.is_stored_as(name));
-            users.extend(lost.map(|one| {
+        let Some(resource) = served.iter().find(|new| new.is_stored_as(name)) else {
+            let lost = vanished.iter().find(|old| old.is_stored_as(name));
+            users.extend(lost.map(|old| {
                 format!(
                     "{} {}: etcd has {objects} of them, and no version is left",
-                    one.api_version, one.kind
+                    old.api_version, old.kind
                 )
             }));
             continue;
         };
+
         let visit = |object: &Json| users.extend(find_users(resource, object, &vanished));
         match read_objects::list(trial, &resource.path(None), *objects, visit).await {
             Ok(read) => count += read,
-            // They are decoded before the webhook is called. Some objects, such as events, expire meanwhile.
+            // Objects are decoded before the webhook is called. And some objects, such as events,
+            // may have expired since the snapshot.
             Err(why)
                 if why.contains("conversion webhook") || why.contains("but the snapshot has") => {}
             Err(why) => {
@@ -56,20 +63,21 @@ pub(super) async fn check(
             }
         }
     }
+
     if users.is_empty() {
         return Ok(count);
     }
+
     let more = users.len().saturating_sub(MOST_SHOWN);
     let why = StepFailure::new("the API server no longer serves API versions that are in use");
-    let why = users.iter().take(MOST_SHOWN).fold(why, StepFailure::hint);
-    let why = (more > 0)
-        .then(|| format!("and {more} more"))
-        .into_iter()
-        .fold(why, StepFailure::hint);
+    let mut why = users.iter().take(MOST_SHOWN).fold(why, StepFailure::hint);
+    if more > 0 {
+        why = why.hint(format!("and {more} more"));
+    }
     Err(why.hint("change these manifests and charts to a version that stays, and apply them again"))
 }
 
-/// A sentence for each use of a vanished version that the object shows.
+/// Returns a sentence for each use of a removed API version that is recorded in the object.
 fn find_users(
     resource: &ServedResource,
     object: &Json,
@@ -77,15 +85,17 @@ fn find_users(
 ) -> Vec<String> {
     let metadata = &object["metadata"];
     let name = [&metadata["namespace"], &metadata["name"]].map(|part| part.as_str());
-    let name = Vec::from_iter(name.into_iter().flatten()).join("/");
+    let name = name.into_iter().flatten().collect::<Vec<_>>().join("/");
     let is_gone = |version: &str, kind: &str| {
         vanished
             .iter()
-            .any(|one| one.api_version == version && one.kind == kind)
+            .any(|old| old.api_version == version && old.kind == kind)
     };
+
     let mut users = Vec::new();
     for entry in items(&metadata["managedFields"]) {
-        let (version, manager) = (to_text(&entry["apiVersion"]), to_text(&entry["manager"]));
+        let version = to_text(&entry["apiVersion"]);
+        let manager = to_text(&entry["manager"]);
         if is_gone(&version, &resource.kind)
             && !OWN_MANAGERS.iter().any(|own| manager.starts_with(own))
         {
@@ -95,6 +105,7 @@ fn find_users(
             ));
         }
     }
+
     if !vanished.is_empty()
         && object["type"] == "helm.sh/release.v1"
         && metadata["labels"]["status"] == "deployed"
@@ -109,7 +120,8 @@ fn find_users(
     users
 }
 
-/// Helm packs a release with gzip and base64, and the Secret has that in base64 again.
+/// Lists the API version and kind of each object in a Helm release. Helm packs a release with gzip
+/// and base64, and the Secret encodes that in base64 again.
 fn list_helm_kinds(secret: &Json) -> Option<Vec<(String, String)>> {
     let packed = STANDARD
         .decode(STANDARD.decode(secret["data"]["release"].as_str()?).ok()?)
@@ -118,10 +130,10 @@ fn list_helm_kinds(secret: &Json) -> Option<Vec<(String, String)>> {
     let release: Json = serde_json::from_reader(std::io::BufReader::new(unpacked)).ok()?;
     let documents =
         yaml::parse(release["manifest"].as_str()?, &Path::new("release").into()).ok()?;
-    let kind = |one: &yaml::YamlNode| {
+    let kind = |document: &yaml::YamlNode| {
         Some((
-            one.get("apiVersion")?.as_str()?.to_owned(),
-            one.get("kind")?.as_str()?.to_owned(),
+            document.get("apiVersion")?.as_str()?.to_owned(),
+            document.get("kind")?.as_str()?.to_owned(),
         ))
     };
     Some(documents.iter().filter_map(kind).collect())

@@ -1,4 +1,4 @@
-//! Where a node gets the programs for a trial start.
+//! Finds the programs for a trial start and puts them on the node.
 
 use super::command::program_name;
 use crate::engine::StepFailure;
@@ -11,26 +11,30 @@ use kopsrun_cluster::{ReleaseVersion, quote};
 use kopsrun_safe_types::foreign::JoinName;
 use std::path::PathBuf;
 
-/// `crictl` asks the runtime, which knows its mirrors and credentials.
+/// A script that pulls and unpacks an image. It tries `crictl` first, which asks the container
+/// runtime, and so uses the runtime's mirrors and credentials.
 const PULL: &str = r#"unpacked=$PWD; unpack "$image"
 if [ ! -s "$programs" ]; then
   { crictl pull "$image" || with_runtime_proxy ctr -n k8s.io images pull --hosts-dir /etc/containerd/certs.d "$image" || docker pull "$image"; } >pull.log 2>&1
   unpack "$image"
 fi
 [ -s "$programs" ] || { echo "the image $image can't be pulled or unpacked: $(grep -v 'not found$' pull.log | tail -n 1)" >&2; exit 1; }"#;
-/// Where the role `kubernetes_programs` stages binaries, by version.
+/// The directory in which the role `kubernetes_programs` stages binaries, by version.
 const STAGED: &str = "/var/lib/kopsrun/kubernetes";
 
 pub(super) enum TrialProgram {
     /// A path on the node.
     Installed(String),
     Image(String),
-    /// A file on the controller, and where the node may have it already.
+    /// A file on the controller, and the path at which the node may have it already.
     Upload(PathBuf, String),
 }
 
 impl TrialProgram {
-    /// `programs`: the variable `kubernetes_programs`. `config`: how it will be started. `version`: another one than it has. None: only the provisioner knows where that comes from.
+    /// Finds the source of a component's program. Returns `None` if only the provisioner knows it.
+    ///
+    /// `programs` is the variable `kubernetes_programs`, `config` says how the component will be
+    /// started, and `version` is the version to try in place of the current one.
     pub(super) fn find(
         programs: Option<&str>,
         state: &ComponentState,
@@ -38,14 +42,18 @@ impl TrialProgram {
         version: Option<ReleaseVersion>,
     ) -> Option<Self> {
         let Some(version) = version else {
-            let running = state
-                .program_on_host()
-                .filter(|_| config.image == state.config.image);
-            return (running.map(Self::Installed)).or(config.image.clone().map(Self::Image));
+            if config.image == state.config.image
+                && let Some(path) = state.program_on_host()
+            {
+                return Some(Self::Installed(path));
+            }
+            return config.image.clone().map(Self::Image);
         };
+
         if let Some(image) = &config.image {
             return Some(Self::Image(format!("{}:v{version}", split_image(image).0)));
         }
+
         let named = PathBuf::from(programs?);
         let program = state.kind.program();
         let paths = [
@@ -56,7 +64,7 @@ impl TrialProgram {
         Some(Self::Upload(path, format!("{STAGED}/v{version}/{program}")))
     }
 
-    /// Puts it into the temporary etcd's directory, and returns its version.
+    /// Puts the program into the temporary etcd's directory, and returns its version.
     pub(super) async fn provide(
         &self,
         etcd: &NodeEtcd,
@@ -64,7 +72,7 @@ impl TrialProgram {
     ) -> Result<ReleaseVersion, StepFailure> {
         let name = program_name(kind);
         let script = match self {
-            // The container that a program lies in may end.
+            // Copy the program, because the container that holds it may exit.
             Self::Installed(path) => format!("cp -L {} {name}", quote(path)),
             Self::Upload(_, staged) if etcd.remote.stat(staged).await?.is_some() => {
                 format!("cp -L {} {name}", quote(staged))
@@ -81,6 +89,7 @@ impl TrialProgram {
                 quote(image.trim_start_matches('-'))
             ),
         };
+
         let script = format!(
             "cd {} || exit 1\n{script} && ./{name} --version",
             quote(&etcd.dir)
