@@ -119,3 +119,21 @@ fn what_an_action_cannot_have_is_refused_by_name() {
         assert!(text.contains(part), "{part}: {text}");
     }
 }
+
+/// The task is refused before the play starts, with and without ansible-core.
+fn assert_names_collection(task: &str, collection: &str) {
+    let dir = playbook(&format!("    - {task}\n"), &[]);
+    let command = format!("ansible-galaxy collection install {collection}");
+    for (code, text) in [
+        with_ansible(&dir, "play site.yml"),
+        kopsrun(&dir, dir.path(), "play site.yml"),
+    ] {
+        assert!(code != 0 && !text.contains("PLAY"), "{task}: {text}");
+        assert!(text.contains(&command), "{task}: {text}");
+    }
+}
+
+#[test]
+fn the_missing_collection_of_a_module_is_named() {
+    assert_names_collection("acme.cloud.server: {name: x}", "acme.cloud");
+}

@@ -1,5 +1,6 @@
 //! Names of modules and actions, and the check of their arguments before anything is connected.
 
+use crate::python_plugins::install_collection_hint;
 use crate::source_location::{Diagnostic, SourceLocation};
 use host::suggestions::nearest;
 use host::{ArgKind, ArgRule, ArgSpec, ModuleSpec, ReturnSpec};
@@ -575,10 +576,16 @@ pub(super) fn unknown(name: &str, place: &SourceLocation) -> Diagnostic {
     let fault = Diagnostic::new(format!("the module `{name}` is not known")).words(format!("couldn't resolve module/action '{name}'. This often indicates a misspelling, missing collection, or incorrect module path.")).at(place);
     let short = name.rsplit('.').next().unwrap_or(name);
     let near = nearest(short, names(), 3);
-    if near.is_empty() {
-        fault.hint("It is not built in (`kopsrun doc -l`), and not in a library/ or collection on the controller. Ansible's own modules need ansible-core on the controller.")
+    let fault = if near.is_empty() {
+        fault
     } else {
         fault.hint(format!("Did you mean `{}`?", near.join("` or `")))
+    };
+
+    match super::collections::split(name) {
+        Some((collection, _)) => fault.hint(install_collection_hint(collection)),
+        None if near.is_empty() => fault.hint("It is not built in (`kopsrun doc -l`), and not in a library/ or collection on the controller. Ansible's own modules need ansible-core on the controller."),
+        None => fault,
     }
 }
 

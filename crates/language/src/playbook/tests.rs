@@ -224,7 +224,7 @@ fn a_module_that_is_not_there_is_named_with_its_neighbours() {
     assert_eq!(
         one("- hosts: all\n  tasks:\n    - acme.cloud.server: {name: x}\n"),
         [
-            "site.yml:3:7: the module `acme.cloud.server` is not known [It is not built in (`kopsrun doc -l`), and not in a library/ or collection on the controller. Ansible's own modules need ansible-core on the controller.]"
+            "site.yml:3:7: the module `acme.cloud.server` is not known [It needs ansible-core and the collection acme.cloud on the controller: ansible-galaxy collection install acme.cloud]"
         ]
     );
     assert_eq!(

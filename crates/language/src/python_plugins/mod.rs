@@ -113,6 +113,13 @@ impl InstalledAnsible {
 /// Why nothing runs for whoever only reads.
 pub(crate) const ONLY_READS: &str = "this command runs no plugins";
 
+/// The hint for a module or plugin whose collection may be missing.
+pub(crate) fn install_collection_hint(collection: &str) -> String {
+    format!(
+        "It needs ansible-core and the collection {collection} on the controller: ansible-galaxy collection install {collection}"
+    )
+}
+
 /// The fault for a plugin without an ansible-core to run in.
 pub fn unavailable_plugin(kind: PluginKind, name: &str, why: &str) -> Diagnostic {
     let kind = kind.name();
