@@ -137,3 +137,11 @@ fn assert_names_collection(task: &str, collection: &str) {
 fn the_missing_collection_of_a_module_is_named() {
     assert_names_collection("acme.cloud.server: {name: x}", "acme.cloud");
 }
+
+#[test]
+fn the_missing_collection_of_a_filter_is_named() {
+    for filter in ["community.crypto.to_serial", "to_serial"] {
+        let task = format!("debug: msg={{{{ 1 | {filter} }}}}");
+        assert_names_collection(&task, "community.crypto");
+    }
+}

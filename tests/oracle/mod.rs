@@ -60,6 +60,13 @@ pub fn program_with_collections(name: &str) -> PathBuf {
     python_with_collections().with_file_name(name)
 }
 
+/// A `PATH` in which kopsrun finds the ansible-core that has the collections.
+pub fn path_with_collections() -> String {
+    let python = python_with_collections();
+    let programs = python.parent().expect("a directory").display();
+    format!("{programs}:{}", std::env::var("PATH").unwrap_or_default())
+}
+
 /// Python with other packages, for what isn't Ansible.
 pub fn python_with(requirements: &str) -> PathBuf {
     made(requirements).join("bin/python")
