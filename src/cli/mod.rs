@@ -32,6 +32,7 @@ pub(crate) mod output_settings;
 pub(crate) mod profile;
 pub(crate) mod prompt;
 pub(crate) mod python_callbacks;
+pub(crate) mod report_args;
 pub(crate) mod resource_limits;
 pub(crate) mod rolling_args;
 pub(crate) mod run_playbooks;

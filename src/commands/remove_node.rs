@@ -5,6 +5,7 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::SafetyArgs;
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::report_args::ReportArgs;
 use crate::operations::engine::RunMode;
 use crate::operations::steps::remove::{RemoveGoal, RemoveOptions};
 use clap::Args;
@@ -40,6 +41,8 @@ pub(crate) struct RemoveNode {
     #[arg(long)]
     abandon_volumes: bool,
     #[command(flatten)]
+    report: ReportArgs,
+    #[command(flatten)]
     draining: DrainFlags,
     #[command(flatten)]
     guards: SafetyArgs,
@@ -48,7 +51,6 @@ pub(crate) struct RemoveNode {
 }
 
 pub(super) fn run(args: &RemoveNode, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
     let options = RemoveOptions {
         node: args.node.clone(),
         goal: RemoveGoal::Remove,
@@ -64,5 +66,5 @@ pub(super) fn run(args: &RemoveNode, context: &CommandContext) -> Result<u8, Cli
         plan_only: args.plan,
         yes: args.yes,
     };
-    args.operation.execute(options, mode, &site, context)
+    args.report.execute(options, mode, &args.operation, context)
 }

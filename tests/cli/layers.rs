@@ -6,7 +6,9 @@ use std::fs;
 use std::path::Path;
 
 /// Each may use those after it.
-const LAYERS: [&str; 6] = ["reports", "ops", "steps", "tools", "facts", "engine"];
+const LAYERS: [&str; 7] = [
+    "reports", "ops", "steps", "state", "tools", "facts", "engine",
+];
 
 /// A layer, and a file or folder in it.
 type ModuleName = (String, String);

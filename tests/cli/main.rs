@@ -24,6 +24,7 @@ mod ordinary_inventories;
 mod packaging;
 mod play;
 mod play_flow;
+mod recorded_plans;
 mod settings;
 mod shellcheck;
 mod silent_hosts;

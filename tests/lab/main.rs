@@ -49,6 +49,7 @@ mod patch;
 mod play;
 mod quirks;
 mod rebuild;
+mod recorded_states;
 mod recover;
 mod replace_node;
 mod restore_etcd;

@@ -1,7 +1,7 @@
 //! Cluster operations: observed facts, plans, steps that can be repeated and undone, and their
 //! driver.
 //!
-//! The folders import in one direction: [`reports`], [`ops`], [`steps`], [`tools`], [`facts`], [`engine`].
+//! The folders import in one direction: [`reports`], [`ops`], [`steps`], [`state`], [`tools`], [`facts`], [`engine`].
 //!
 //! ```
 //! use kopsrun_operations::OperationRequest;
@@ -22,6 +22,7 @@ pub mod facts;
 pub mod hint_commands;
 pub mod ops;
 pub mod reports;
+pub mod state;
 pub mod steps;
 #[cfg(test)]
 mod test_cluster;

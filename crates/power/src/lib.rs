@@ -20,9 +20,10 @@ pub use fence_device::{FenceDevice, is_same_uuid};
 
 use clouds::CloudMachine;
 use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 
 /// What a device says about a machine.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PowerState {
     Running,
     /// Proven to be off.

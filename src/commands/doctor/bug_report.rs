@@ -1,15 +1,20 @@
 //! `kopsrun doctor --report`. The report has only the fields that this file lists, so a field that
 //! is added elsewhere can't leak into it.
 
+use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::journal::{self, RunEvent, RunSummary};
+use crate::cli::{run_record, slow_hosts};
+use crate::journal::{self, RecordedRun, RunEvent, RunMeta, RunSummary};
 use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::engine::groups;
+use crate::operations::engine::{RunContext, RunMode};
+use crate::operations::ops::recorded_plans;
 use crate::operations::reports::doctor::{CLUSTER, DoctorFinding, FindingState};
+use crate::operations::state::RecordedCluster;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
+use std::sync::Arc;
 
 /// The number of most recent runs in the report.
 const RUNS: usize = 10;
@@ -21,8 +26,9 @@ pub(super) fn write_report(
     path: &Path,
     site: &ClusterSite,
     findings: &[DoctorFinding],
+    recording: &RecordedCluster,
 ) -> Result<(), CliFailure> {
-    let text = format!("{:#}\n", build_report(site, findings));
+    let text = format!("{:#}\n", build_report(site, findings, recording));
     let written =
         tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path)).and_then(|mut file| {
             file.write_all(text.as_bytes())?;
@@ -39,7 +45,29 @@ pub(super) fn write_report(
     })
 }
 
-fn build_report(site: &ClusterSite, findings: &[DoctorFinding]) -> Json {
+/// Reads the state from which plans are made.
+pub(super) async fn record_cluster(
+    site: &ClusterSite,
+    context: &CommandContext,
+) -> Result<RecordedCluster, CliFailure> {
+    // Plans need a run, but `doctor` leaves no record.
+    let runs = tempfile::tempdir().map_err(run_record::unwritable)?;
+    let run = RecordedRun::create(runs.path(), RunMeta::new("doctor", &[], Vec::new()), None)?;
+    let mode = RunMode {
+        plan_only: true,
+        yes: false,
+    };
+
+    let site = site.for_report();
+    let cx = RunContext::new(site.clone(), Arc::new(run), mode, context.cancel.clone());
+    slow_hosts::with_notice(&site, context, recorded_plans::record_cluster(&cx)).await
+}
+
+fn build_report(
+    site: &ClusterSite,
+    findings: &[DoctorFinding],
+    recording: &RecordedCluster,
+) -> Json {
     let mut variables = BTreeSet::new();
     for host in site.inventory.hosts().iter() {
         if let Ok(all) = site.inventory.vars(host) {
@@ -74,10 +102,10 @@ fn build_report(site: &ClusterSite, findings: &[DoctorFinding]) -> Json {
         "kopsrun": env!("CARGO_PKG_VERSION"),
         "controller": [std::env::consts::OS, std::env::consts::ARCH],
         "at": jiff::Timestamp::now(),
-        "groups": { "kube_control_plane": groups::control_plane_hosts(site), "etcd": groups::etcd_hosts(site), "kube_node": groups::workers(site) },
         "variables": variables,
         "findings": findings.collect::<Json>(),
         "runs": runs.collect::<Json>(),
+        "cluster": recording,
     })
 }
 

@@ -35,8 +35,9 @@ pub(crate) struct DoctorArgs {
     all: bool,
     /// Also write a new file for a bug report
     ///
-    /// It has the findings, the names of hosts, groups and variables, and how the last runs ended. It leaves out the values of
-    /// variables, login errors, options of runs and task output. Host names, addresses and paths are not hidden.
+    /// It has the findings, the names of hosts, groups and variables, how the last runs ended, and the state from which plans are
+    /// made (see --from-report). It leaves out login errors, options of runs, task output, the environment and arguments of pods, and
+    /// the values of variables other than addresses. Names, labels, addresses and paths are not hidden.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
     #[command(flatten)]
@@ -67,10 +68,11 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
         }
 
         if let Some(path) = &args.report {
-            bug_report::write_report(&context.absolute_path(path), &site, &findings)?;
+            let recording = bug_report::record_cluster(&site, context).await?;
+            bug_report::write_report(&context.absolute_path(path), &site, &findings, &recording)?;
             if context.format == OutputFormat::Text {
                 context.print(&format!(
-                    "wrote {}; it names hosts and addresses, so read it before you share it\n",
+                    "wrote {}; it names hosts, addresses and pods, so read it before you share it\n",
                     path.display()
                 ))?;
             }

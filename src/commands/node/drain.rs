@@ -4,6 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::report_args::ReportArgs;
 use crate::operations::engine::RunMode;
 use crate::operations::steps::remove::{RemoveGoal, RemoveOptions};
 use clap::Args;
@@ -32,13 +33,14 @@ pub(crate) struct DrainArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
+    report: ReportArgs,
+    #[command(flatten)]
     draining: DrainFlags,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
 pub(crate) fn run(args: &DrainArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
     let options = RemoveOptions {
         node: args.node.clone(),
         goal: RemoveGoal::Drain,
@@ -50,5 +52,5 @@ pub(crate) fn run(args: &DrainArgs, context: &CommandContext) -> Result<u8, CliF
         plan_only: args.plan,
         yes: args.yes,
     };
-    args.operation.execute(options, mode, &site, context)
+    args.report.execute(options, mode, &args.operation, context)
 }

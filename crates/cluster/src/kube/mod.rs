@@ -14,6 +14,7 @@ mod node;
 mod node_annotation;
 mod optimistic_write;
 mod pod;
+mod redacted;
 mod request;
 mod serving_certificate;
 mod temporary_account;
@@ -34,6 +35,7 @@ pub use optimistic_write::WriteResult;
 pub use pod::{
     DisruptionBudget, EvictionResult, PodListVersion, controller, node_of, pod_is_ready,
 };
+pub use redacted::{Redact, Redacted};
 pub use request::KubeIdentity;
 pub use temporary_account::TemporaryAccount;
 pub use written_by::{Kubelet, Tenant, WrittenBy};

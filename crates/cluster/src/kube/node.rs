@@ -178,18 +178,28 @@ impl KubeClient {
     /// # Errors
     /// No API server answers, or it refuses the request.
     pub async fn attached_volumes(&self, node: &str) -> Result<Vec<String>, KubeError> {
+        Ok(self
+            .list_attachments()
+            .await?
+            .remove(node)
+            .unwrap_or_default())
+    }
+
+    /// Returns the names of the volumes that have a VolumeAttachment, by node. The API server can't
+    /// select them by node.
+    pub async fn list_attachments(&self) -> Result<BTreeMap<String, Vec<String>>, KubeError> {
         let path = "/apis/storage.k8s.io/v1/volumeattachments";
-        let mut volumes = Vec::new();
-        let keep_if_on_node = |attachment: WrittenBy<Tenant, Value>| {
+        let mut by_node = BTreeMap::<_, Vec<_>>::new();
+        let keep = |attachment: WrittenBy<Tenant, Value>| {
             let attachment = attachment.take_from_administrator();
-            if attachment["spec"]["nodeName"] == node {
-                let volume = attachment["spec"]["source"]["persistentVolumeName"].as_str();
-                let name = volume.or(attachment["metadata"]["name"].as_str());
-                volumes.push(name.unwrap_or_default().to_owned());
-            }
+            let node = attachment["spec"]["nodeName"].as_str().unwrap_or_default();
+            let volume = attachment["spec"]["source"]["persistentVolumeName"].as_str();
+            let name = volume.or(attachment["metadata"]["name"].as_str());
+            let volumes = by_node.entry(node.to_owned()).or_default();
+            volumes.push(name.unwrap_or_default().to_owned());
         };
-        self.for_each_object(path, keep_if_on_node).await?;
-        Ok(volumes)
+        self.for_each_object(path, keep).await?;
+        Ok(by_node)
     }
 
     /// Returns when the kubelet last renewed its lease. The node's status is no newer than that.

@@ -1,5 +1,6 @@
 //! Lists and evicts pods, and reads their PodDisruptionBudgets (PDBs).
 
+use super::Redact;
 use super::list::{LONGEST_STREAM, ListItem};
 use super::{KubeClient, KubeError, Tenant, WrittenBy, ignore_missing, none_if_missing};
 use futures::StreamExt;
@@ -7,7 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::api::{Api, DeleteParams, EvictParams, ListParams, WatchParams};
 use kube::core::{ResourceExt, Selector, SelectorExt};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 /// The API server's answer to an eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +27,7 @@ pub struct PodListVersion {
 }
 
 /// A PodDisruptionBudget.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DisruptionBudget {
     pub metadata: ObjectMeta,
     #[serde(default)]
@@ -35,18 +36,27 @@ pub struct DisruptionBudget {
     pub status: BudgetStatus,
 }
 
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct BudgetSpec {
     pub selector: Option<LabelSelector>,
 }
 
-#[derive(Debug, Clone, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BudgetStatus {
     pub disruptions_allowed: i32,
     pub current_healthy: i32,
     pub desired_healthy: i32,
     pub expected_pods: i32,
+}
+
+impl Redact for DisruptionBudget {
+    fn redact(self) -> Self {
+        Self {
+            metadata: self.metadata.redact(),
+            ..self
+        }
+    }
 }
 
 impl ListItem for DisruptionBudget {

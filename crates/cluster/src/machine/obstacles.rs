@@ -2,9 +2,10 @@
 
 use super::layout::MANIFESTS;
 use super::{ComponentKind, ComponentState, MachineModel};
+use serde::{Deserialize, Serialize};
 
 /// A reason why operations don't restart a component.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutObstacle {
     /// A sentence about the host, which names the setting or the file.
     pub reason: String,

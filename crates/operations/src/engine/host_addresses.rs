@@ -3,6 +3,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::variables::{self, Variable};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -27,7 +28,7 @@ pub struct HostAddresses {
 }
 
 /// The addresses that were read from the cluster for a host that has none in the inventory.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ObservedAddress {
     pub(crate) current: Option<IpAddr>,
     pub(crate) of_node: Option<IpAddr>,

@@ -112,6 +112,12 @@ impl ClusterSite {
         servers.try_for_each(|host| self.declared_addresses(&host).map(drop))
     }
 
+    /// Returns what [`Self::record_address`] has stored for the host.
+    pub(crate) fn observed_address(&self, host: &str) -> ObservedAddress {
+        let observed = lock(&self.variables.observed);
+        observed.get(host).copied().unwrap_or_default()
+    }
+
     /// Stores the addresses that were read from the cluster. A value that is unknown now keeps its
     /// last known state, because a replacement deletes the Node while its address is still needed.
     pub(crate) fn record_address(&self, host: &str, new: ObservedAddress) {

@@ -6,11 +6,12 @@ use super::intents::IntentStore;
 use super::report::{OperationReport, OperationStop};
 use super::tagged_playbook::StepFileRun;
 use super::wait::WaitControl;
-use kopsrun_cluster::ClusterLock;
+use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::{ClusterLock, EtcdCluster};
 use kopsrun_journal::{EventSink, RecordedRun, RunEvent, TaskStatus};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 use tokio_util::sync::CancellationToken;
 
 /// `--plan` and `--yes`. They belong to the driver, and mean the same for every operation.
@@ -33,8 +34,18 @@ pub struct RunContext {
     pub(crate) stop: CancellationToken,
     pub(super) lease: Arc<Mutex<Option<ClusterLock>>>,
     pub(super) intents: Arc<Mutex<IntentStore>>,
+    pub(crate) clients: Arc<RunClients>,
     /// True if the context was made by [`Self::for_preview`]. Its events are then dropped.
     is_preview: bool,
+}
+
+/// The clients that a run has opened. `facts::connections` opens them.
+#[derive(Default)]
+pub(crate) struct RunClients {
+    pub(crate) kube: OnceCell<KubeClient>,
+    pub(crate) etcd: OnceCell<Arc<EtcdCluster>>,
+    /// Holds `None` if the cluster has no etcd for events.
+    pub(crate) events_etcd: OnceCell<Option<Arc<EtcdCluster>>>,
 }
 
 impl RunContext {
@@ -62,6 +73,7 @@ impl RunContext {
             stop,
             lease: Arc::default(),
             intents: Arc::default(),
+            clients: Arc::default(),
             is_preview: false,
         }
     }
@@ -70,6 +82,40 @@ impl RunContext {
     pub(crate) fn with_site(&self, site: ClusterSite) -> Self {
         Self {
             site,
+            ..self.with_new_clients()
+        }
+    }
+
+    /// Returns the same run without its open clients, so that hosts which have come back are used.
+    pub(crate) fn with_new_clients(&self) -> Self {
+        self.with_clients(RunClients::default())
+    }
+
+    /// Returns the same run with a Kubernetes client that the caller has opened.
+    pub(crate) fn with_kube(&self, kube: &KubeClient) -> Self {
+        self.with_clients(RunClients {
+            kube: kube.clone().into(),
+            ..RunClients::default()
+        })
+    }
+
+    /// Returns the same run with etcd clients that the caller has opened. Without `events`, the run
+    /// leaves the etcd for events alone.
+    pub(crate) fn with_etcd(
+        &self,
+        main: Arc<EtcdCluster>,
+        events: Option<Arc<EtcdCluster>>,
+    ) -> Self {
+        self.with_clients(RunClients {
+            etcd: main.into(),
+            events_etcd: events.into(),
+            ..RunClients::default()
+        })
+    }
+
+    fn with_clients(&self, clients: RunClients) -> Self {
+        Self {
+            clients: Arc::new(clients),
             ..self.clone()
         }
     }
@@ -77,7 +123,7 @@ impl RunContext {
     /// Returns a context for computing the plan of another operation, without running or recording
     /// it.
     pub(crate) fn for_preview(&self) -> Self {
-        let mut cx = self.clone();
+        let mut cx = self.with_new_clients();
         cx.mode.plan_only = true;
         cx.is_preview = true;
         cx.intents = Arc::default();

@@ -30,20 +30,21 @@ pub async fn find_maintenance(
     kube: &KubeClient,
     nodes: &[Node],
 ) -> Result<Vec<String>, StepFailure> {
-    find_maintenance_beside(kube, nodes, "").await
+    Ok(list_maintenance(&read_tools(kube).await?, nodes, ""))
 }
 
-/// Like [`find_maintenance`], but ignores a cordon on the node `own`, which anybody may have set to
-/// prepare this work.
-pub(crate) async fn find_maintenance_beside(
-    kube: &KubeClient,
-    nodes: &[Node],
-    own: &str,
-) -> Result<Vec<String>, StepFailure> {
+/// Returns a sentence for each activity of kured, system-upgrade-controller and Cluster API.
+pub(crate) async fn read_tools(kube: &KubeClient) -> Result<Vec<String>, StepFailure> {
+    find_tools_at_work(kube, &["/apis/apps/v1/daemonsets"]).await
+}
+
+/// Adds what the nodes show to the sentences of [`read_tools`]. Ignores a cordon on the node `own`,
+/// which anybody may have set to prepare this work.
+pub(crate) fn list_maintenance(tools: &[String], nodes: &[Node], own: &str) -> Vec<String> {
     let mut found = foreign_cordons(nodes.iter().filter(|node| node::name(node) != own));
-    found.extend(find_tools_at_work(kube, &["/apis/apps/v1/daemonsets"]).await?);
+    found.extend_from_slice(tools);
     found.extend(managed_by_cluster_api(nodes));
-    Ok(found)
+    found
 }
 
 /// Like [`find_maintenance`], but uses only objects that only an administrator can write. This is

@@ -1,9 +1,7 @@
 //! The control-plane components of one host, whether they run as systemd units or as static pods.
 
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups};
+use crate::engine::StepFailure;
 use crate::facts::machine::{read_machine, refuse_obstacles};
-use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
@@ -52,22 +50,6 @@ pub(crate) fn etcd_servers_of(machine: &MachineModel) -> BTreeSet<String> {
     list.into_iter()
         .flat_map(|list| list.split(','))
         .map(str::to_owned)
-        .collect()
-}
-
-/// Returns the `--etcd-servers` of all API servers whose host can be read.
-pub(crate) async fn list_etcd_servers(site: &ClusterSite) -> BTreeSet<String> {
-    let hosts = groups::control_plane_hosts(site);
-    let reads = hosts.iter().map(async |host| {
-        Some(etcd_servers_of(
-            &read_machine(&site.host(host).await.ok()?).await.ok()?,
-        ))
-    });
-    join_all(reads)
-        .await
-        .into_iter()
-        .flatten()
-        .flatten()
         .collect()
 }
 

@@ -7,6 +7,7 @@ use crate::facts::node;
 use kopsrun_cluster::kube::{Node, labels, machine_id, provider_id, system_info, taints};
 use kopsrun_power::clouds::CloudMachine;
 use kopsrun_power::{CloudError, FenceDevice, PowerState, is_same_uuid};
+use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 /// The taint that makes Kubernetes delete the pods and detach the volumes of a NotReady node
@@ -19,6 +20,15 @@ pub(crate) struct HostPower {
     machine: CloudMachine,
     /// The machine's system UUID, as the kubelet reports it.
     node_uuid: Option<String>,
+}
+
+/// What a fence device reports about the machine that it controls.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct DeviceReading {
+    pub(crate) name: String,
+    /// True if the UUIDs of device and node match. False if one of them has none.
+    pub(crate) is_identified: bool,
+    pub(crate) power: PowerState,
 }
 
 fn read_variable(site: &ClusterSite, host: &str) -> Result<Option<Json>, StepFailure> {
@@ -110,6 +120,30 @@ impl HostPower {
             machine: node.map_or_else(without_node, describe_machine),
             node_uuid: info.map(|info| info.system_uuid.clone()),
         }))
+    }
+
+    /// Like [`Self::from_inventory`], but a host without `fence` is an error.
+    pub(crate) fn require(
+        site: &ClusterSite,
+        host: &str,
+        node: Option<&Node>,
+    ) -> Result<Self, StepFailure> {
+        Self::from_inventory(site, host, node)?.ok_or_else(|| {
+            StepFailure::new(format!("{host} has no variable `fence` in the inventory"))
+                .hint("for examples: kopsrun node fence --help")
+        })
+    }
+
+    /// Asks the device for the machine's UUID and state.
+    ///
+    /// # Errors
+    /// The device doesn't answer, or belongs to another machine.
+    pub(crate) async fn read_device(&self) -> Result<DeviceReading, StepFailure> {
+        Ok(DeviceReading {
+            name: self.device_name().to_owned(),
+            is_identified: self.compare_uuid().await?,
+            power: self.read_state().await?,
+        })
     }
 
     pub(crate) fn device_name(&self) -> &str {

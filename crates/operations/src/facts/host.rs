@@ -3,6 +3,7 @@
 use crate::engine::StepFailure;
 use ipnet::IpNet;
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::layout::{KUBE_DIR, MANIFESTS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -170,4 +171,68 @@ pub(crate) async fn read_unit_log(remote: &RemoteHost, unit: &str) -> Vec<String
     ];
     let log = remote.command(&argv).await.unwrap_or_default();
     log.lines().map(|line| format!("{line:.500}")).collect()
+}
+
+/// Returns those of the absolute `paths` that are a file or a directory with content.
+pub(crate) async fn list_with_data(
+    remote: &RemoteHost,
+    paths: &BTreeSet<String>,
+) -> Result<BTreeSet<String>, StepFailure> {
+    // A missing path makes `find` fail too, so its exit status says nothing. The root directory is
+    // always found, so it shows that `find` has worked.
+    let mut argv = vec!["find", "-H", "/"];
+    // `find` could take any other word for an expression.
+    argv.extend(
+        paths
+            .iter()
+            .map(String::as_str)
+            .filter(|path| path.starts_with('/')),
+    );
+    argv.extend(r"-maxdepth 0 -type d,f ! -empty -printf =%p\n".split(' '));
+    let output = remote.query(&argv).await?.output;
+
+    let found = output.lines().filter_map(|line| line.strip_prefix('='));
+    let found: BTreeSet<_> = found.map(str::to_owned).collect();
+    if !found.contains("/") {
+        let host = &remote.name;
+        return Err(StepFailure::new(format!(
+            "the hostPath volumes on {host} can't be checked for data: `find` has failed"
+        ))
+        .hint(format!(
+            "install GNU findutils on {host}, then run this command again"
+        )));
+    }
+    Ok(found)
+}
+
+/// Returns those of `paths` that are on a network file system. Other hosts may see the same files.
+pub(crate) async fn list_on_network(
+    remote: &RemoteHost,
+    paths: &[&str],
+) -> Result<Vec<String>, StepFailure> {
+    /// The beginnings of their names in the output of `stat -f`.
+    const FILE_SYSTEMS: [&str; 5] = ["nfs", "cifs", "smb", "ceph", "fuse"];
+
+    let argv = [&["stat", "-f", "-c", "%T %n", "--"], paths].concat();
+    let rows = remote.query(&argv).await?.output;
+    let shared = rows.lines().filter_map(|row| {
+        let (kind, path) = row.split_once(' ')?;
+        let is_shared = FILE_SYSTEMS.iter().any(|known| kind.starts_with(known));
+        is_shared.then(|| path.to_owned())
+    });
+    Ok(shared.collect())
+}
+
+/// Returns the directories that `kubeadm reset` empties, if they are on a network file system.
+pub(crate) async fn list_shared_directories(
+    remote: &RemoteHost,
+) -> Result<Vec<String>, StepFailure> {
+    let certificates = ["pki", "ssl"].map(|name| format!("{KUBE_DIR}/{name}"));
+    let paths = ["/", KUBE_DIR, MANIFESTS, &certificates[0], &certificates[1]];
+    let mut shared = list_on_network(remote, &paths).await?;
+    // A machine without a disk has everything on the network, and shares none of it.
+    if shared.iter().any(|path| path == "/") {
+        shared.clear();
+    }
+    Ok(shared)
 }

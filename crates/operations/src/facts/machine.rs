@@ -108,11 +108,19 @@ pub(crate) fn check_node_layout(
     machine: &MachineModel,
     is_control_plane: bool,
 ) -> Result<(), StepFailure> {
+    refuse_obstacles(host, list_node_obstacles(machine, is_control_plane))
+}
+
+/// Returns the reasons for which [`check_node_layout`] refuses.
+pub(crate) fn list_node_obstacles(
+    machine: &MachineModel,
+    is_control_plane: bool,
+) -> Vec<LayoutObstacle> {
     let mut kinds = vec![ComponentKind::Kubelet];
     if is_control_plane {
         kinds.extend(ComponentKind::CONTROL_PLANE);
     }
-    refuse_obstacles(host, machine.obstacles(&kinds))
+    machine.obstacles(&kinds)
 }
 
 pub(crate) fn refuse_obstacles(

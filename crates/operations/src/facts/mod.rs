@@ -1,13 +1,16 @@
 //! Facts that are read from the inventory, the hosts and the cluster.
 
 pub mod addresses;
+pub(crate) mod admission;
 pub(crate) mod api_requests;
 pub(crate) mod api_resources;
 pub mod api_route;
+pub mod capacity;
 pub mod certs;
 pub mod cluster_identity;
 pub mod concurrent_maintenance;
 pub(crate) mod configuration;
+mod connections;
 pub(crate) mod control_plane;
 pub mod controllers;
 pub(crate) mod copy_binary;
@@ -24,6 +27,7 @@ pub(crate) mod manifests;
 pub mod name;
 pub mod node;
 pub(crate) mod package_manager;
+pub(crate) mod pod_census;
 pub(crate) mod proxy;
 pub mod recent_backup;
 pub(crate) mod settings;

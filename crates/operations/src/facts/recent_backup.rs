@@ -6,6 +6,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::facts::cluster_identity;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::{BackupSet, KnownCluster};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The default for the maximum age of the backup.
@@ -41,8 +42,7 @@ pub async fn require_recent_backup(
     site: &ClusterSite,
     limit: Duration,
 ) -> Result<String, StepFailure> {
-    let meant = cluster_identity::expected_cluster(site).await?;
-    recent_backup_of(site, meant.as_ref(), limit)
+    BackupAges::read(site).await?.require_recent(limit)
 }
 
 /// Does the check of [`require_recent_backup`] for a caller that already knows the cluster.
@@ -51,20 +51,44 @@ pub fn recent_backup_of(
     meant: Option<&KnownCluster>,
     limit: Duration,
 ) -> Result<String, StepFailure> {
-    let all = sets(site, meant)?;
-    let newest = all
-        .last()
-        .map(|set| (set.manifest.set.clone(), set.manifest.taken));
-    let verified = all.into_iter().rfind(|set| set.mark().is_some());
-    let verified = verified.map(|set| (set.manifest.set, set.manifest.taken));
+    BackupAges::list(site, meant)?.require_recent(limit)
+}
 
-    check_age(verified, limit, Timestamp::now()).map_err(|mut why| {
-        if let Ok(set) = check_age(newest, limit, Timestamp::now()) {
-            why.hints[0] =
-                format!("the newest set only lacks its restore drill: kopsrun backup drill {set}");
-        }
-        why
-    })
+/// The newest backup sets of a cluster, each with its name and the time at which it was taken.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BackupAges {
+    read_at: Timestamp,
+    newest: Option<(String, Timestamp)>,
+    verified: Option<(String, Timestamp)>,
+}
+
+impl BackupAges {
+    pub(crate) async fn read(site: &ClusterSite) -> Result<Self, StepFailure> {
+        let meant = cluster_identity::expected_cluster(site).await?;
+        Self::list(site, meant.as_ref())
+    }
+
+    fn list(site: &ClusterSite, meant: Option<&KnownCluster>) -> Result<Self, StepFailure> {
+        let all = sets(site, meant)?;
+        let describe = |set: &BackupSet| (set.manifest.set.clone(), set.manifest.taken);
+        Ok(Self {
+            read_at: Timestamp::now(),
+            newest: all.last().map(describe),
+            verified: all.iter().rfind(|set| set.mark().is_some()).map(describe),
+        })
+    }
+
+    /// Returns the name of the newest verified set. Refuses if that is older than `limit`.
+    pub(crate) fn require_recent(&self, limit: Duration) -> Result<String, StepFailure> {
+        check_age(self.verified.clone(), limit, self.read_at).map_err(|mut why| {
+            if let Ok(set) = check_age(self.newest.clone(), limit, self.read_at) {
+                why.hints[0] = format!(
+                    "the newest set only lacks its restore drill: kopsrun backup drill {set}"
+                );
+            }
+            why
+        })
+    }
 }
 
 fn check_age(

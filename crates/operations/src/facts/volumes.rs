@@ -5,7 +5,8 @@ use crate::facts::node::{self, selector::selects_node};
 use crate::facts::workloads::{has_finished, pod_label, workload_name};
 use crate::wording::list_some;
 use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume};
-use kopsrun_cluster::kube::{KubeClient, Node, Pod, node_of};
+use kopsrun_cluster::kube::{KubeClient, Node, Pod, Redacted, node_of};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -14,8 +15,8 @@ const SYSTEM_PATHS: &str = "/dev /etc /lib /proc /run /sys /tmp /usr /var/lib/co
 
 /// The PersistentVolumes that are or were bound to a claim, sorted by the claim's `namespace/name`.
 /// Other PersistentVolumes hold no data.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct ClaimedVolumes(Vec<(String, PersistentVolume)>);
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct ClaimedVolumes(Vec<(String, Redacted<PersistentVolume>)>);
 
 /// Data on the machine of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +48,7 @@ impl ClaimedVolumes {
             let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
             Some((
                 format!("{}/{}", claim.namespace.as_ref()?, claim.name.as_ref()?),
-                volume,
+                Redacted::new(volume),
             ))
         };
         let mut all: Vec<_> = all.into_iter().filter_map(with_claim).collect();
@@ -65,7 +66,7 @@ impl ClaimedVolumes {
                 .take_while(move |(name, _)| *name == claim)
         };
         let volumes = list_claims(pod).flat_map(of_claim);
-        volumes.map(|(_, volume)| volume).collect()
+        volumes.map(|(_, volume)| &**volume).collect()
     }
 
     /// Returns the node affinities of the pod's volumes, which limit where they can be mounted.

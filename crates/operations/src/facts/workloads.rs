@@ -269,6 +269,11 @@ pub(crate) fn pod_label(pod: &Pod) -> String {
     )
 }
 
+/// Returns true for a DaemonSet pod or a static pod. Neither moves to another node.
+pub(crate) fn is_bound_to_node(pod: &Pod) -> bool {
+    controller(pod).is_some_and(|(kind, _)| kind == "DaemonSet" || kind == "Node")
+}
+
 pub(crate) fn has_finished(pod: &Pod) -> bool {
     let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
     matches!(phase, Some("Succeeded" | "Failed"))

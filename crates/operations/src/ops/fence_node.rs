@@ -3,8 +3,9 @@
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::addresses;
+use crate::facts::fence::HostPower;
 use crate::facts::node;
-use crate::steps::fence::HostFence;
+use crate::steps::fence::{self, HostFence};
 use crate::steps::lock_cluster;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use serde::{Deserialize, Serialize};
@@ -18,12 +19,6 @@ pub struct FenceOptions {
     pub node: String,
     /// Don't use Kubernetes, because etcd has no quorum.
     pub is_cluster_down: bool,
-}
-
-pub(crate) struct FenceFindings {
-    fence: Arc<HostFence>,
-    /// Notes for the plan, from the check of the fencing device.
-    notes: Vec<String>,
 }
 
 /// Returns a client and the host's node, or `None` if the inventory has no Kubernetes or the host
@@ -41,7 +36,7 @@ pub(super) async fn read_node(
 }
 
 impl Operation for FenceOptions {
-    type Facts = FenceFindings;
+    type Facts = Arc<HostFence>;
 
     /// A resumed run could come days later, when the machine is healthy again.
     const CAN_RESUME: bool = false;
@@ -62,41 +57,44 @@ impl Operation for FenceOptions {
             lock_cluster(cx).await?;
         }
 
-        let fence = HostFence::observe(
-            cx,
-            host,
-            found.as_ref().map(|(kube, node)| (kube, node)),
-            self.is_cluster_down,
-        )
-        .await?;
-        let fence = fence.ok_or_else(|| {
-            StepFailure::new(format!("{host} has no variable `fence` in the inventory"))
-                .hint("for examples: kopsrun node fence --help")
-        })?;
+        let node = found.as_ref().map(|(_, node)| node);
+        let power = HostPower::require(&cx.site, host, node)?;
+        fence::require_own_device(&cx.site, host)?;
+        if !self.is_cluster_down {
+            fence::check_live_quorum(cx, host).await?;
+        }
 
-        let notes = fence
-            .check_device()
+        let device = power
+            .read_device()
             .await
             .map_err(|why| OperationReport::failed(why).hint(self.advise_by_hand()))?;
-        Ok(FenceFindings { fence, notes })
+        let cx = found
+            .as_ref()
+            .map_or_else(|| cx.clone(), |(kube, _)| cx.with_kube(kube));
+        Ok(HostFence::new(
+            &cx,
+            host,
+            node,
+            device,
+            self.is_cluster_down,
+        ))
     }
 
-    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let FenceFindings { fence, notes } = facts;
+    fn plan(&self, _: &RunContext, fence: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         Ok(OperationPlan::new(
             format!("Fence {}", self.node),
-            PlanPart::from_notes(notes.clone()).followed_by(fence.plan_part()),
+            PlanPart::from_notes(fence.list_notes()).followed_by(fence.plan_part()),
         ))
     }
 
     async fn report(
         &self,
         _: &RunContext,
-        facts: &Self::Facts,
+        fence: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
         let host = &self.node;
-        let state = if facts.fence.has_node() {
+        let state = if fence.has_node() {
             "powered off and tainted as out of service"
         } else {
             "powered off"

@@ -9,6 +9,7 @@ pub(crate) mod driver;
 pub mod fence_node;
 pub mod patch;
 pub mod rebuild;
+pub mod recorded_plans;
 pub mod recover_etcd;
 pub mod recovery;
 pub mod remove_node;

@@ -3,7 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, RunContext, StepsEnd};
-use crate::facts::node;
+use crate::state::StateReader;
 use crate::steps::lock_cluster;
 use crate::steps::maintenance_cordon;
 use crate::steps::remove::RemoveGoal;
@@ -29,13 +29,13 @@ impl Operation for RemoveOptions {
     }
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let kube = node::open(&cx.site).await?;
+        // Without Kubernetes there is nothing to lock or to plan.
+        cx.kube().await?;
         lock_cluster(cx).await?;
         if self.goal == RemoveGoal::Remove {
             cx.supersede_intents(&self.node).await;
         }
-        let nodes = remove::read_nodes(&cx.site, self, &kube).await?;
-        Ok(remove::observe(cx, self, &kube, &nodes).await?)
+        Ok(remove::observe(&StateReader::new(cx), self).await?)
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
@@ -54,7 +54,9 @@ impl Operation for RemoveOptions {
     ) -> Result<OperationReport, OperationStop> {
         let node = facts.node_name();
         let done = match self.goal {
-            RemoveGoal::Drain if ended.is_done() => report_drained(cx, facts.kube(), node).await,
+            RemoveGoal::Drain if ended.is_done() => {
+                report_drained(cx, cx.kube().await?, node).await
+            }
             RemoveGoal::Drain => OperationReport::done(format!("{node} is drained")),
             RemoveGoal::Remove => {
                 OperationReport::done(format!("{node} is removed from the cluster"))

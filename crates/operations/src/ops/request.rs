@@ -62,6 +62,21 @@ pub(super) fn parse_options<O: RequestOptions + DeserializeOwned>(meta: &RunMeta
     (O::IS_RESUMABLE && options.name() == meta.command).then_some(options)
 }
 
+/// Records the end of the run, and returns its report.
+pub(super) fn finish_run(
+    cx: &RunContext,
+    ended: Result<OperationReport, OperationStop>,
+) -> std::io::Result<OperationReport> {
+    let report = ended.or_else(OperationStop::into_report)?;
+    cx.emit_synced(RunEvent::RunFinished {
+        end: report.end,
+        exit_code: report.exit_code,
+        message: report.message.clone(),
+        next: report.next.clone(),
+    })?;
+    Ok(report)
+}
+
 impl OperationRequest {
     /// Returns the options and the mode as one JSON object, for `RunMeta::options`.
     pub fn to_record(&self, mode: RunMode) -> Value {
@@ -111,14 +126,7 @@ impl OperationRequest {
 
         let span = tracing::debug_span!("operation", command = self.command());
         let ended = Box::pin(execute).instrument(span).await;
-        let report = ended.or_else(OperationStop::into_report)?;
-
-        cx.emit_synced(RunEvent::RunFinished {
-            end: report.end,
-            exit_code: report.exit_code,
-            message: report.message.clone(),
-            next: report.next.clone(),
-        })?;
+        let report = finish_run(cx, ended)?;
         match report.end {
             RunEnd::Done => copy_binary::clear(cx),
             // A refused run has begun nothing to resume, so its cached binaries are not needed.

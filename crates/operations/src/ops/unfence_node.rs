@@ -90,8 +90,7 @@ impl Operation for UnfenceOptions {
 
         let node = found.map(|(kube, node)| {
             Arc::new(FencedNode {
-                cx: cx.clone(),
-                kube,
+                cx: cx.with_kube(&kube),
                 name: node::name(&node).to_owned(),
             })
         });
@@ -151,14 +150,15 @@ async fn power_on(PowerOnContext { cx, power }: &PowerOnContext) -> Result<Strin
 }
 
 async fn check_in_service(node: &FencedNode) -> Result<StepCheck, StepFailure> {
-    let now = node.kube.node(&node.name).await?;
+    let now = node.cx.kube().await?.node(&node.name).await?;
     Ok(StepCheck::done_if(
         now.is_some_and(|now| is_ready(&now) && !is_out_of_service(&now)),
         "",
     ))
 }
 
-async fn return_to_service(FencedNode { cx, kube, name }: &FencedNode) -> Result<(), StepFailure> {
+async fn return_to_service(FencedNode { cx, name }: &FencedNode) -> Result<(), StepFailure> {
+    let kube = cx.kube().await?;
     // A node stays Ready for most of a minute after its machine has stopped. Only a new heartbeat
     // shows that it is back.
     let before = kube.heartbeat(name).await?;

@@ -22,9 +22,7 @@ impl Operation for EtcdServersOptions {
         let etcd = Arc::new(status::open(&cx.site).await?.0);
         cx.lock_etcd(&etcd).await?;
         Ok(UpdateApiServers {
-            cx: cx.clone(),
-            etcd,
-            events: None,
+            cx: cx.with_etcd(etcd, None),
             without: None,
             with: None,
             has_new_address: false,

@@ -11,10 +11,10 @@ use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure, groups, host
 use crate::facts::certs::host_credentials::{CredentialFile, CredentialFiles, HostCredentials};
 use crate::facts::certs::leftover_keys::{ClusterKeys, KeyFate, LAST_COPIES, has_keys};
 use crate::facts::certs::{kubelet_files, rotation};
+use crate::facts::host::list_on_network;
 use crate::facts::node;
 use crate::wording::{count_of, list_some};
 use futures::future::join_all;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBESPRAY_ETCD_DIR};
 use kopsrun_journal::EventSink;
@@ -27,8 +27,6 @@ use std::time::Duration;
 
 pub(crate) const TAG: &str = "remove-keys";
 const CONNECT: Duration = Duration::from_secs(10);
-/// Prefixes of the names of network file systems in the output of `stat -f`.
-const NETWORK_FILE_SYSTEMS: [&str; 5] = ["nfs", "cifs", "smb", "ceph", "fuse"];
 
 struct KeyRemoval {
     cx: RunContext,
@@ -170,34 +168,15 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
     };
 
     let mut fates = cluster.judge_files(&files);
-    for path in list_on_network(&credentials.remote, &fates).await? {
+    // The copy that another host shows of a file on a network file system is the same file.
+    let paths: Vec<_> = fates.keys().map(String::as_str).collect();
+    let shared = list_on_network(&credentials.remote, &paths).await?;
+    for path in shared {
         fates
             .entry(path)
             .and_modify(|fate| *fate = KeyFate::KeepShared.max(*fate));
     }
     Ok(sort_fates(&fates))
-}
-
-/// Lists the files that are on a network file system. What looks like a copy on another host may
-/// be the very same file.
-async fn list_on_network(
-    remote: &RemoteHost,
-    fates: &BTreeMap<String, KeyFate>,
-) -> Result<Vec<String>, StepFailure> {
-    let argv: Vec<&str> = ["stat", "-f", "-c", "%T %n", "--"]
-        .into_iter()
-        .chain(fates.keys().map(String::as_str))
-        .collect();
-    let rows = remote.query(&argv).await?.output;
-    let shared = rows
-        .lines()
-        .filter_map(|row| row.split_once(' '))
-        .filter(|(kind, _)| {
-            NETWORK_FILE_SYSTEMS
-                .iter()
-                .any(|known| kind.starts_with(known))
-        });
-    Ok(shared.map(|(_, path)| path.to_owned()).collect())
 }
 
 /// Reads the host's credential files, including those that no component uses: the files of an

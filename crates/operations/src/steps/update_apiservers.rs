@@ -31,9 +31,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 #[derive(Clone)]
 pub(crate) struct UpdateApiServers {
     pub(crate) cx: RunContext,
-    pub(crate) etcd: Arc<EtcdCluster>,
-    /// The etcd cluster for events, if its members change too.
-    pub(crate) events: Option<Arc<EtcdCluster>>,
+
     /// The host that is no longer a control-plane node afterwards.
     pub(crate) without: Option<String>,
     /// The host that has become a control-plane node.
@@ -180,8 +178,8 @@ impl UpdateApiServers {
 
     async fn members(&self) -> Result<EtcdServers, StepFailure> {
         Ok(EtcdServers {
-            main: list_client_urls(&self.etcd).await?,
-            events: match &self.events {
+            main: list_client_urls(self.cx.etcd().await?).await?,
+            events: match self.cx.events_etcd().await? {
                 Some(events) => list_client_urls(events).await?,
                 None => BTreeSet::new(),
             },

@@ -2,7 +2,6 @@
 
 use super::{is_ready, names_of};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups;
 use crate::facts::machine::read_machine;
 use crate::facts::urls::{host_and_port, url_host};
 use crate::facts::{control_plane, node};
@@ -42,32 +41,23 @@ pub(crate) struct EndpointChange {
     pub(crate) new: String,
 }
 
-impl EndpointChange {
-    /// Returns a change to the first other control-plane node whose API server is ready and has a
-    /// certificate for its address. Returns `None` if there is no such node.
-    pub(crate) async fn away_from(site: &ClusterSite, leaving: LeavingPlane<'_>) -> Option<Self> {
-        for host in groups::control_plane_hosts(site)
-            .into_iter()
-            .filter(|host| host != leaving.host)
-        {
-            if let Some(new) = node::address(site, &host)
-                && let Ok(remote) = site.host(&host).await
-                && let Ok(machine) = read_machine(&remote).await
-                && let Some((_, port)) = control_plane::api_address(&machine)
-                && is_ready(&remote, &new, port).await
-                && let Some(shown) = port_certificate::server_certificate(&remote, &new, port).await
-                && CertificateInfo::der(&shown)
-                    .is_some_and(|certificate| certificate.covers_host(&new))
-            {
-                return Some(Self {
-                    old: leaving.names(site),
-                    new,
-                });
-            }
-        }
-        None
+/// Returns true if the host's API server is ready at the host's address, and has a certificate for
+/// that address.
+pub(crate) async fn can_be_endpoint(site: &ClusterSite, host: &str) -> bool {
+    if let Some(address) = node::address(site, host)
+        && let Ok(remote) = site.host(host).await
+        && let Ok(machine) = read_machine(&remote).await
+        && let Some((_, port)) = control_plane::api_address(&machine)
+        && is_ready(&remote, &address, port).await
+        && let Some(shown) = port_certificate::server_certificate(&remote, &address, port).await
+    {
+        CertificateInfo::der(&shown).is_some_and(|certificate| certificate.covers_host(&address))
+    } else {
+        false
     }
+}
 
+impl EndpointChange {
     /// Returns `text`, a kubeconfig or kubeadm's configuration, with the new address.
     pub(crate) fn apply(&self, text: &str) -> String {
         text.split_inclusive('\n')

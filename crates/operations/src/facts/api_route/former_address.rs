@@ -45,17 +45,21 @@ pub(crate) async fn lacks_all(
     machine: &RemoteHost,
     addresses: impl IntoIterator<Item = &String>,
 ) -> bool {
+    let actual = list_addresses(machine).await;
+    actual.is_ok_and(|actual| has_none_of(&actual, addresses))
+}
+
+/// Does the check of [`lacks_all`] for a machine whose addresses are `actual`.
+pub(crate) fn has_none_of<'a>(
+    actual: &[String],
+    addresses: impl IntoIterator<Item = &'a String>,
+) -> bool {
     let plain: Vec<IpAddr> = addresses
         .into_iter()
         .filter_map(|text| plain_ip(text))
         .collect();
-    let has_one = |actual: Vec<String>| {
-        actual
-            .iter()
-            .filter_map(|text| plain_ip(text))
-            .any(|ip| plain.contains(&ip))
-    };
-    !plain.is_empty() && !list_addresses(machine).await.map_or(true, has_one)
+    let mut actual = actual.iter().filter_map(|text| plain_ip(text));
+    !plain.is_empty() && !actual.any(|ip| plain.contains(&ip))
 }
 
 fn plain_ip(text: &str) -> Option<IpAddr> {
@@ -110,7 +114,7 @@ pub(crate) async fn dead_backends(site: &ClusterSite, routes: &[NodeRoute]) -> B
     }
 
     // A missing answer proves something only if these nodes reach an API server at all.
-    let answers = join_all(routes.iter().map(|route| route.answers())).await;
+    let answers = join_all(routes.iter().map(|route| route.answers(site))).await;
     if answers.contains(&false) {
         return BTreeSet::new();
     }
@@ -120,7 +124,11 @@ pub(crate) async fn dead_backends(site: &ClusterSite, routes: &[NodeRoute]) -> B
         for address in route.targets.intersection(&dead) {
             for port in super::api_ports(route.kubelet.as_ref()) {
                 probes.push(async move {
-                    let shown = port_certificate::server_certificate(&route.remote, address, port);
+                    // An address that can't be tried is not known to be dead.
+                    let Ok(remote) = site.host(&route.host).await else {
+                        return Some(address.clone());
+                    };
+                    let shown = port_certificate::server_certificate(&remote, address, port);
                     shown.await.map(|_| address.clone())
                 });
             }

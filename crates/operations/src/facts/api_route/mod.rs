@@ -4,10 +4,12 @@
 pub(crate) mod declared_endpoint;
 pub mod endpoint_change;
 pub(crate) mod former_address;
+pub(crate) mod virtual_ip;
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::engine::host_addresses::is_ip;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
 use crate::facts::urls::{host_and_port, is_loopback};
@@ -18,6 +20,7 @@ use kopsrun_cluster::machine::{ComponentState, MachineModel};
 use kopsrun_cluster::pki::port_certificate;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_health::api_server;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
@@ -45,16 +48,17 @@ const PATIENCE: Duration = Duration::from_secs(4);
 const SAMPLES: usize = 3;
 
 /// The program with which a node can hold a virtual IP.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AddressHolder {
     Keepalived,
     KubeVip,
 }
 
 /// The route by which one node reaches an API server.
-#[derive(Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct NodeRoute {
-    pub(crate) remote: RemoteHost,
+    /// The name in the inventory.
+    pub(crate) host: String,
     /// The path of the kubelet's kubeconfig.
     pub(crate) kubeconfig: String,
     /// The host and port to which the kubelet connects, or `None` if the machine is not a node.
@@ -106,8 +110,8 @@ pub(crate) fn list_kubeconfigs(machine: &MachineModel) -> Vec<String> {
 }
 
 impl NodeRoute {
-    pub(crate) async fn read(remote: RemoteHost) -> Result<Self, StepFailure> {
-        let machine = read_machine(&remote).await?;
+    pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, StepFailure> {
+        let machine = read_machine(remote).await?;
         let kubeconfigs = list_kubeconfigs(&machine);
         let quoted: Vec<_> = kubeconfigs.iter().map(|path| quote(path)).collect();
         let paths = quoted.join(" ");
@@ -141,9 +145,13 @@ impl NodeRoute {
                 "keepalived" => AddressHolder::Keepalived,
                 _ => AddressHolder::KubeVip,
             }),
-            held: all("held ").map(str::to_owned).collect(),
+            // The script also finds parts of passwords that look like an IPv6 address.
+            held: all("held ")
+                .filter(|text| is_ip(text))
+                .map(str::to_owned)
+                .collect(),
             kubeconfig: machine.kubelet_kubeconfig(),
-            remote,
+            host: remote.name.clone(),
             kubelet,
             targets,
         })
@@ -158,10 +166,13 @@ impl NodeRoute {
     }
 
     /// Returns true if an API server is ready at the kubelet's endpoint.
-    pub(crate) async fn answers(&self) -> bool {
-        match &self.kubelet {
-            Some((host, port)) => is_ready(&self.remote, host, *port).await,
-            None => false,
+    pub(crate) async fn answers(&self, site: &ClusterSite) -> bool {
+        let Some((address, port)) = &self.kubelet else {
+            return false;
+        };
+        match site.host(&self.host).await {
+            Ok(remote) => is_ready(&remote, address, *port).await,
+            Err(_) => false,
         }
     }
 
@@ -209,7 +220,7 @@ impl NodeRoute {
         Some(match () {
             () if self.has_balancer => format!("local load balancer → {behind}"),
             () if self.has_unknown_balancer(site) => "local load balancer → unknown".to_owned(),
-            () if is_loopback(host) || is_loopback(&behind) || behind == self.remote.name => {
+            () if is_loopback(host) || is_loopback(&behind) || behind == self.host => {
                 "on the node itself".to_owned()
             }
             () if self.is_external(site) => {
@@ -227,7 +238,7 @@ impl NodeRoute {
                 .kubelet
                 .as_ref()
                 .is_some_and(|(host, _)| is_loopback(host))
-            && !groups::control_plane_hosts(site).contains(&self.remote.name)
+            && !groups::control_plane_hosts(site).contains(&self.host)
     }
 
     /// Returns true if the kubelet connects to an external load balancer or a virtual IP.
@@ -258,7 +269,7 @@ pub(crate) async fn read_all(
     let read = join_all(
         hosts
             .iter()
-            .map(|host| async move { NodeRoute::read(site.host(host).await?).await }),
+            .map(|host| async move { NodeRoute::read(&site.host(host).await?).await }),
     )
     .await;
 
@@ -288,7 +299,7 @@ async fn read_quickly(site: &ClusterSite, samples: usize) -> (Vec<NodeRoute>, Op
             .pool
             .limit_time(PATIENCE, site.host_unless_silent(host));
         let remote = connect.await?.ok()?;
-        tokio::time::timeout(PATIENCE, NodeRoute::read(remote))
+        tokio::time::timeout(PATIENCE, NodeRoute::read(&remote))
             .await
             .ok()?
             .ok()
@@ -296,9 +307,7 @@ async fn read_quickly(site: &ClusterSite, samples: usize) -> (Vec<NodeRoute>, Op
     let routes: Vec<_> = join_all(read).await.into_iter().flatten().collect();
 
     let left_out = is_big.then(|| {
-        let read = routes
-            .iter()
-            .filter(|route| workers.contains(&route.remote.name));
+        let read = routes.iter().filter(|route| workers.contains(&route.host));
         let count = workers.len() - read.count();
         format!("API endpoint of {count} workers: not read; to check all nodes: kopsrun doctor")
     });
@@ -318,7 +327,7 @@ pub async fn summary(site: &ClusterSite) -> Vec<String> {
         .filter_map(|route| {
             Some((
                 route.balancer_problem(site, &control_plane_hosts)?,
-                &route.remote.name,
+                &route.host,
             ))
         })
         .collect();
@@ -344,7 +353,7 @@ fn describe(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
     let mut ways: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for route in routes {
         if let Some(way) = route.describe(site) {
-            ways.entry(way).or_default().push(&route.remote.name);
+            ways.entry(way).or_default().push(&route.host);
         }
     }
 
@@ -373,7 +382,7 @@ impl VirtualIpHolders {
             let chosen = routes
                 .iter()
                 .filter(|route| route.can_hold_endpoint(site, routes) == can_hold);
-            let names = chosen.map(|route| route.remote.name.clone());
+            let names = chosen.map(|route| route.host.clone());
             names.filter(|name| hosts.contains(name)).collect()
         };
         let holders = Self {

@@ -5,6 +5,55 @@
 
 use crate::engine::StepFailure;
 use kopsrun_cluster::{ClusterView, DataComparison, EtcdCluster, EtcdMember};
+use serde::{Deserialize, Serialize};
+
+/// The result of comparing the data of all healthy voters.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum DataAgreement {
+    Equal,
+    /// A quorum has the same data, and the members with these names have other data.
+    Outliers(Vec<String>),
+    /// No quorum has the same data. The text says how the members differ. It is not recorded,
+    /// because it names keys.
+    NoMajority(#[serde(skip)] String),
+}
+
+impl DataAgreement {
+    pub(crate) async fn read(etcd: &EtcdCluster, view: &ClusterView) -> Result<Self, StepFailure> {
+        Ok(Self::from_comparison(etcd, view, &etcd.compare_voters(view).await?).await)
+    }
+
+    async fn from_comparison(
+        etcd: &EtcdCluster,
+        view: &ClusterView,
+        comparison: &DataComparison,
+    ) -> Self {
+        match comparison.list_outliers(view.voters().quorum()) {
+            Some(outliers) if outliers.is_empty() => Self::Equal,
+            Some(outliers) => Self::Outliers(
+                outliers
+                    .iter()
+                    .map(|member| member.label().to_owned())
+                    .collect(),
+            ),
+            None => Self::NoMajority(etcd.describe_difference(comparison).await),
+        }
+    }
+
+    /// Refuses if members differ. The refusal names them and the way to repair them.
+    pub(crate) fn require_equal(&self, view: &ClusterView) -> Result<(), StepFailure> {
+        match self {
+            Self::Equal => Ok(()),
+            Self::Outliers(names) => Err(StepFailure::new(format!(
+                "the etcd data of {} differs from the quorum's",
+                names.join(", ")
+            ))
+            .hint("replace each member that differs: kopsrun recover")),
+            Self::NoMajority(difference) => Err(refuse_without_majority(difference, view)),
+        }
+    }
+}
 
 /// Checks that all healthy voters have the same data. This matters before a membership change: a
 /// new member copies the leader's data, and a removed one no longer counts in the comparison.
@@ -15,26 +64,17 @@ pub(crate) async fn require_equal_data(
     etcd: &EtcdCluster,
     view: &ClusterView,
 ) -> Result<(), StepFailure> {
-    check_comparison(etcd, view, &etcd.compare_voters(view).await?).await
+    DataAgreement::read(etcd, view).await?.require_equal(view)
 }
 
-/// Refuses a comparison in which members differ. The error names them and the way to repair them.
+/// Does the check of [`require_equal_data`] with a comparison that the caller has made.
 pub(crate) async fn check_comparison(
     etcd: &EtcdCluster,
     view: &ClusterView,
     comparison: &DataComparison,
 ) -> Result<(), StepFailure> {
-    let outliers = select_outliers(etcd, view, comparison).await?;
-    if outliers.is_empty() {
-        return Ok(());
-    }
-
-    let names: Vec<_> = outliers.iter().map(EtcdMember::label).collect();
-    let names = names.join(", ");
-    Err(StepFailure::new(format!(
-        "the etcd data of {names} differs from the quorum's"
-    ))
-    .hint("replace each member that differs: kopsrun recover"))
+    let agreement = DataAgreement::from_comparison(etcd, view, comparison).await;
+    agreement.require_equal(view)
 }
 
 async fn select_outliers(

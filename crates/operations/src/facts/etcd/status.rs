@@ -38,7 +38,11 @@ pub const SPLIT_ADVICE: &str = "each side takes its own writes: stop etcd on the
 
 /// Refuses a cluster whose hosts have different member lists. Needed before a membership change.
 pub(crate) async fn require_no_split(etcd: &EtcdCluster) -> Result<(), StepFailure> {
-    let split = etcd.describe_split().await;
+    refuse_split(etcd.describe_split().await.as_deref())
+}
+
+/// Refuses if there is a description of a split.
+pub(crate) fn refuse_split(split: Option<&str>) -> Result<(), StepFailure> {
     split.map_or(Ok(()), |split| {
         Err(StepFailure::new(split).hint(SPLIT_ADVICE))
     })

@@ -351,12 +351,15 @@ pub async fn runs_on_machine(node: &Node, machine: &RemoteHost) -> Result<bool, 
 pub(crate) async fn read_kubelet_machine_id(
     machine: &RemoteHost,
 ) -> Result<Option<String>, StepFailure> {
-    let traces = [&["ls", "-d"][..], &KUBELET_TRACES].concat();
-    let (id, traces) = tokio::try_join!(
-        machine.query(&["cat", "/etc/machine-id"]),
-        machine.query(&traces)
-    )?;
-    Ok((!traces.output.is_empty()).then(|| id.output.trim().to_owned()))
+    let read_id = async { Ok(machine.query(&["cat", "/etc/machine-id"]).await?.output) };
+    let (id, has_kubelet) = tokio::try_join!(read_id, has_kubelet_traces(machine))?;
+    Ok(has_kubelet.then(|| id.trim().to_owned()))
+}
+
+/// Returns true if a kubelet has left files on the machine.
+pub(crate) async fn has_kubelet_traces(machine: &RemoteHost) -> Result<bool, StepFailure> {
+    let argv = [&["ls", "-d"][..], &KUBELET_TRACES].concat();
+    Ok(!machine.query(&argv).await?.output.is_empty())
 }
 
 /// Returns the host's node like [`find`], or fails with a list of the cluster's nodes.

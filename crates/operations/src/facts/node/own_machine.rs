@@ -10,7 +10,7 @@ use kopsrun_cluster::kube::{KubeClient, Node, is_on, machine_id};
 
 /// The node to which a machine belongs, relative to the node that is expected on it.
 #[derive(Debug, PartialEq, Eq)]
-enum MachineOwner<'a> {
+pub(crate) enum MachineOwner<'a> {
     Own,
     OtherNode(&'a str),
     /// The machine has the node's address, but another machine ID.
@@ -18,9 +18,23 @@ enum MachineOwner<'a> {
     Unknown,
 }
 
+impl MachineOwner<'_> {
+    /// Refuses if the machine at the address of `host` is that of another node than `own`.
+    pub(crate) fn refuse_other_node(&self, own: &Node, host: &str) -> Result<(), StepFailure> {
+        let Self::OtherNode(other) = self else {
+            return Ok(());
+        };
+        Err(refuse_address(
+            own,
+            host,
+            &format!("the machine of the node {other}"),
+        ))
+    }
+}
+
 /// Finds the node of the machine with this `id` and these `addresses`. Cloned machines share their
 /// ID, so the addresses decide among them.
-fn find_owner<'a>(
+pub(crate) fn find_owner<'a>(
     own: &Node,
     nodes: &'a [Node],
     id: &str,
@@ -39,13 +53,18 @@ fn find_owner<'a>(
     }
 }
 
+/// Returns true if the machine ID alone shows that the machine is that of the node `own`.
+pub(crate) fn is_only_node_on(own: &Node, nodes: &[Node], id: &str) -> bool {
+    is_on(own, id) && nodes.iter().filter(|node| is_on(node, id)).count() == 1
+}
+
 async fn read_owner<'a>(
     own: &Node,
     nodes: &'a [Node],
     remote: &RemoteHost,
 ) -> Result<MachineOwner<'a>, StepFailure> {
     let id = &read_machine_id(remote).await?;
-    if is_on(own, id) && nodes.iter().filter(|node| is_on(node, id)).count() == 1 {
+    if is_only_node_on(own, nodes, id) {
         return Ok(MachineOwner::Own);
     }
     Ok(find_owner(own, nodes, id, &list_addresses(remote).await?))
@@ -64,8 +83,7 @@ fn has_any_address(node: &Node, addresses: &[String]) -> bool {
         .any(|reported| addresses.iter().any(|address| address == reported))
 }
 
-fn refuse_address(own: &Node, remote: &RemoteHost, whose: &str) -> StepFailure {
-    let host = &remote.name;
+fn refuse_address(own: &Node, host: &str, whose: &str) -> StepFailure {
     let address = internal_addresses(own)
         .take_to_show()
         .next()
@@ -88,14 +106,9 @@ pub(crate) async fn refuse_other_node(
     nodes: &[Node],
     remote: &RemoteHost,
 ) -> Result<(), StepFailure> {
-    match read_owner(own, nodes, remote).await? {
-        MachineOwner::OtherNode(other) => Err(refuse_address(
-            own,
-            remote,
-            &format!("the machine of the node {other}"),
-        )),
-        _ => Ok(()),
-    }
+    read_owner(own, nodes, remote)
+        .await?
+        .refuse_other_node(own, &remote.name)
 }
 
 /// Checks that `remote` is the machine of the node `own`.
@@ -129,7 +142,7 @@ pub(crate) async fn check_machine(
         }
         MachineOwner::Unknown => "a machine that is no node of this cluster".to_owned(),
     };
-    Err(refuse_address(own, remote, &whose))
+    Err(refuse_address(own, &remote.name, &whose))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use crate::engine::{RunContext, StepFailure};
 use crate::facts::addresses;
 use crate::facts::api_route::endpoint_change::LeavingPlane;
 use crate::facts::node::{self, own_machine};
+use crate::state::StateReader;
 use crate::steps::join::ReplacedNode;
 use crate::steps::order::NodePlacement;
 use crate::steps::{join, remove, route};
@@ -103,7 +104,9 @@ async fn observe_machines(
     let leaves = old.is_some() || unfinished && cx.site.host(&options.node).await.is_ok();
     let observe_leave = async |nodes: &[Node]| {
         if leaves {
-            remove::observe(cx, &leaving, kube, nodes).await.map(Some)
+            let cx = cx.with_kube(kube);
+            let reader = StateReader::new(&cx).with_nodes(nodes);
+            remove::observe(&reader, &leaving).await.map(Some)
         } else {
             Ok(None)
         }

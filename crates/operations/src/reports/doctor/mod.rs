@@ -301,10 +301,10 @@ async fn check_route(
     serving: &[String],
 ) -> Option<DoctorFinding> {
     let (host, port) = route.kubelet.as_ref()?;
-    let finding = |state, message| DoctorFinding::new(&route.remote.name, "route", state, message);
+    let finding = |state, message| DoctorFinding::new(&route.host, "route", state, message);
     // Ask twice: an API server that waits two seconds for etcd says "not ready" once, although the
     // route to it works.
-    if !route.answers().await && !route.answers().await {
+    if !route.answers(site).await && !route.answers(site).await {
         let message = format!(
             "no API server is ready at the address that the kubelet uses: {host}, port {port}"
         );

@@ -3,16 +3,15 @@
 
 use super::{DOWNTIME_HINT, DrainSettings};
 use crate::engine::{StepFailure, WaitControl};
-use crate::facts::controllers;
 use crate::facts::workloads::workload_name;
+use crate::facts::{admission, controllers};
+use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use futures::stream::{self, StreamExt, TryStreamExt};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kopsrun_cluster::kube::{KubeClient, KubeError, Pod, pod_is_ready};
-use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use kopsrun_cluster::kube::{KubeClient, Pod, pod_is_ready};
+use serde_json::json;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-const AT_ONCE: usize = 16;
 /// The time limit for the scheduler. After a restart of the control plane, a new leader may have
 /// to fill its caches first.
 const SETTLE: Duration = Duration::from_secs(60);
@@ -60,110 +59,49 @@ pub(crate) async fn check_admission(
     let check = async {
         controllers::require_leaders(kube, controllers::TAKEOVER, wait).await?;
         stream::iter(admissions)
-            .buffered(AT_ONCE)
+            .buffered(admission::AT_ONCE)
             .try_collect()
             .await
     };
     check.await.map_err(offer_downtime)
 }
 
-/// Adds to `found` the resource and name of each ConfigMap and Secret without which the kubelet
-/// doesn't start a pod of this spec.
-fn list_references<'a>(spec: &'a Value, found: &mut BTreeSet<(&'static str, &'a str)>) {
-    for item in spec.as_array().into_iter().flatten() {
-        list_references(item, found);
+/// Does the check of [`check_admission`] in an observed state, and gives a refusal for each workload.
+pub(crate) fn check_successors(
+    pods: &[Pod],
+    settings: &DrainSettings,
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let samples = choose_samples(pods, settings);
+    if samples.is_empty() {
+        return Ok(());
     }
-    for (key, value) in spec.as_object().into_iter().flatten() {
-        let resource = match key.as_str() {
-            "configMap" | "configMapRef" | "configMapKeyRef" => "configmaps",
-            "secret" | "secretRef" | "secretKeyRef" => "secrets",
-            _ => {
-                list_references(value, found);
-                continue;
-            }
-        };
-        let name = value["name"].as_str().or(value["secretName"].as_str());
-        if let Some(name) = name
-            && value["optional"] != true
-        {
-            found.insert((resource, name));
-        }
-    }
+
+    let leaders = state
+        .stalled_controllers()
+        .and_then(|stalled| match stalled.first() {
+            Some(program) => Err(controllers::describe_stalled(program).into()),
+            None => Ok(()),
+        });
+    let admissions =
+        samples.iter().map(
+            |(workload, pod)| match state.admission_fault(workload, pod)? {
+                Some(fault) => Err(fault.to_refusal(workload).into()),
+                None => Ok(()),
+            },
+        );
+
+    let checks = PlanChecks::default()
+        .and(&leaders)
+        .and(&collect_all(admissions));
+    checks
+        .finish()
+        .map_err(|stop| stop.map_refusals(offer_downtime))
 }
 
-/// Refuses if a ConfigMap or Secret that the pod needs is missing. A running pod doesn't notice
-/// that one was deleted.
-async fn check_references(kube: &KubeClient, workload: &str, pod: &Pod) -> Result<(), StepFailure> {
-    let spec = json!(pod.spec);
-    let mut needed = BTreeSet::new();
-    list_references(&spec, &mut needed);
-    // The names become part of a URL, so skip those with other characters. The controller manager
-    // recreates the ConfigMap with the CA by itself.
-    needed.retain(|(_, name)| {
-        *name != "kube-root-ca.crt"
-            && name
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
-    });
-
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    for (resource, name) in needed {
-        if kube
-            .object(&format!("/api/v1/namespaces/{namespace}/{resource}/{name}"))
-            .await?
-            .is_none()
-        {
-            return Err(StepFailure::new(format!(
-                "{workload} could start no new pod, because {resource}/{name} is missing"
-            ))
-            .hint("create it again, then run this command again"));
-        }
-    }
-    Ok(())
-}
-
-/// Checks with a dry run that admission accepts a copy of the pod.
 async fn admit_successor(kube: &KubeClient, workload: &str, pod: &Pod) -> Result<(), StepFailure> {
-    check_references(kube, workload, pod).await?;
-
-    let mut successor = Pod {
-        metadata: ObjectMeta {
-            generate_name: Some("kopsrun-dry-run-".to_owned()),
-            namespace: pod.metadata.namespace.clone(),
-            labels: pod.metadata.labels.clone(),
-            annotations: pod.metadata.annotations.clone(),
-            ..ObjectMeta::default()
-        },
-        spec: pod.spec.clone(),
-        status: None,
-    };
-    if let Some(spec) = &mut successor.spec {
-        spec.node_name = None;
-        spec.ephemeral_containers = None;
-    }
-
-    match kube.admit_pod(&successor).await {
-        // Both are false alarms. The old pod still counts for the quota. And the copy already has
-        // what webhooks add to a new pod, so it may get that twice and be invalid (422).
-        Err(KubeError::Api { status, .. })
-            if status.code == 422 || status.message.contains("exceeded quota") =>
-        {
-            Ok(())
-        }
-        Err(KubeError::Api { status, .. }) if status.code != 503 => {
-            let why = StepFailure::new(format!(
-                "{workload} would get no new pod, because admission rejects it: {:.400}",
-                status.message
-            ));
-            let is_webhook = status.message.contains("failed calling webhook");
-            Err(why.hint(if is_webhook {
-                "see webhooks without a backend: kopsrun doctor"
-            } else {
-                "repair that, then run this command again"
-            }))
-        }
-        result => Ok(result?),
-    }
+    let fault = admission::find_fault(kube, pod).await?;
+    fault.map_or(Ok(()), |fault| Err(fault.to_refusal(workload)))
 }
 
 /// Creates a pod that fits no node, and waits until a scheduler reports that. A Lease would show

@@ -1,7 +1,6 @@
 //! Drains a node as its PodDisruptionBudgets allow. Evictions are requested again until they are
 //! granted or the time is up.
 
-pub mod capacity;
 mod check_scheduling;
 mod classify_pods;
 mod explain_timeout;
@@ -12,7 +11,7 @@ use crate::engine::RunContext;
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::{has_finished, is_terminating, pod_label};
 use crate::wording::list_some;
-pub(crate) use check_scheduling::{check_admission, prove_scheduler};
+pub(crate) use check_scheduling::{check_admission, check_successors, prove_scheduler};
 pub use classify_pods::{AllowedLosses, PodAction, PodLoss, classify_pod};
 use kopsrun_cluster::kube::{
     DisruptionBudget, EvictionResult, KubeClient, KubeError, Node, Pod, PodListVersion, WrittenBy,
@@ -102,7 +101,16 @@ impl DrainSettings {
                     .await?;
             losses.extend(surveys.iter().flat_map(PodSurvey::list_losses));
         }
-        let Err(refusal) = refuse_losses(&losses) else {
+        self.ask_for_consent(cx, &losses).await
+    }
+
+    /// Does the asking of [`Self::ask_about_losses`], for losses that the caller has found.
+    pub(crate) async fn ask_for_consent(
+        &self,
+        cx: &RunContext,
+        losses: &[(PodLoss, String)],
+    ) -> Result<Self, StepFailure> {
+        let Err(refusal) = refuse_losses(losses) else {
             return Ok(self.clone());
         };
 
@@ -122,42 +130,50 @@ impl DrainSettings {
     }
 
     pub async fn survey(&self, kube: &KubeClient, node: &str) -> Result<PodSurvey, KubeError> {
-        let consent = AllowedLosses {
-            emptydir: self.emptydir,
-            unmanaged: self.unmanaged,
-        };
         let (pods, version) = kube.pods_with_version(node, &self.selector).await?;
         let pods = pods.take_for_own_object();
-        let mut survey = PodSurvey {
-            version,
-            ..PodSurvey::default()
-        };
-
-        let may_return = |pod: &Pod| {
-            classify_pod(pod, consent) == PodAction::Evict && classify_pods::ignores_cordon(pod)
-        };
-        let cordoned_at = if pods.iter().any(may_return) {
-            kube.node(node)
-                .await?
-                .as_ref()
-                .and_then(kopsrun_cluster::kube::cordoned_at)
+        let node = if pods.iter().any(|pod| self.may_return(pod)) {
+            kube.node(node).await?
         } else {
             None
         };
 
+        Ok(PodSurvey {
+            version,
+            ..self.sort_pods(pods, node.as_ref())
+        })
+    }
+
+    /// Groups the pods of `node` by what a drain does with them.
+    pub(crate) fn sort_pods(&self, pods: Vec<Pod>, node: Option<&Node>) -> PodSurvey {
+        let cordoned_at = node.and_then(kopsrun_cluster::kube::cordoned_at);
+        let mut survey = PodSurvey::default();
         for pod in pods {
             let is_new = cordoned_at.is_some()
                 && pod.metadata.creation_timestamp.as_ref().map(|time| time.0) >= cordoned_at;
-            match classify_pod(&pod, consent) {
+            match self.classify_pod(&pod) {
                 // Each eviction would create another pod on this node. kubectl also evicts only the
                 // pods that existed when the drain began.
-                PodAction::Evict if is_new && may_return(&pod) => survey.stay += 1,
+                PodAction::Evict if is_new && self.may_return(&pod) => survey.stay += 1,
                 PodAction::Evict => survey.evict.push(pod),
                 PodAction::Stay => survey.stay += 1,
                 PodAction::Refuse(loss) => survey.refuse.push((loss, pod)),
             }
         }
-        Ok(survey)
+        survey
+    }
+
+    fn classify_pod(&self, pod: &Pod) -> PodAction {
+        let consent = AllowedLosses {
+            emptydir: self.emptydir,
+            unmanaged: self.unmanaged,
+        };
+        classify_pod(pod, consent)
+    }
+
+    /// Returns true if the pod is evicted, but its successor may come to the same node.
+    fn may_return(&self, pod: &Pod) -> bool {
+        self.classify_pod(pod) == PodAction::Evict && classify_pods::ignores_cordon(pod)
     }
 }
 
@@ -200,6 +216,11 @@ pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), StepFail
 }
 
 impl PodSurvey {
+    /// Returns the pods that leave the node, including those that still lack the operator's consent.
+    pub(crate) fn list_leaving(&self) -> Vec<Pod> {
+        let unasked = self.refuse.iter().map(|(_, pod)| pod);
+        self.evict.iter().chain(unasked).cloned().collect()
+    }
     pub(crate) fn list_losses(&self) -> Vec<(PodLoss, String)> {
         self.refuse
             .iter()

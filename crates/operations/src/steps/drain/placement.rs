@@ -4,17 +4,17 @@
 //! (<https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>). Pod affinity and
 //! preemption are left to the scheduler: a run checks afterwards that the pods are back.
 
-use super::capacity::{ResourceAmount, allocatable, resource_requests};
 use super::classify_pods::ignores_cordon;
 use super::takes_pods;
+use crate::facts::capacity::{ResourceAmount, allocatable, resource_requests};
 use crate::facts::node;
 use crate::facts::node::selector::{label_of, selects_node};
+use crate::facts::pod_census::{HostPort, PodCensus, PodProfile, list_host_ports, parse_selector};
 use crate::facts::volumes::ClaimedVolumes;
-use crate::facts::workloads::{has_finished, is_terminating, pod_label, workload_name};
-use k8s_openapi::api::core::v1::{PodAffinityTerm, PodSpec, TopologySpreadConstraint};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use kopsrun_cluster::kube::{Node, NodeTaint, Pod, is_ready, node_of, pod_is_ready, taints};
-use kube::core::{ResourceExt, Selector, SelectorExt};
+use crate::facts::workloads::{pod_label, workload_name};
+use k8s_openapi::api::core::v1::{PodSpec, TopologySpreadConstraint};
+use kopsrun_cluster::kube::{Node, NodeTaint, Pod, is_ready, pod_is_ready, taints};
+use kube::core::SelectorExt;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Taints that only mirror the node's cordon and Ready condition, with a delay of some seconds.
@@ -32,53 +32,10 @@ pub(crate) struct StrandedPod {
     pub(crate) description: String,
 }
 
-/// The number, protocol and host address of a host port.
-type HostPort = (i32, Option<String>, Option<String>);
-
 struct CandidateNode<'a> {
     node: &'a Node,
     free: ResourceAmount,
-    host_ports: Vec<HostPort>,
-}
-
-/// The properties of a pod that decide where other pods may run. All pods of a Deployment have
-/// the same profile.
-struct PodProfile {
-    namespace: Option<String>,
-    labels: BTreeMap<String, String>,
-    is_terminating: bool,
-    anti_affinities: Vec<(PodAffinityTerm, Selector)>,
-}
-
-impl PodProfile {
-    fn new(pod: &Pod) -> Self {
-        let with_selector = |term: &PodAffinityTerm| {
-            Some((term.clone(), parse_selector(term.label_selector.as_ref())?))
-        };
-        Self {
-            namespace: pod.metadata.namespace.clone(),
-            labels: pod.labels().clone(),
-            is_terminating: is_terminating(pod),
-            anti_affinities: list_anti_affinities(pod)
-                .filter_map(with_selector)
-                .collect(),
-        }
-    }
-
-    /// Returns a key that is equal for pods with the same profile.
-    fn key_of(pod: &Pod) -> String {
-        let terms: Vec<_> = list_anti_affinities(pod).collect();
-        let namespace = &pod.metadata.namespace;
-        serde_json::json!([namespace, pod.labels(), is_terminating(pod), terms]).to_string()
-    }
-
-    /// Returns the topology keys of this pod's anti-affinity terms that select `other`.
-    fn list_keys_against<'p>(&'p self, other: &'p Self) -> impl Iterator<Item = &'p str> {
-        let terms = self.anti_affinities.iter().filter(move |(term, selector)| {
-            is_in_scope(term, self, other) && selector.matches(&other.labels)
-        });
-        terms.map(|(term, _)| term.topology_key.as_str())
-    }
+    host_ports: &'a [HostPort],
 }
 
 /// A pod for which another node was found.
@@ -92,54 +49,42 @@ struct PlacedPod<'a> {
 /// the pods themselves.
 pub(crate) struct PodPlacement<'a> {
     nodes: BTreeMap<&'a str, CandidateNode<'a>>,
-    /// Each profile with the node of each of its pods, keyed by [`PodProfile::key_of`].
-    residents: BTreeMap<String, (PodProfile, Vec<&'a Node>)>,
+    /// Each profile with the node of each of its pods.
+    residents: Vec<(&'a PodProfile, Vec<&'a Node>)>,
     volumes: &'a ClaimedVolumes,
 }
 
 impl<'a> PodPlacement<'a> {
-    /// Creates a placement whose nodes have no pods. [`Self::add_pod`] adds them.
+    /// Pods of `census` that run on none of `nodes` are left out.
     pub(crate) fn new(
         nodes: impl IntoIterator<Item = &'a Node>,
+        census: &'a PodCensus,
         volumes: &'a ClaimedVolumes,
     ) -> Self {
-        let empty = |node| CandidateNode {
-            node,
-            free: allocatable(node),
-            host_ports: Vec::new(),
+        let with_load = |node| {
+            let mut candidate = CandidateNode {
+                node,
+                free: allocatable(node),
+                host_ports: &[],
+            };
+            if let Some(load) = census.loads.get(node::name(node)) {
+                candidate.free.subtract(load.requests);
+                candidate.host_ports = &load.host_ports;
+            }
+            (node::name(node), candidate)
         };
+        let nodes: BTreeMap<_, _> = nodes.into_iter().map(with_load).collect();
+
+        let residents = census.groups.iter().map(|group| {
+            let names = group.nodes.iter();
+            let found = names.filter_map(|name| Some(nodes.get(name.as_str())?.node));
+            (&group.profile, found.collect())
+        });
         Self {
-            nodes: nodes
-                .into_iter()
-                .map(|node| (node::name(node), empty(node)))
-                .collect(),
-            residents: BTreeMap::new(),
+            residents: residents.collect(),
+            nodes,
             volumes,
         }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn with_pods(nodes: &'a [Node], pods: &[Pod], volumes: &'a ClaimedVolumes) -> Self {
-        let mut placement = Self::new(nodes, volumes);
-        for pod in pods {
-            placement.add_pod(pod);
-        }
-        placement
-    }
-
-    pub(crate) fn add_pod(&mut self, pod: &Pod) {
-        if has_finished(pod) {
-            return;
-        }
-        let Some(candidate) = node_of(pod).and_then(|name| self.nodes.get_mut(name)) else {
-            return;
-        };
-
-        candidate.free.subtract(resource_requests(pod));
-        candidate.host_ports.extend(list_host_ports(pod));
-        let alike = self.residents.entry(PodProfile::key_of(pod));
-        let (_, nodes) = alike.or_insert_with(|| (PodProfile::new(pod), Vec::new()));
-        nodes.push(candidate.node);
     }
 
     /// Returns the pods of `moving` that fit on no node other than `leaving`. It places the largest
@@ -244,8 +189,8 @@ impl<'a> PodPlacement<'a> {
     ) -> impl Iterator<Item = (&'p PodProfile, &'p [&'p Node])> {
         let running = self
             .residents
-            .values()
-            .map(|(profile, nodes)| (profile, nodes.as_slice()));
+            .iter()
+            .map(|(profile, nodes)| (*profile, nodes.as_slice()));
         let arrived = placed
             .iter()
             .map(|moved| (&moved.profile, std::slice::from_ref(&moved.node)));
@@ -357,21 +302,6 @@ pub(crate) fn list_spreads(pod: &Pod) -> impl Iterator<Item = &TopologySpreadCon
     all.filter(|spread| spread.when_unsatisfiable == "DoNotSchedule")
 }
 
-fn list_anti_affinities(pod: &Pod) -> impl Iterator<Item = &PodAffinityTerm> {
-    let terms = pod.spec.iter().filter_map(|spec| {
-        let anti_affinity = spec.affinity.as_ref()?.pod_anti_affinity.as_ref()?;
-        anti_affinity
-            .required_during_scheduling_ignored_during_execution
-            .as_ref()
-    });
-    terms.flatten()
-}
-
-/// Returns `None` if the selector is absent or invalid. Such a selector selects no pod.
-fn parse_selector(selector: Option<&LabelSelector>) -> Option<Selector> {
-    Selector::try_from(selector?.clone()).ok()
-}
-
 /// Returns true if the pod's node selector and required node affinity both select the node.
 fn is_selected(spec: &PodSpec, node: &Node) -> bool {
     let required = spec.affinity.as_ref().and_then(|affinity| {
@@ -410,28 +340,6 @@ impl CandidateNode<'_> {
     }
 }
 
-/// Returns true if the anti-affinity term of `owner` applies to the namespace of `other`.
-fn is_in_scope(term: &PodAffinityTerm, owner: &PodProfile, other: &PodProfile) -> bool {
-    let namespace = other.namespace.as_ref();
-    match term.namespaces.as_deref() {
-        _ if term.namespace_selector == Some(LabelSelector::default()) => true,
-        None | Some([]) => namespace == owner.namespace.as_ref(),
-        Some(listed) => namespace.is_some_and(|name| listed.contains(name)),
-    }
-}
-
-fn list_host_ports(pod: &Pod) -> impl Iterator<Item = HostPort> {
-    let containers = pod.spec.iter().flat_map(|spec| &spec.containers);
-    let ports = containers.flat_map(|container| container.ports.iter().flatten());
-    ports.filter_map(|port| {
-        Some((
-            port.host_port.filter(|number| *number > 0)?,
-            port.protocol.clone(),
-            port.host_ip.clone(),
-        ))
-    })
-}
-
 fn repels_pod(taint: &NodeTaint, spec: &PodSpec) -> bool {
     let is_empty_or = |field: &Option<String>, other: &str| {
         field
@@ -467,8 +375,8 @@ mod tests {
         let staying = on_b.iter().map(|spec| make_pod("web", "b", spec.clone()));
         let all: Vec<_> = moving.iter().cloned().chain(staying).collect();
         let volumes = ClaimedVolumes::new(vec![make_volume(json!({}), HOSTNAME, "a")]);
-        let stranded =
-            PodPlacement::with_pods(&nodes, &all, &volumes).find_stranded(&moving, "a", true);
+        let stranded = PodPlacement::new(&nodes, &PodCensus::from_pods(&all), &volumes)
+            .find_stranded(&moving, "a", true);
         stranded
             .iter()
             .map(|pod| pod.description.replace("default/web-a ", ""))
@@ -527,7 +435,8 @@ mod tests {
         let volumes = ClaimedVolumes::default();
         let mut pods = vec![make_pod("web", "a", json!({})); 100];
         pods.push(make_pod("shop", "a", json!({})));
-        let placement = PodPlacement::with_pods(&nodes, &pods, &volumes);
+        let census = PodCensus::from_pods(&pods);
+        let placement = PodPlacement::new(&nodes, &census, &volumes);
         assert_eq!(placement.residents.len(), 2);
     }
 

@@ -4,12 +4,14 @@
 mod power_off;
 pub(crate) mod release_pods;
 
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, RunContext, StepFailure, groups};
-use crate::facts::fence::{self, HostPower, describe_state};
+use crate::facts::fence::{self, DeviceReading, HostPower, describe_state};
 use crate::facts::node;
+use crate::state::{ClusterState, PlanResult, StateReader};
 use crate::steps::reconfigure::Reconfigure;
-use kopsrun_cluster::kube::{KubeClient, Node, is_ready};
+use kopsrun_cluster::kube::{Node, is_ready};
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_power::PowerState;
 use release_pods::FencedNode;
@@ -23,115 +25,110 @@ const SWITCH_LIMIT: Duration = Duration::from_secs(60);
 /// One host that is to be fenced.
 pub(crate) struct HostFence {
     cx: RunContext,
-    power: HostPower,
-    /// The host's node, or `None` if the host is no node or Kubernetes doesn't answer.
-    node: Option<Arc<FencedNode>>,
-    /// True if the node was Ready when the plan was made.
-    is_ready: bool,
+    host: String,
+    /// The host's Node object, or `None` if the host is no node or Kubernetes doesn't answer.
+    node: Option<Node>,
+    /// What the device reported when the plan was made.
+    device: DeviceReading,
     /// True if the caller has found that etcd has no quorum, so there is none to protect.
     is_cluster_down: bool,
 }
 
+/// Refuses if the inventory gives the host's fence device to another host too.
+pub(crate) fn require_own_device(site: &ClusterSite, host: &str) -> Result<(), StepFailure> {
+    let shared = fence::list_shared_devices(site);
+    match shared
+        .iter()
+        .find(|hosts| hosts.iter().any(|other| other == host))
+    {
+        Some(hosts) => Err(fence::describe_shared_device(hosts)),
+        None => Ok(()),
+    }
+}
+
+/// Refuses if the cluster can't do without this host's etcd member or API server.
+pub(crate) fn check_quorum(cx: &RunContext, host: &str, state: &ClusterState) -> PlanResult<()> {
+    let mut roles = vec![
+        (ComponentKind::Etcd, groups::etcd_hosts(&cx.site)),
+        (
+            ComponentKind::ApiServer,
+            groups::control_plane_hosts(&cx.site),
+        ),
+    ];
+    roles.retain(|(_, hosts)| hosts.iter().any(|other| other == host));
+    let refuse = |why: &str| {
+        StepFailure::new(format!("{host} can't be powered off: {why}"))
+            .hint("if the cluster is down: kopsrun recover --plan")
+    };
+
+    // The gate allows a restart of the only etcd member or API server, but a fenced host doesn't
+    // come back.
+    if let Some((kind, _)) = roles.iter().find(|(_, hosts)| hosts.len() == 1) {
+        return Err(refuse(&format!("it runs the only {}", kind.program())).into());
+    }
+
+    let gate = Reconfigure {
+        restarts: roles.iter().map(|(kind, _)| *kind).collect(),
+        ..Reconfigure::new(cx, host)
+    };
+    let obstacle = gate.find_obstacle_in(state);
+    match obstacle.map_err(|stop| stop.map_refusals(|why| refuse(&why.message)))? {
+        Some(why) => Err(refuse(&why).into()),
+        None => Ok(()),
+    }
+}
+
+/// Does the check of [`check_quorum`] in the live cluster.
+pub(crate) async fn check_live_quorum(cx: &RunContext, host: &str) -> Result<(), StepFailure> {
+    let cx = &cx.with_new_clients();
+    let reader = StateReader::new(cx);
+    reader.decide(|state| check_quorum(cx, host, state)).await
+}
+
 impl HostFence {
-    /// Prepares the fencing of `host`. Returns `None` if the host has no `fence` in the inventory.
-    ///
-    /// # Errors
-    /// The host's `fence` settings are wrong, or the cluster can't do without the host.
-    pub(crate) async fn observe(
+    pub(crate) fn new(
         cx: &RunContext,
         host: &str,
-        node: Option<(&KubeClient, &Node)>,
+        node: Option<&Node>,
+        device: DeviceReading,
         is_cluster_down: bool,
-    ) -> Result<Option<Arc<Self>>, StepFailure> {
-        let Some(power) = HostPower::from_inventory(&cx.site, host, node.map(|(_, node)| node))?
-        else {
-            return Ok(None);
-        };
-        if let Some(hosts) = fence::list_shared_devices(&cx.site)
-            .iter()
-            .find(|hosts| hosts.contains(&power.host))
-        {
-            return Err(fence::describe_shared_device(hosts));
-        }
-
-        let fence = Self {
+    ) -> Arc<Self> {
+        Arc::new(Self {
             cx: cx.clone(),
-            power,
-            node: node.map(|(kube, node)| {
-                Arc::new(FencedNode {
-                    cx: cx.clone(),
-                    kube: kube.clone(),
-                    name: node::name(node).to_owned(),
-                })
-            }),
-            is_ready: node.is_some_and(|(_, node)| is_ready(node)),
+            host: host.to_owned(),
+            node: node.cloned(),
+            device,
             is_cluster_down,
-        };
-        Box::pin(fence.check_quorum()).await?;
-        Ok(Some(Arc::new(fence)))
+        })
     }
 
     pub(crate) fn has_node(&self) -> bool {
         self.node.is_some()
     }
 
-    /// Refuses if the cluster can't do without this host's etcd member or API server.
-    async fn check_quorum(&self) -> Result<(), StepFailure> {
-        if self.is_cluster_down {
-            return Ok(());
-        }
-
-        let site = &self.cx.site;
-        let host = &self.power.host;
-        let mut roles = vec![
-            (
-                ComponentKind::Etcd,
-                groups::list_group(site).unwrap_or_default(),
-            ),
-            (ComponentKind::ApiServer, groups::control_plane_hosts(site)),
-        ];
-        roles.retain(|(_, hosts)| hosts.contains(host));
-        let gate = Reconfigure {
-            restarts: roles.iter().map(|(kind, _)| *kind).collect(),
-            ..Reconfigure::new(&self.cx, host)
-        };
-
-        // The gate allows a restart of the only etcd member or API server, but a fenced host
-        // doesn't come back.
-        let obstacle = match roles.iter().find(|(_, hosts)| hosts.len() == 1) {
-            Some((kind, _)) => Some(format!("it runs the only {}", kind.program())),
-            None => gate
-                .find_obstacle()
-                .await
-                .unwrap_or_else(|why| Some(why.message)),
-        };
-        obstacle.map_or(Ok(()), |why| {
-            Err(
-                StepFailure::new(format!("{host} can't be powered off: {why}"))
-                    .hint("if the cluster is down: kopsrun recover --plan"),
-            )
-        })
+    fn node_name(&self) -> Option<&str> {
+        self.node.as_ref().map(node::name)
     }
 
-    /// Asks the power device for the machine's UUID and state. Returns the notes for the plan.
-    ///
-    /// # Errors
-    /// The device doesn't answer, or belongs to another machine.
-    pub(crate) async fn check_device(&self) -> Result<Vec<String>, StepFailure> {
-        let host = &self.power.host;
-        let device = self.power.device_name();
-        let identity = if self.power.compare_uuid().await? {
+    /// Returns true if the node was Ready when the plan was made.
+    fn was_ready(&self) -> bool {
+        self.node.as_ref().is_some_and(is_ready)
+    }
+
+    pub(crate) fn list_notes(&self) -> Vec<String> {
+        let host = &self.host;
+        let device = &self.device.name;
+        let identity = if self.device.is_identified {
             "its UUID matches"
         } else {
             "there is NO UUID to compare, so only the inventory says that it is the right machine"
         };
-        let state = self.power.read_state().await?;
 
         let mut notes = vec![format!(
             "{device} reports that {host} is {}; {identity}",
-            describe_state(&state)
+            describe_state(&self.device.power)
         )];
-        if self.is_ready && state == PowerState::Running {
+        if self.was_ready() && self.device.power == PowerState::Running {
             notes.push(format!(
                 "{host} is still Ready: its pods end without a shutdown, and unwritten data is lost"
             ));
@@ -139,18 +136,25 @@ impl HostFence {
         if self.is_cluster_down {
             notes.push(format!("{host} may have the newest etcd data: writes that only unreachable hosts have will be lost"));
         }
-        Ok(notes)
+        notes
     }
 
     pub(crate) fn plan_part(self: &Arc<Self>) -> PlanPart {
+        let sentence = format!(
+            "cut the power through {}, wait until it reports off, and check that the host is silent",
+            self.device.name
+        );
         let power_off = StepDefinition::once("power-off", power_off::run)
-            .title(format!("Power off {}", self.power.host))
-            .sentence(format!("cut the power through {}, wait until it reports off, and check that the host is silent", self.power.device_name()));
-        PlanPart::from_steps([power_off.bind_context(self)]).ends_with(
-            self.node
-                .as_ref()
-                .map(|node| release_pods::step(&node.name).bind_context(node)),
-        )
+            .title(format!("Power off {}", self.host))
+            .sentence(sentence);
+        let release_pods = self.node_name().map(|name| {
+            let node = FencedNode {
+                cx: self.cx.clone(),
+                name: name.to_owned(),
+            };
+            release_pods::step(name).bind_context(&Arc::new(node))
+        });
+        PlanPart::from_steps([power_off.bind_context(self)]).ends_with(release_pods)
     }
 }
 

@@ -1,8 +1,9 @@
 //! Powers a machine off, and checks that it has really stopped. The device's report is not enough:
 //! with a wrong address or outlet it is about another machine.
 
-use super::{HostFence, PAUSE, switch_power};
+use super::{HostFence, PAUSE, check_live_quorum, switch_power};
 use crate::engine::StepFailure;
+use crate::facts::fence::HostPower;
 use crate::facts::settings::to_text;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::is_ready;
@@ -18,16 +19,18 @@ const SSH_LIMIT: Duration = Duration::from_secs(3);
 type LeaseRenewals = BTreeMap<String, Timestamp>;
 
 pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
-    let power = &fence.power;
+    let power = &HostPower::require(&fence.cx.site, &fence.host, fence.node.as_ref())?;
     let host = &power.host;
     let device = power.device_name();
 
     // A replacement reaches this step minutes after its plan, so the node may have recovered.
-    if !fence.is_ready
-        && let Some(node) = &fence.node
-        && node
-            .kube
-            .node(&node.name)
+    if !fence.was_ready()
+        && let Some(node) = fence.node_name()
+        && fence
+            .cx
+            .kube()
+            .await?
+            .node(node)
             .await?
             .as_ref()
             .is_some_and(is_ready)
@@ -36,7 +39,9 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
             "{host} has become Ready since the plan, so it is not powered off"
         )));
     }
-    Box::pin(fence.check_quorum()).await?;
+    if !fence.is_cluster_down {
+        check_live_quorum(&fence.cx, host).await?;
+    }
 
     let is_identified = power.compare_uuid().await?;
     let may_hit_other = !is_identified && power.read_state().await? != PowerState::Stopped;
@@ -74,7 +79,7 @@ impl HostFence {
         let ask = async {
             self.cx
                 .site
-                .host(&self.power.host)
+                .host(&self.host)
                 .await
                 .ok()?
                 .read_kernel()
@@ -87,7 +92,7 @@ impl HostFence {
     /// Returns when each node's Lease was last renewed. The map is empty if the host is no node.
     async fn read_renewals(&self) -> Result<LeaseRenewals, StepFailure> {
         let mut all = LeaseRenewals::new();
-        if let Some(node) = &self.node {
+        if self.has_node() {
             let mut note = |lease: serde_json::Value| {
                 all.extend(
                     to_text(&lease["spec"]["renewTime"])
@@ -95,8 +100,8 @@ impl HostFence {
                         .map(|at| (to_text(&lease["metadata"]["name"]), at)),
                 );
             };
-            node.kube
-                .for_each_object(LEASES, |lease| note(lease.take_to_hold_up()))
+            let kube = self.cx.kube().await?;
+            kube.for_each_object(LEASES, |lease| note(lease.take_to_hold_up()))
                 .await?;
         }
         Ok(all)
@@ -106,7 +111,7 @@ impl HostFence {
     /// nodes often fail together, and stay Ready for a while.
     async fn find_witnesses(&self) -> Result<Vec<String>, StepFailure> {
         let mut silent = self.read_renewals().await?;
-        silent.retain(|name, _| self.node.as_ref().is_some_and(|own| own.name != *name));
+        silent.retain(|name, _| self.node_name().is_some_and(|own| own != name));
 
         let mut witnesses = Vec::new();
         let mut wait = self.cx.wait().begin("the other kubelets' heartbeats");
@@ -125,14 +130,13 @@ impl HostFence {
     /// Checks that the host's kubelet has stopped renewing its Lease, and that all `witnesses`
     /// still renew theirs. Returns what is wrong, or `None` if both are true.
     async fn watch_kubelets(&self, witnesses: &[String]) -> Result<Option<String>, StepFailure> {
-        let Some(node) = &self.node else {
+        let Some(own) = self.node_name() else {
             return Ok(None);
         };
-        if !self.is_ready && witnesses.is_empty() {
+        if !self.was_ready() && witnesses.is_empty() {
             return Ok(None);
         }
 
-        let own = &node.name;
         let at_switch = self.read_renewals().await?;
         let mut wait = self.cx.wait().begin("the kubelets' next heartbeats");
         loop {
@@ -149,7 +153,7 @@ impl HostFence {
                 .filter(|name| now.get(*name) == at_switch.get(*name))
                 .collect();
             match silent[..] {
-                [] if !self.is_ready || wait.duration() > RENEWAL => return Ok(None),
+                [] if !self.was_ready() || wait.duration() > RENEWAL => return Ok(None),
                 // A kubelet whose API server was on that machine takes almost a minute to find
                 // another one.
                 _ if wait.duration() < RENEWAL * 5 => {}

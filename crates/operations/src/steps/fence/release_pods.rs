@@ -19,7 +19,6 @@ const DETACH_LIMIT: Duration = Duration::from_secs(180);
 
 pub(crate) struct FencedNode {
     pub(crate) cx: RunContext,
-    pub(crate) kube: KubeClient,
     pub(crate) name: String,
 }
 
@@ -68,7 +67,8 @@ fn tolerates_taint(pod: &Pod) -> bool {
     })
 }
 
-async fn run(FencedNode { cx, kube, name }: &FencedNode) -> Result<String, StepFailure> {
+async fn run(FencedNode { cx, name }: &FencedNode) -> Result<String, StepFailure> {
+    let kube = cx.kube().await?;
     let pods = kube.pods_on(name, "").await?.take_for_own_object();
     set_out_of_service(kube, name, true).await?;
 

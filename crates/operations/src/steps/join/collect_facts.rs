@@ -7,7 +7,7 @@ use super::{ReplacedNode, endpoint_access, node_names};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::{RunContext, StepFailure};
-use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
+use crate::facts::api_route::endpoint_change::LeavingPlane;
 use crate::facts::node::kubeconfig;
 use crate::facts::template::template_node::TemplateNode;
 use crate::facts::urls::url_host;
@@ -15,6 +15,7 @@ use crate::facts::{api_route, node};
 use crate::steps::inspect_machine::{self, NewMachineInspection};
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::provisioner::NodeProvisioner;
+use crate::steps::route;
 use kopsrun_cluster::kube::{KubeClient, Node, is_on, is_ready, machine_id};
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
@@ -43,7 +44,7 @@ pub(super) async fn set_endpoint(
             host: &before.node,
             former: &former,
         };
-        if let Some(change) = EndpointChange::away_from(site, leaving).await {
+        if let Some(change) = route::find_endpoint_change(cx, leaving).await? {
             peer.follow(&change, !stays || !former.is_empty());
         }
     }

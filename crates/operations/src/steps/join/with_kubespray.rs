@@ -3,8 +3,9 @@
 use super::join_context::JoinContext;
 use crate::engine::StepFailure;
 use crate::engine::groups;
-use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
+use crate::facts::api_route::endpoint_change::LeavingPlane;
 use crate::facts::node;
+use crate::steps::route;
 use crate::steps::route::move_endpoint::EndpointMove;
 use futures::future::join_all;
 use kopsrun_cluster::kube::Node;
@@ -104,11 +105,11 @@ impl JoinContext {
         if !self.plane {
             return Ok(None);
         }
-        let change = EndpointChange::away_from(site, LeavingPlane::with_all_addresses(host)).await;
+        let leaving = LeavingPlane::with_all_addresses(host);
+        let change = route::find_endpoint_change(&self.cx, leaving).await?;
         Ok(change.map(|change| {
             Arc::new(EndpointMove {
-                cx: self.cx.clone(),
-                kube: self.kube.clone(),
+                cx: self.cx.with_kube(&self.kube),
                 leaving: host.clone(),
                 successor: node::address(site, host),
                 change,

@@ -7,7 +7,6 @@ use super::{MemberFindings, MembershipRequest, title};
 use crate::facts::etcd::inspect_machine::{DataDirState, MachineState};
 use crate::steps::update_apiservers::UpdateApiServers;
 use crate::test_cluster::{TestCluster, view_of};
-use std::sync::Arc;
 
 fn member_host(host: &str) -> MemberHost {
     let number = host.trim_start_matches("node");
@@ -57,8 +56,6 @@ impl MemberFindings {
             for_events: None,
             api_servers: Some(UpdateApiServers {
                 cx: cluster.cx.clone(),
-                etcd: Arc::default(),
-                events: None,
                 without: None,
                 with: None,
                 has_new_address: facts.node != facts.target || request.adds,

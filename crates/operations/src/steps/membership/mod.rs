@@ -202,11 +202,12 @@ async fn check_consequences(
     let may_move = main.may_move() || for_events.as_ref().is_some_and(PlannedMember::may_move);
     let has_new_address = may_move || options.with.is_some() || options.adds;
     let api_servers = kube.is_some().then(|| UpdateApiServers {
-        cx: cx.clone(),
-        etcd: Arc::clone(&main.access.etcd),
-        events: for_events
-            .as_ref()
-            .map(|planned| Arc::clone(&planned.access.etcd)),
+        cx: cx.with_etcd(
+            Arc::clone(&main.access.etcd),
+            for_events
+                .as_ref()
+                .map(|member| Arc::clone(&member.access.etcd)),
+        ),
         without: options.with.as_ref().map(|_| options.node.clone()),
         with: options.with.clone(),
         has_new_address,

@@ -5,6 +5,7 @@ use crate::engine::{StepFailure, groups};
 use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::node::api;
+use crate::state::{ClusterState, PlanResult, StateReader};
 use crate::steps::members;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::{ClusterView, ObservedMember};
@@ -83,33 +84,38 @@ impl Reconfigure<'_> {
     /// # Errors
     /// etcd is unreachable.
     pub(crate) async fn find_obstacle(&self) -> Result<Option<String>, StepFailure> {
+        let cx = self.cx.with_new_clients();
+        let reader = StateReader::new(&cx);
+        reader.decide(|state| self.find_obstacle_in(state)).await
+    }
+
+    /// Does the check of [`Self::find_obstacle`] in an observed state.
+    pub(crate) fn find_obstacle_in(&self, state: &ClusterState) -> PlanResult<Option<String>> {
         // Check etcd first, since it may be the cause: API servers stall for a while after a member
         // has become unreachable.
         if self.restarts.contains(&ComponentKind::Etcd) {
-            let (etcd, _) = status::open(&self.cx.site).await?;
-            let view = etcd.cluster_view().await?;
-            if let Some(why) = find_etcd_obstacle(&view, self.find_member(&view), self.gate) {
+            let view = state.etcd()?;
+            if let Some(why) = find_etcd_obstacle(view, self.find_member(view), self.gate) {
                 return Ok(Some(why));
             }
         }
 
         let is_last =
-            self.restarts.contains(&ComponentKind::ApiServer) && self.is_last_api_server().await;
+            self.restarts.contains(&ComponentKind::ApiServer) && self.is_last_api_server(state)?;
         Ok(is_last.then(|| "no other API server is ready".to_owned()))
     }
 
     /// Returns true if the cluster has several API servers, and only this host's is ready. Stopping
     /// an API server that is already down does no harm.
-    async fn is_last_api_server(&self) -> bool {
-        let site = &self.cx.site;
-        let mut others = groups::control_plane_hosts(site);
+    fn is_last_api_server(&self, state: &ClusterState) -> PlanResult<bool> {
+        let mut others = groups::control_plane_hosts(&self.cx.site);
         others.retain(|other| other != self.host);
         for other in &others {
-            if api::answers(site, other).await {
-                return false;
+            if state.host(other).is_api_server_ready()? {
+                return Ok(false);
             }
         }
-        !others.is_empty() && api::answers(site, self.host).await
+        Ok(!others.is_empty() && state.host(self.host).is_api_server_ready()?)
     }
 
     pub(super) fn find_member<'v>(&self, view: &'v ClusterView) -> Option<&'v ObservedMember> {

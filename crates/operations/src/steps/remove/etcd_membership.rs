@@ -1,106 +1,124 @@
-//! The etcd member of a node that leaves. The member is removed by its id, after the drain and
-//! before anything on the node is stopped, and only if the others keep their quorum without it.
+//! The etcd member of a node that leaves. It is removed by its id, after the node's pods are gone
+//! and before any service is stopped, and only if the other members keep their quorum.
 
 use super::RemoveContext;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::host_members::identify_member;
 use crate::facts::etcd::{events, status};
+use crate::state::{ClusterState, PlanChecks, PlanResult};
 use crate::steps::members;
 use crate::steps::membership::remove_member::MemberRemoval;
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
-use std::sync::Arc;
 
-/// The connection to etcd, and the member to remove.
-pub(super) struct EtcdMembership {
-    pub(super) etcd: Arc<EtcdCluster>,
-    /// The member's id, or `None` if an earlier run has removed the member but has not updated the
-    /// API servers yet.
-    pub(super) id: Option<u64>,
+/// A member that may be removed.
+pub(super) struct LeavingMember {
+    pub(super) id: u64,
+    /// Notes for the plan on what its removal means.
+    pub(super) notes: Vec<String>,
 }
 
-/// The host's membership in the etcd cluster for events.
+/// The host's member in the etcd for events.
 pub(super) struct EventsMembership {
-    pub(super) membership: EtcdMembership,
     cx: RunContext,
+    /// `None` if an earlier run has removed the member.
+    id: Option<u64>,
 }
 
-/// Finds the host's member, and checks that it may be removed. Also returns the notes on its
-/// removal, or `None` if the host is no longer a member.
-pub(super) async fn membership(
+/// Returns true if an earlier run has removed the host's member.
+pub(super) fn is_removed(site: &ClusterSite, host: &str, state: &ClusterState) -> PlanResult<bool> {
+    Ok(identify_member(site, state.etcd()?, host)?.is_none())
+}
+
+/// Returns the host's member, or `None` if an earlier run has removed it. Refuses if etcd can't do
+/// without the member, is split, or has members with different data.
+pub(super) fn find_member(
     site: &ClusterSite,
     host: &str,
-) -> Result<(EtcdMembership, Option<Vec<String>>), StepFailure> {
-    let (etcd, _) = status::open(site).await?;
-    let view = etcd.cluster_view().await?;
-    let id = identify_member(site, &view, host)?.map(|seen| seen.member.id);
-    let notes = id.map(|id| members::can_remove(&view, id)).transpose()?;
-    if id.is_some() {
-        crate::facts::etcd::status::require_no_split(&etcd).await?;
-        crate::facts::etcd::corruption::require_equal_data(&etcd, &view).await?;
+    state: &ClusterState,
+) -> PlanResult<Option<LeavingMember>> {
+    let view = state.etcd()?;
+    let Some(member) = identify_member(site, view, host)? else {
+        return Ok(None);
+    };
+
+    let id = member.member.id;
+    let notes = members::can_remove(view, id);
+    let mut checks = PlanChecks::default().and(&notes);
+    // Without a quorum the data can't be compared, and the attempt would only delay the refusal.
+    if notes.is_ok() || !view.stale {
+        checks = checks.and(&check_consistency(view, state));
     }
-    let etcd = Arc::new(etcd);
-    Ok((EtcdMembership { etcd, id }, notes))
+    checks.finish()?;
+    Ok(Some(LeavingMember { id, notes: notes? }))
+}
+
+fn check_consistency(view: &ClusterView, state: &ClusterState) -> PlanResult<()> {
+    status::refuse_split(state.etcd_split()?)?;
+    Ok(state.etcd_data()?.require_equal(view)?)
+}
+
+/// Returns `None` if the cluster has no etcd for events.
+pub(super) fn find_events_member(
+    cx: &RunContext,
+    host: &str,
+    state: &ClusterState,
+) -> PlanResult<Option<EventsMembership>> {
+    let Some(view) = state.events_etcd()? else {
+        return Ok(None);
+    };
+
+    let member = identify_member(&cx.site, view, host).map_err(events::label_failure)?;
+    let id = member.map(|member| member.member.id);
+    if let Some(id) = id {
+        members::can_remove(view, id).map_err(events::label_failure)?;
+    }
+    Ok(Some(EventsMembership { cx: cx.clone(), id }))
 }
 
 impl MemberRemoval for RemoveContext {
-    fn leaving_member(&self) -> Option<(&EtcdCluster, u64)> {
-        let membership = self.membership.as_ref()?;
-        Some((&membership.etcd, membership.id?))
+    fn member_id(&self) -> Option<u64> {
+        self.member_id
+    }
+
+    async fn etcd(&self) -> Result<&EtcdCluster, StepFailure> {
+        self.cx.etcd().await
     }
 
     fn cx(&self) -> &RunContext {
         &self.cx
     }
 
-    /// Checks the rules again, because other members may have failed since the plan was made.
-    fn check_removal(
+    /// Checks the quorum again, because other members may have died since the plan was made.
+    async fn check_removal(
         &self,
         view: &ClusterView,
         member: &ObservedMember,
-    ) -> impl Future<Output = Result<(), StepFailure>> {
-        std::future::ready(members::can_remove(view, member.member.id).map(drop))
+    ) -> Result<(), StepFailure> {
+        members::can_remove(view, member.member.id).map(drop)
     }
-}
-
-/// Finds the host's member for events, and checks that it may be removed. Returns `None` if the
-/// cluster has no etcd for events.
-pub(super) async fn events_membership(
-    cx: &RunContext,
-    host: &str,
-) -> Result<Option<Arc<EventsMembership>>, StepFailure> {
-    let Some(etcd) = events::open_through(&status::remotes(&cx.site).await).await? else {
-        return Ok(None);
-    };
-    let read = async {
-        let view = etcd.cluster_view().await?;
-        let id = identify_member(&cx.site, &view, host)?.map(|seen| seen.member.id);
-        id.map(|id| members::can_remove(&view, id)).transpose()?;
-        Ok(id)
-    };
-    let id = read.await.map_err(events::label_failure)?;
-    let etcd = Arc::new(etcd);
-    Ok(Some(Arc::new(EventsMembership {
-        membership: EtcdMembership { etcd, id },
-        cx: cx.clone(),
-    })))
 }
 
 impl MemberRemoval for EventsMembership {
-    fn leaving_member(&self) -> Option<(&EtcdCluster, u64)> {
-        Some((&self.membership.etcd, self.membership.id?))
+    fn member_id(&self) -> Option<u64> {
+        self.id
+    }
+
+    async fn etcd(&self) -> Result<&EtcdCluster, StepFailure> {
+        let etcd = self.cx.events_etcd().await?;
+        etcd.ok_or_else(|| events::label_failure(StepFailure::new("no host has a member of it")))
     }
 
     fn cx(&self) -> &RunContext {
         &self.cx
     }
 
-    fn check_removal(
+    async fn check_removal(
         &self,
         view: &ClusterView,
         member: &ObservedMember,
-    ) -> impl Future<Output = Result<(), StepFailure>> {
+    ) -> Result<(), StepFailure> {
         let allowed = members::can_remove(view, member.member.id);
-        std::future::ready(allowed.map(drop).map_err(events::label_failure))
+        allowed.map(drop).map_err(events::label_failure)
     }
 }

@@ -1,6 +1,5 @@
 //! Made-up findings for the tests of whole plans.
 
-use super::etcd_membership::EtcdMembership;
 use super::{RemoveContext, RemoveFacts, RemoveFindings, RemoveOptions};
 use crate::steps::route::RouteFindings;
 use crate::test_cluster::TestCluster;
@@ -28,21 +27,17 @@ impl RemoveFindings {
     ) -> Self {
         let context = RemoveContext {
             cx: cluster.cx.clone(),
-            kube: cluster.kube.clone(),
             drain: options.drain.clone(),
             host: facts.node.clone(),
             node: facts.node.clone(),
-            remote: None,
+            has_machine: false,
             is_retired: false,
             plane: facts.plane,
             own_units: Vec::new(),
-            membership: facts.membership.as_ref().map(|_| EtcdMembership {
-                etcd: Arc::default(),
-                id: Some(3),
-            }),
+            member_id: facts.membership.is_some().then_some(3),
             mark: String::new(),
         };
-        let routes = if context.takes_address_away(&options) {
+        let routes = if facts.takes_address_away(&options) {
             RouteFindings::for_test(cluster, &facts.node)
         } else {
             RouteFindings::default()

@@ -4,13 +4,14 @@
 use super::{RemoveFacts, RemoveGoal, RemoveOptions};
 use crate::engine::{PlanEffects, StepFailure};
 use crate::facts::node::{self, selector::HOSTNAME};
+use crate::facts::pod_census::PodCensus;
 use crate::facts::volumes::{ClaimedVolumes, LocalVolume, list_host_paths};
-use crate::facts::workloads::{pod_label, read_idle_templates};
-use crate::steps::drain::DOWNTIME_HINT;
+use crate::facts::workloads::{is_bound_to_node, pod_label};
+use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
 use crate::steps::drain::placement::{PodPlacement, StrandedPod};
+use crate::steps::drain::{DOWNTIME_HINT, PodSurvey};
 use crate::wording::list_some;
-use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{KubeClient, Node, Pod, controller, node_of};
+use kopsrun_cluster::kube::{Node, Pod, controller, node_of};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct NodeLosses {
@@ -27,60 +28,25 @@ pub(crate) struct NodeLosses {
     pub(super) static_pods: Vec<String>,
 }
 
-/// A node that is drained or removed, with its pods.
-#[derive(Clone, Copy)]
-pub(super) struct LeavingNode<'a> {
-    pub(super) name: &'a str,
-    /// The connection to the node's own machine, if the node is removed and that is reachable.
-    pub(super) machine: Option<&'a RemoteHost>,
-    /// All pods on the node. Empty for a drain.
-    pub(super) own_pods: &'a [Pod],
-    /// The pods that leave the node.
-    pub(super) evicted: &'a [Pod],
-}
-
 fn is_of_kind(pod: &Pod, wanted: &str) -> bool {
     controller(pod).is_some_and(|(kind, _)| kind == wanted)
 }
 
 /// Finds the files and directories on the machine with data of pods that may have run there. This
 /// includes pods that an earlier drain has moved away, and workloads that have no pod now.
-async fn find_left_behind(
-    kube: &KubeClient,
-    remote: &RemoteHost,
-    pods: &[Pod],
-    volumes: &ClaimedVolumes,
-) -> Result<Vec<LocalVolume>, StepFailure> {
-    let idle = read_idle_templates(kube, &|pod| volumes.has_unpinned(pod)).await?;
-    let all_pods: Vec<_> = pods.iter().chain(&idle).collect();
-    let mut candidates = volumes.list_unpinned(&all_pods);
-    // Pass only absolute paths to `find`, which could take any other word for an expression.
-    candidates.retain(|(path, _)| path.starts_with('/'));
-    if candidates.is_empty() {
-        return Ok(Vec::new());
-    }
+fn find_left_behind(
+    machine: ClusterHost<'_>,
+    state: &ClusterState,
+) -> PlanResult<Vec<LocalVolume>> {
+    let census = state.pod_census();
+    let idle = state.idle_templates();
+    PlanChecks::default().and(&census).and(&idle).finish()?;
+    let pods: Vec<_> = census?.with_host_data.iter().chain(idle?).collect();
 
-    // A missing path makes `find` fail too, so its exit status says nothing. The root directory is
-    // always found, so it shows that `find` has worked.
-    let mut argv = vec!["find", "-H", "/"];
-    argv.extend(candidates.iter().map(|(path, _)| *path));
-    argv.extend(r"-maxdepth 0 -type d,f ! -empty -printf =%p\n".split(' '));
-    let output = remote.query(&argv).await?.output;
-    let found: Vec<_> = output
-        .lines()
-        .filter_map(|line| line.strip_prefix('='))
-        .collect();
-    if !found.contains(&"/") {
-        let host = &remote.name;
-        return Err(StepFailure::new(format!(
-            "the hostPath volumes on {host} can't be checked for data: `find` has failed"
-        ))
-        .hint(format!(
-            "install GNU findutils on {host}, then run this command again"
-        )));
-    }
-
-    candidates.retain(|(path, _)| found.contains(path));
+    let mut candidates = state.volumes()?.list_unpinned(&pods);
+    let paths: Vec<_> = candidates.iter().map(|(path, _)| *path).collect();
+    let with_data = machine.list_with_data(&paths)?;
+    candidates.retain(|(path, _)| with_data.contains(path));
     Ok(candidates.into_iter().map(|(_, volume)| volume).collect())
 }
 
@@ -96,63 +62,75 @@ fn rename_node(like: Option<&Node>, name: &str) -> Node {
     node
 }
 
+/// Returns the node that will take the place of the node `name`, unless it has joined already.
+fn imagine_successor(options: &RemoveOptions, name: &str, nodes: &[Node]) -> Option<Node> {
+    let host = options.successor.as_ref()?;
+    if nodes
+        .iter()
+        .any(|node| node::name(node).eq_ignore_ascii_case(host))
+    {
+        return None;
+    }
+    let own = nodes.iter().find(|node| node::name(node) == name);
+    Some(rename_node(own, host))
+}
+
 impl NodeLosses {
-    /// Reads the cluster's pods and the node's machine, and returns the losses if the node leaves.
-    ///
-    /// # Errors
-    /// The cluster or the machine can't be read.
-    pub(super) async fn read(
-        kube: &KubeClient,
+    /// Returns the losses if the node `name` leaves. `machine` is its own machine, if the node is
+    /// removed and that is reachable.
+    pub(super) fn from_state(
         options: &RemoveOptions,
-        leaving: LeavingNode<'_>,
+        name: &str,
+        machine: Option<ClusterHost<'_>>,
         nodes: &[Node],
-        volumes: &ClaimedVolumes,
-    ) -> Result<Self, StepFailure> {
-        let LeavingNode {
-            name,
-            machine,
-            own_pods,
-            evicted,
-        } = leaving;
-        let has_joined = |host: &&String| {
-            nodes
-                .iter()
-                .any(|one| node::name(one).eq_ignore_ascii_case(host))
+        survey: &PodSurvey,
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
+        let evicted = survey.list_leaving();
+        let is_removal = options.goal == RemoveGoal::Remove;
+        if evicted.is_empty() && !is_removal {
+            return Ok(Self::default());
+        }
+
+        // The census and the search read all pods of the cluster, so they are left out if possible.
+        let no_pods = PodCensus::default();
+        let census = if evicted.is_empty() {
+            Ok(&no_pods)
+        } else {
+            state.pod_census()
         };
-        let own = nodes.iter().find(|one| node::name(one) == name);
-        let successor = options.successor.as_ref().filter(|host| !has_joined(host));
-        let successor = successor.map(|host| rename_node(own, host));
-        let mut placement = PodPlacement::new(nodes.iter().chain(&successor), volumes);
+        let left_behind = match machine {
+            Some(machine) if !comes_back(options) => find_left_behind(machine, state),
+            _ => Ok(Vec::new()),
+        };
+        let attachments = if is_removal {
+            state.attachments(name)
+        } else {
+            Ok(&[][..])
+        };
+        let volumes = state.volumes();
+        let checks = PlanChecks::default().and(&volumes).and(&census);
+        checks.and(&left_behind).and(&attachments).finish()?;
 
-        // Don't search a machine that stays: it loses nothing, and the search needs all pods of the
-        // cluster.
-        let machine = if comes_back(options) { None } else { machine };
-        let mut with_data = Vec::new();
-        if !evicted.is_empty() || machine.is_some() {
-            let mut visit = |pod: Pod| {
-                if !evicted.is_empty() {
-                    placement.add_pod(&pod);
-                }
-                let is_movable = !is_of_kind(&pod, "DaemonSet") && !is_of_kind(&pod, "Node");
-                if machine.is_some() && is_movable && volumes.has_unpinned(&pod) {
-                    with_data.push(pod);
-                }
-            };
-            kube.for_each_pod(None, |pod| visit(pod.take_to_hold_up()))
-                .await?;
-        }
+        let volumes = volumes?;
+        let own_pods = if is_removal {
+            state.pods_on(name, "")?
+        } else {
+            &[]
+        };
+        let successor = imagine_successor(options, name, nodes);
+        let placement = PodPlacement::new(nodes.iter().chain(&successor), census?, volumes);
 
-        let mut losses = Self::find(options, name, nodes, own_pods, volumes, &placement, evicted);
-        if options.goal == RemoveGoal::Remove {
-            losses.attachments = kube.attached_volumes(name).await?;
-        }
-        if let Some(remote) = machine {
-            losses.add_volumes(find_left_behind(kube, remote, &with_data, volumes).await?);
-        }
+        let mut losses = Self::find(
+            options, name, nodes, own_pods, volumes, &placement, &evicted,
+        );
+        losses.attachments = attachments?.to_vec();
+        losses.side_effects = survey.describe_side_effects(volumes);
+        losses.add_volumes(left_behind?);
         Ok(losses)
     }
 
-    /// Computes the losses without I/O. `pods` includes at least those of the node `name`, and
+    /// Finds the stranded pods and the volumes. `pods` includes at least those of the node `name`, and
     /// `evicted` are those that leave it.
     pub(super) fn find(
         options: &RemoveOptions,
@@ -186,7 +164,7 @@ impl NodeLosses {
                 .iter()
                 .filter(|pod| node_of(pod) == Some(name) && !is_of_system(pod))
                 .collect();
-            staying.retain(|pod| is_of_kind(pod, "DaemonSet") || is_of_kind(pod, "Node"));
+            staying.retain(|pod| is_bound_to_node(pod));
             losses.daemon_volumes = list_host_paths(&staying)
                 .into_iter()
                 .map(|(_, volume)| volume.description)
@@ -246,7 +224,7 @@ impl RemoveFacts {
 
     /// Refuses losses that the operator has not agreed to. Data that is already lost needs no
     /// consent, but a machine that is only powered off, or has a new address, still has its disks.
-    pub(super) fn check_losses(&self, options: &RemoveOptions) -> Result<(), StepFailure> {
+    pub(super) fn check_volumes(&self, options: &RemoveOptions) -> Result<(), StepFailure> {
         let node = &self.node;
         let at_stake = &self.at_stake;
         let has_disks = self.there && (!self.other_machine || self.former_address.is_some());
@@ -261,7 +239,12 @@ impl RemoveFacts {
             ))
             .hint("copy the data that you need; then, to give the volumes up: --abandon-volumes"));
         }
+        Ok(())
+    }
 
+    /// Refuses if pods would stay Pending, and the operator has not agreed to that.
+    pub(super) fn check_downtime(&self, options: &RemoveOptions) -> Result<(), StepFailure> {
+        let node = &self.node;
         let stranded = self.list_stranded(options);
         if stranded.is_empty()
             || comes_back(options)

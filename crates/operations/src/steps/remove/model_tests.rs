@@ -10,9 +10,11 @@ use super::{RemoveFacts, RemoveGoal, RemoveOptions};
 use crate::engine::report::OperationReport;
 use crate::engine::{PlanEffects, StepFailure};
 use crate::facts::node::selector::HOSTNAME;
+use crate::facts::pod_census::PodCensus;
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::WorkloadSet;
 use crate::hint_commands::find_commands;
+use crate::state::PlanStop;
 use crate::steps::drain::placement::PodPlacement;
 use crate::steps::outcome::{ClusterHealth, report_outcome};
 use crate::test_objects::{make_node, make_pod, make_volume, use_claim};
@@ -200,7 +202,8 @@ impl ClusterModel {
             .iter()
             .filter(|pod| kopsrun_cluster::kube::node_of(pod) == Some(name));
         let evicted: Vec<_> = own_pods.cloned().collect();
-        let placement = PodPlacement::with_pods(&nodes, &pods, &VOLUMES);
+        let census = PodCensus::from_pods(&pods);
+        let placement = PodPlacement::new(&nodes, &census, &VOLUMES);
         let leaves = options.goal == RemoveGoal::Remove;
         let facts = RemoveFacts {
             there: !worker.is_removed,
@@ -213,7 +216,7 @@ impl ClusterModel {
             ..RemoveFacts::for_test(name)
         };
 
-        check_rules(&facts, &options)?;
+        check_rules(&facts, &options).map_err(PlanStop::into_failure)?;
         Ok(facts.list_effects(&options))
     }
 

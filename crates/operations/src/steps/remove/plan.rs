@@ -8,6 +8,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, StepFailure};
 use crate::facts::concurrent_maintenance;
 use crate::facts::etcd::events;
+use crate::state::{PlanChecks, PlanResult};
 use crate::steps::fence::HostFence;
 use crate::steps::membership::remove_member;
 use crate::steps::remove_keys;
@@ -16,7 +17,6 @@ use crate::steps::update_apiservers::UpdateApiServers;
 use kopsrun_cluster::kube::NodeCordon;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -72,6 +72,17 @@ impl RemoveFacts {
         self.unreachable.is_some() || self.other_machine && self.is_unreachable()
     }
 
+    /// Returns true if this plan takes the host out of etcd. A replacement does that by itself.
+    pub(super) fn leaves_etcd(&self, options: &RemoveOptions) -> bool {
+        self.member && options.goal == RemoveGoal::Remove && !options.replaced
+    }
+
+    /// Returns true if clients must stop using the host's address. A replacement moves the clients
+    /// by itself.
+    pub(super) fn takes_address_away(&self, options: &RemoveOptions) -> bool {
+        (self.plane || self.member) && options.goal == RemoveGoal::Remove && !options.replaced
+    }
+
     /// Returns true if no kubelet reports for the node. A kubelet that reports NotReady is still
     /// running, and so are its pods.
     fn is_unreachable(&self) -> bool {
@@ -80,12 +91,22 @@ impl RemoveFacts {
 }
 
 /// Refuses a drain or a removal that is unsafe, or that lacks the operator's consent.
-pub(super) fn check_rules(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), StepFailure> {
+pub(super) fn check_rules(facts: &RemoveFacts, options: &RemoveOptions) -> PlanResult<()> {
+    let mut checks = PlanChecks::default();
     if options.goal == RemoveGoal::Remove {
-        may_be_removed(facts, options)?;
+        checks = checks
+            .and(&require_other_api_server(facts, options))
+            .and(&refuse_pod_selector(facts, options))
+            .and(&require_stoppable_kubelet(facts, options));
     }
-    concurrent_maintenance::refuse(&facts.others_at_work, options.despite_others)?;
-    facts.check_losses(options)
+    checks
+        .and(&concurrent_maintenance::refuse(
+            &facts.others_at_work,
+            options.despite_others,
+        ))
+        .and(&facts.check_volumes(options))
+        .and(&facts.check_downtime(options))
+        .finish()
 }
 
 fn list_notes(facts: &RemoveFacts) -> Vec<String> {
@@ -180,7 +201,7 @@ impl RemoveFindings {
     }
 
     fn update_balancers(&self) -> Option<UpdateBalancers> {
-        self.context
+        self.facts
             .takes_address_away(&self.options)
             .then(|| UpdateBalancers {
                 cx: self.context.cx.clone(),
@@ -192,22 +213,22 @@ impl RemoveFindings {
     }
 
     fn update_api_servers(&self) -> Option<UpdateApiServers> {
-        Some(UpdateApiServers {
-            cx: self.context.cx.clone(),
-            etcd: Arc::clone(&self.context.membership.as_ref()?.etcd),
-            events: self
-                .for_events
-                .as_ref()
-                .map(|member| Arc::clone(&member.membership.etcd)),
-            without: Some(self.context.host.clone()),
-            with: None,
-            has_new_address: true,
-        })
+        // This is needed also if an earlier run has removed the member.
+        self.facts
+            .leaves_etcd(&self.options)
+            .then(|| UpdateApiServers {
+                cx: self.context.cx.clone(),
+                without: Some(self.context.host.clone()),
+                with: None,
+                has_new_address: true,
+            })
     }
 }
 
-/// Refuses a removal that leaves no API server, or that the old kubelet or its pods could outlive.
-fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), StepFailure> {
+fn require_other_api_server(
+    facts: &RemoveFacts,
+    options: &RemoveOptions,
+) -> Result<(), StepFailure> {
     let node = &facts.node;
     if facts.plane && facts.other_planes == 0 && !options.replaced {
         return Err(StepFailure::new(format!(
@@ -215,14 +236,26 @@ fn may_be_removed(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), St
         ))
         .hint("add another control-plane node first: kopsrun add-node NODE"));
     }
+    Ok(())
+}
 
+fn refuse_pod_selector(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), StepFailure> {
+    let node = &facts.node;
     if !options.drain.selector.is_empty() {
         return Err(StepFailure::new(format!(
             "--pod-selector can't be used here: removing {node} removes all its pods"
         ))
         .hint("run the command without --pod-selector"));
     }
+    Ok(())
+}
 
+/// Refuses a removal that the old kubelet or its pods could outlive.
+fn require_stoppable_kubelet(
+    facts: &RemoveFacts,
+    options: &RemoveOptions,
+) -> Result<(), StepFailure> {
+    let node = &facts.node;
     if !facts.in_inventory && !facts.is_unreachable() {
         return Err(StepFailure::new(format!(
             "{node} is not in the inventory, so its kubelet can't be stopped and would register the node again"

@@ -1,4 +1,6 @@
 use super::*;
+use crate::facts::pod_census::PodCensus;
+use crate::state::PlanStop;
 
 use crate::facts::volumes::{ClaimedVolumes, LocalVolume};
 use crate::steps::drain::placement::{PodPlacement, StrandedPod};
@@ -18,7 +20,7 @@ fn remove() -> RemoveOptions {
 }
 
 fn plan(facts: &RemoveFacts, options: &RemoveOptions) -> Result<PlanPart, StepFailure> {
-    check_rules(facts, options)?;
+    check_rules(facts, options).map_err(PlanStop::into_failure)?;
     Ok(RemoveFindings::for_test(&TestCluster::new(), facts.clone(), options.clone()).plan_part())
 }
 
@@ -226,7 +228,8 @@ fn what_stays_on_the_node_is_named_and_needs_no_consent() {
     let volumes = ClaimedVolumes::default();
     let pods = [owned_pod("agent", "DaemonSet"), owned_pod("router", "Node")];
     let mut facts = worker();
-    let placement = PodPlacement::with_pods(&nodes, &pods, &volumes);
+    let census = PodCensus::from_pods(&pods);
+    let placement = PodPlacement::new(&nodes, &census, &volumes);
     facts.at_stake = NodeLosses::find(&remove(), "node4", &nodes, &pods, &volumes, &placement, &[]);
 
     let notes = plan(&facts, &remove()).expect("a plan").notes.join("\n");

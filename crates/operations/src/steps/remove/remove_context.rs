@@ -1,18 +1,16 @@
 //! Helpers that several steps of a node removal share.
 
-use super::{RemoveContext, RemoveGoal, RemoveOptions};
+use super::RemoveContext;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{StepCheck, StepFailure};
-use crate::facts::etcd::events;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
+use crate::state::HostComponents;
 use crate::steps::leave::{self, STEP_FILE};
 use crate::steps::remove_keys;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::kube::{Node, is_unreachable};
-use kopsrun_cluster::machine::ComponentKind;
 use serde_json::json;
 use std::time::Duration;
 
@@ -30,22 +28,22 @@ const PLANE: &[&str] = &[
 /// Returns the names of the systemd units that run the host's etcd members and kube-proxy, without
 /// `.service`.
 pub(super) fn list_own_units(
-    instances: &EtcdInstances,
+    components: &HostComponents,
     is_member: bool,
     with_events: bool,
 ) -> Vec<String> {
-    let mut components = Vec::new();
+    let mut units = Vec::new();
     if is_member {
-        components.extend(instances.member.iter().map(|member| &member.state));
-        if with_events && let Some(member) = events::find_member(instances) {
-            components.push(&member.state);
+        units.extend(components.member.iter().flat_map(|member| &member.unit));
+        if with_events {
+            units.extend(&components.events_unit);
         }
     }
-    components.extend(instances.machine.component(ComponentKind::KubeProxy));
+    units.extend(&components.kube_proxy_unit);
 
-    let units = components
+    let units = units
         .into_iter()
-        .filter_map(|component| component.supervisor.unit()?.strip_suffix(".service"));
+        .filter_map(|unit| unit.strip_suffix(".service"));
     // The shell would interpret a backslash.
     units
         .filter(|unit| !unit.contains('\\'))
@@ -54,19 +52,15 @@ pub(super) fn list_own_units(
 }
 
 impl RemoveContext {
-    /// Returns true if clients must stop using the host's address. Returns false for a replacement,
-    /// which moves the clients itself.
-    pub(super) fn takes_address_away(&self, options: &RemoveOptions) -> bool {
-        self.plane && options.goal == RemoveGoal::Remove && !options.replaced
-    }
-
     fn parts(&self) -> StepFileRun<'_> {
         self.cx.step_file(STEP_FILE)
     }
 
     /// Runs the tasks of the step file that have the tag `part` on the machine.
     pub(super) async fn run_playbook_tag(&self, part: &str) -> Result<(), StepFailure> {
-        let kubeconfig = read_machine(self.machine()?).await?.kubelet_kubeconfig();
+        let kubeconfig = read_machine(&self.machine().await?)
+            .await?
+            .kubelet_kubeconfig();
         let variables = vars([
             ("node_leaves", json!(self.services())),
             ("node_leaves_pods", json!(self.static_pods())),
@@ -78,7 +72,7 @@ impl RemoveContext {
     pub(super) async fn stop_components(&self) -> Result<(), StepFailure> {
         leave::stop_components(
             &self.cx,
-            self.machine()?,
+            &self.machine().await?,
             self.static_pods(),
             &self.services(),
         )
@@ -99,7 +93,7 @@ impl RemoveContext {
 
     /// Checks the step file, so that its errors are found before anything is changed.
     pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
-        if self.remote.is_some() {
+        if self.has_machine {
             for part in [
                 "stop-pods",
                 "stop",
@@ -115,12 +109,18 @@ impl RemoveContext {
     }
 
     pub(super) async fn node(&self) -> Result<Option<Node>, StepFailure> {
-        Ok(self.kube.node(&self.node).await?)
+        Ok(self.cx.kube().await?.node(&self.node).await?)
     }
 
-    pub(super) fn machine(&self) -> Result<&RemoteHost, StepFailure> {
-        let gone = || StepFailure::new(format!("there is no SSH connection to {}", self.node));
-        self.remote.as_ref().ok_or_else(gone)
+    pub(super) async fn machine(&self) -> Result<RemoteHost, StepFailure> {
+        // The host's address may lead to another machine.
+        if !self.has_machine {
+            return Err(StepFailure::new(format!(
+                "there is no SSH connection to {}",
+                self.node
+            )));
+        }
+        Ok(self.cx.site.host(&self.host).await?)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Surveys the pods on the nodes that will be drained.
 
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::pod_census::PodCensus;
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::has_finished;
 use crate::steps::drain::placement::PodPlacement;
@@ -10,6 +11,7 @@ use futures::future::try_join_all;
 use kopsrun_cluster::kube::{DisruptionBudget, KubeClient, Pod, pod_is_ready};
 use kopsrun_journal::EventSink;
 use std::collections::BTreeSet;
+use tokio::sync::OnceCell;
 
 /// The number of nodes that are surveyed at the same time.
 pub(crate) const AT_ONCE: usize = 16;
@@ -36,7 +38,8 @@ pub(crate) async fn survey_pods(
     let (nodes, budgets) = tokio::try_join!(kube.nodes(), kube.budgets())?;
     let budgets = budgets.take_to_show();
     let volumes = ClaimedVolumes::read(kube).await?;
-    let mut placement = PodPlacement::new(&nodes, &volumes);
+    let census = OnceCell::new();
+    let mut placement = None;
 
     let mut whole = PodSurvey::default();
     let mut sampled = BTreeSet::new();
@@ -47,11 +50,15 @@ pub(crate) async fn survey_pods(
         let surveys = try_join_all(chunk.iter().map(|t| settings.survey(kube, &t.name))).await?;
         for (target, survey) in chunk.iter().zip(surveys) {
             // Read all pods of the cluster only when the first pod has to move.
-            if sampled.is_empty() && !survey.evict.is_empty() {
-                kube.for_each_pod(None, |pod| placement.add_pod(&pod.take_to_show()))
+            if placement.is_none() && !survey.evict.is_empty() {
+                let census = census
+                    .get_or_try_init(|| PodCensus::read(kube, &volumes))
                     .await?;
+                placement = Some(PodPlacement::new(&nodes, census, &volumes));
             }
-            stranded.extend(placement.find_stranded(&survey.evict, &target.name, true));
+            if let Some(placement) = &placement {
+                stranded.extend(placement.find_stranded(&survey.evict, &target.name, true));
+            }
             losses.extend(survey.list_losses());
             let is_kept =
                 |pod: &Pod| sampled.insert(sample_key(pod, &budgets)) || volumes.has_unpinned(pod);

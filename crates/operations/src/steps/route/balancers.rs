@@ -249,14 +249,15 @@ impl UpdateBalancers {
         hosts.retain(|host| Some(host) != self.without.as_ref());
 
         let look = hosts.iter().map(async |host| {
-            let route = NodeRoute::read(self.cx.site.host(host).await?).await?;
+            let remote = self.cx.site.host(host).await?;
+            let route = NodeRoute::read(&remote).await?;
             let pending: Vec<_> = FILES.iter().copied().map(pending_path).collect();
             let paths: Vec<_> = pending
                 .iter()
                 .map(String::as_str)
                 .chain(FILES.iter().copied())
                 .collect();
-            let files = host_files::files(&route.remote, &paths).await?;
+            let files = host_files::files(&remote, &paths).await?;
             Ok::<_, StepFailure>((route, files))
         });
 
@@ -328,12 +329,12 @@ impl UpdateBalancers {
 impl OutdatedFile {
     /// Installs the new file. Restores the old one if a route that worked no longer does.
     async fn update(&self, cx: &RunContext) -> Result<(), StepFailure> {
-        let worked = self.route.answers().await;
+        let worked = self.route.answers(&cx.site).await;
         self.put(cx, self.text.as_bytes()).await?;
 
-        let host = &self.route.remote.name;
+        let host = &self.route.host;
         let look = async || {
-            Ok(if !worked || self.route.answers().await {
+            Ok(if !worked || self.route.answers(&cx.site).await {
                 Ok(())
             } else {
                 Err(String::new())
@@ -361,7 +362,7 @@ impl OutdatedFile {
 
     /// Writes the configuration file and makes the load balancer reload it.
     async fn put(&self, cx: &RunContext, text: &[u8]) -> Result<(), StepFailure> {
-        let remote = &self.route.remote;
+        let remote = cx.site.host(&self.route.host).await?;
         let new = pending_path(&self.path);
         let [mode, owner, group] = &self.file.rights();
         remote

@@ -17,13 +17,12 @@ impl RouteFindings {
         Self {
             notes: Vec::new(),
             virtual_address: Some(Arc::new(AddressHandOver {
-                leaving: cluster.remote(leaving),
+                leaving: leaving.to_owned(),
                 clients: Vec::new(),
                 cx: cx.clone(),
             })),
             endpoint: Some(Arc::new(EndpointMove {
                 cx: cx.clone(),
-                kube: cluster.kube.clone(),
                 leaving: leaving.to_owned(),
                 successor: None,
                 change: EndpointChange {

@@ -11,17 +11,15 @@ use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::engine::{groups, host_files};
 use crate::facts::api_route::endpoint_change::LeavingPlane;
+use crate::facts::api_route::virtual_ip::RELOAD_DUE;
 use crate::facts::node;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use futures::future::join_all;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::layout::KEEPALIVED_CONFIG;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// A marker file that exists from before the configuration changes until keepalived has reloaded
-/// it. If a run is killed in between, the next one repeats the reload.
-const RELOAD_DUE: &str = "/run/kopsrun-keepalived";
 
 pub(super) struct PeerChange {
     cx: RunContext,
@@ -48,7 +46,7 @@ pub(super) fn step(change: &Arc<PeerChange>) -> SharedStep {
 
 async fn check(change: &PeerChange) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::done_if(
-        !change.is_needed().await,
+        change.outdated_files().await.is_empty(),
         "peer lists are up to date",
     ))
 }
@@ -99,14 +97,45 @@ impl PeerChange {
     }
 
     /// Returns true if a peer list has the leaving node, lacks the joining one, or needs a reload.
-    pub(super) async fn is_needed(&self) -> bool {
-        !self.outdated_files().await.is_empty()
+    /// A host that can't be read is left out.
+    pub(super) fn is_needed(&self, state: &ClusterState) -> PlanResult<bool> {
+        let hosts = self.list_staying_hosts();
+        let is_outdated = hosts.iter().map(|host| {
+            Ok(match state.host(host).try_keepalived()? {
+                Ok(Some(config)) => {
+                    config.is_reload_due
+                        || self.rewrite_config(host, &config.outline) != config.outline
+                }
+                Ok(None) | Err(_) => false,
+            })
+        });
+        Ok(collect_all(is_outdated)?.contains(&true))
+    }
+
+    fn list_staying_hosts(&self) -> Vec<String> {
+        let mut hosts = groups::control_plane_hosts(&self.cx.site);
+        hosts.retain(|host| Some(host) != self.leaving.as_ref());
+        hosts
+    }
+
+    /// Returns the configuration of `host` with the peers that it should have.
+    fn rewrite_config(&self, host: &str, before: &str) -> String {
+        let own = node::address(&self.cx.site, host);
+        let successor = self
+            .successor
+            .as_deref()
+            .filter(|new| Some(*new) != own.as_deref());
+
+        let text = rewrite_peers(before, &self.old, successor);
+        match successor {
+            Some(new) => add_peer(&text, new),
+            None => text,
+        }
     }
 
     /// Returns the outdated configuration files, each with its host and the text it should have.
     async fn outdated_files(&self) -> Vec<(RemoteHost, HostFile, String)> {
-        let mut hosts = groups::control_plane_hosts(&self.cx.site);
-        hosts.retain(|host| Some(host) != self.leaving.as_ref());
+        let hosts = self.list_staying_hosts();
         let look = hosts.iter().map(|host| async move {
             let remote = self.cx.site.host(host).await.ok()?;
             let mut files = host_files::files(&remote, &[KEEPALIVED_CONFIG, RELOAD_DUE])
@@ -115,15 +144,7 @@ impl PeerChange {
             let file = files.remove(KEEPALIVED_CONFIG)?;
             let before = str::from_utf8(file.bytes.expose()).ok()?;
 
-            let own = node::address(&self.cx.site, host);
-            let successor = self
-                .successor
-                .as_deref()
-                .filter(|new| Some(*new) != own.as_deref());
-            let mut text = rewrite_peers(before, &self.old, successor);
-            if let Some(new) = successor {
-                text = add_peer(&text, new);
-            }
+            let text = self.rewrite_config(host, before);
             (text != before || files.contains_key(RELOAD_DUE)).then_some((remote, file, text))
         });
         join_all(look).await.into_iter().flatten().collect()

@@ -1,14 +1,14 @@
 //! The steps that move clients from one API server to another.
 
 pub(crate) mod balancers;
-mod collect_facts;
+mod decide;
 #[cfg(test)]
 mod findings_for_tests;
 pub(crate) mod keepalived_peers;
 pub(crate) mod move_endpoint;
 mod virtual_address;
 
-pub(crate) use collect_facts::observe;
+pub(crate) use decide::{decide, find_endpoint_change, observe};
 
 use crate::engine::PlanPart;
 use crate::engine::RunContext;

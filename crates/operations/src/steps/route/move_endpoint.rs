@@ -15,7 +15,7 @@ use crate::facts::machine::read_machine;
 use crate::facts::node::{self};
 use crate::facts::urls::url_host;
 use crate::steps::reconfigure::Reconfigure;
-use kopsrun_cluster::kube::{ConfigMap, KubeClient};
+use kopsrun_cluster::kube::ConfigMap;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState};
 use serde_json::json;
 use std::sync::Arc;
@@ -41,7 +41,6 @@ pub(crate) fn reads_kubeconfig(component: &ComponentState, path: &str) -> bool {
 
 pub(crate) struct EndpointMove {
     pub(crate) cx: RunContext,
-    pub(crate) kube: KubeClient,
     pub(crate) leaving: String,
     /// The address of the replacement host. It may be the same as the old address.
     pub(crate) successor: Option<String>,
@@ -70,7 +69,7 @@ impl EndpointMove {
     /// flag is true if the data changed, and false if only the restart of kube-proxy is due.
     async fn stale_map(&self) -> Result<Option<(ConfigMap, bool)>, StepFailure> {
         for (namespace, name) in CONFIG_MAPS {
-            let Some(mut map) = self.kube.config_map(namespace, name).await? else {
+            let Some(mut map) = self.cx.kube().await?.config_map(namespace, name).await? else {
                 continue;
             };
 
@@ -94,7 +93,7 @@ impl EndpointMove {
     }
 
     async fn move_node(&self, route: &NodeRoute, node: Option<&str>) -> Result<(), StepFailure> {
-        let remote = &route.remote;
+        let remote = &self.cx.site.host(&route.host).await?;
         let new = &self.change.new;
         if let Some((host, port)) = &route.kubelet
             && self.change.old.contains(host)
@@ -107,9 +106,10 @@ impl EndpointMove {
             .hint("open that port for the node in the firewall"));
         }
 
+        let kube = self.cx.kube().await?;
         let reconfigure = Reconfigure {
             limit: RESTART_LIMIT,
-            node: node.map(|node| (&self.kube, node)),
+            node: node.map(|node| (kube, node)),
             ..Reconfigure::new(&self.cx, &remote.name)
         };
         reconfigure.run(self.rewrite_kubeconfigs(route)).await?;
@@ -122,7 +122,7 @@ impl EndpointMove {
         &self,
         route: &NodeRoute,
     ) -> Result<Vec<ComponentState>, StepFailure> {
-        let remote = &route.remote;
+        let remote = &self.cx.site.host(&route.host).await?;
         let escape = |host: &String| url_host(host).replace('[', r"\[").replace('.', r"\.");
         let old: Vec<_> = self.change.old.iter().map(escape).collect();
         let machine = read_machine(remote).await?;
@@ -170,9 +170,10 @@ async fn check(handover: &EndpointMove) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(handover: &EndpointMove) -> Result<(), StepFailure> {
-    let nodes = handover.kube.nodes().await?;
+    let kube = handover.cx.kube().await?;
+    let nodes = kube.nodes().await?;
     for route in handover.stale_nodes().await {
-        let node = node::find(&handover.cx.site, &nodes, &route.remote.name);
+        let node = node::find(&handover.cx.site, &nodes, &route.host);
         handover.move_node(&route, node.map(node::name)).await?;
     }
 
@@ -182,12 +183,9 @@ async fn run(handover: &EndpointMove) -> Result<(), StepFailure> {
             break;
         };
         if !changed {
-            handover
-                .kube
-                .restart_daemon_set("kube-system", "kube-proxy")
-                .await?;
+            kube.restart_daemon_set("kube-system", "kube-proxy").await?;
         }
-        handover.kube.replace_config_map(&map).await?;
+        kube.replace_config_map(&map).await?;
     }
     Ok(())
 }

@@ -6,9 +6,10 @@ use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::facts::api_route::NodeRoute;
-use crate::facts::host::{has_path, list_addresses, list_matching};
-use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::layout::{KEEPALIVED_CONFIG, KUBE_DIR, MANIFESTS};
+use crate::facts::api_route::virtual_ip::{may_hold_address, runs_keepalived};
+use crate::facts::host::{has_path, list_addresses};
+use crate::state::{ClusterHost, PlanResult};
+use kopsrun_cluster::machine::layout::KEEPALIVED_CONFIG;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use std::time::Duration;
 const FAILOVER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 pub(super) struct AddressHandOver {
-    pub(super) leaving: RemoteHost,
+    pub(super) leaving: String,
     /// The nodes that reach the API at an address that is not a control-plane node's own.
     pub(super) clients: Vec<NodeRoute>,
     pub(super) cx: RunContext,
@@ -24,79 +25,52 @@ pub(super) struct AddressHandOver {
 
 /// Returns the handover of the virtual IP. Returns `None` if no node uses such an address, or if
 /// `leaving` is unreachable or has neither keepalived nor kube-vip.
-pub(super) async fn observe(
+pub(super) fn plan_handover(
     cx: &RunContext,
-    leaving: &str,
+    leaving: ClusterHost<'_>,
     mut clients: Vec<NodeRoute>,
-) -> Result<Option<Arc<AddressHandOver>>, StepFailure> {
+) -> PlanResult<Option<Arc<AddressHandOver>>> {
     clients.retain(|route| route.is_external(&cx.site));
-    if clients.is_empty() {
-        return Ok(None);
-    }
-    let Ok(remote) = cx.site.host(leaving).await else {
-        return Ok(None);
-    };
-    if !may_hold_address(&remote).await? && !is_set_up(&remote).await? {
+    if clients.is_empty()
+        || leaving.why_unreachable()?.is_some()
+        || !leaving.has_virtual_ip_setup()?
+    {
         return Ok(None);
     }
     Ok(Some(Arc::new(AddressHandOver {
         cx: cx.clone(),
-        leaving: remote,
+        leaving: leaving.name.to_owned(),
         clients,
     })))
 }
 
 pub(super) fn step(handover: &Arc<AddressHandOver>) -> SharedStep {
     StepDefinition::new("virtual-address", check, run)
-        .title(format!("Move the virtual IP off {}", handover.leaving.name))
+        .title(format!("Move the virtual IP off {}", handover.leaving))
         .sentence("stop keepalived or kube-vip on it, and wait until another node takes over")
         .undo(undo)
         .bind_context(handover)
 }
 
-async fn runs_keepalived(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    let state = remote
-        .query(&["systemctl", "is-active", "keepalived"])
-        .await?;
-    Ok(state.is_success)
-}
-
-/// Returns true if keepalived is running or kube-vip has a static pod manifest.
-async fn may_hold_address(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    Ok(runs_keepalived(remote).await?
-        || !list_matching(remote, MANIFESTS, "kube-vip.y*ml")
-            .await?
-            .is_empty())
-}
-
-/// Returns true if keepalived or kube-vip is configured, even if an earlier run has stopped it.
-async fn is_set_up(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    Ok(has_path(remote, KEEPALIVED_CONFIG).await?
-        || !list_matching(remote, KUBE_DIR, "kube-vip.y*ml.stopped")
-            .await?
-            .is_empty())
-}
-
 /// Checks that the leaving node no longer has the virtual IP, and that all clients reach an API
 /// server. The inner error says which of the two is not true yet.
 async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, StepFailure> {
-    let own = list_addresses(&handover.leaving).await?;
+    let site = &handover.cx.site;
+    let own = list_addresses(&site.host(&handover.leaving).await?).await?;
     for route in &handover.clients {
         if let Some(address) = route.targets.iter().find(|address| own.contains(address)) {
             return Ok(Err(format!("it still has {address}")));
         }
-        if !route.answers().await {
-            return Ok(Err(format!(
-                "{} can't reach an API server",
-                route.remote.name
-            )));
+        if !route.answers(site).await {
+            return Ok(Err(format!("{} can't reach an API server", route.host)));
         }
     }
     Ok(Ok(()))
 }
 
 async fn check(handover: &AddressHandOver) -> Result<StepCheck, StepFailure> {
-    let is_done = !may_hold_address(&handover.leaving).await? && is_moved(handover).await?.is_ok();
+    let leaving = handover.cx.site.host(&handover.leaving).await?;
+    let is_done = !may_hold_address(&leaving).await? && is_moved(handover).await?.is_ok();
     Ok(StepCheck::done_if(
         is_done,
         "another node has the virtual IP",
@@ -110,11 +84,11 @@ pub(super) async fn stop(cx: &RunContext, host: &str) -> Result<(), StepFailure>
 }
 
 async fn run(handover: &AddressHandOver) -> Result<(), StepFailure> {
-    stop(&handover.cx, &handover.leaving.name).await?;
+    stop(&handover.cx, &handover.leaving).await?;
     let late = |why| {
         StepFailure::new(format!(
             "no node took over the virtual IP from {}: {why}",
-            handover.leaving.name
+            handover.leaving
         ))
         .hint("set up keepalived or kube-vip on another control-plane node")
         .hint("kopsrun only stops keepalived.service and the kube-vip static pod: stop any other setup by hand")
@@ -134,11 +108,11 @@ async fn run(handover: &AddressHandOver) -> Result<(), StepFailure> {
 async fn undo(handover: &AddressHandOver) -> Result<String, StepFailure> {
     let step_file = handover.cx.step_file(STEP_FILE);
     step_file
-        .run(&handover.leaving.name, "start-vip", vars([]))
+        .run(&handover.leaving, "start-vip", vars([]))
         .await?;
     Ok(format!(
         "{} can hold the virtual IP again",
-        handover.leaving.name
+        handover.leaving
     ))
 }
 

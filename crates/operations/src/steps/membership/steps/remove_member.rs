@@ -28,8 +28,11 @@ pub(super) const STEP: MembershipStep = MembershipStep {
 
 /// An operation that removes a member.
 pub(crate) trait MemberRemoval: Send + Sync + 'static {
-    /// Returns the cluster and the member's id, or `None` if an earlier run has removed the member.
-    fn leaving_member(&self) -> Option<(&EtcdCluster, u64)>;
+    /// Returns the member's id, or `None` if an earlier run has removed the member.
+    fn member_id(&self) -> Option<u64>;
+
+    /// Returns the client of the member's cluster.
+    fn etcd(&self) -> impl Future<Output = Result<&EtcdCluster, StepFailure>>;
 
     /// Returns the context of the run, which Ctrl-C cancels.
     fn cx(&self) -> &RunContext;
@@ -50,9 +53,10 @@ pub(crate) fn step<C: MemberRemoval>(node: &str) -> StepDefinition<C> {
 }
 
 async fn check<C: MemberRemoval>(member_change: &C) -> Result<StepCheck, StepFailure> {
-    let Some((etcd, id)) = member_change.leaving_member() else {
+    let Some(id) = member_change.member_id() else {
         return Ok(StepCheck::Done("not in the member list".to_owned()));
     };
+    let etcd = member_change.etcd().await?;
     let view = wait_for_view(etcd, member_change.cx(), |_| true).await?;
     if view.stale {
         return Ok(StepCheck::Blocked(quorum_lost()));
@@ -64,9 +68,10 @@ async fn check<C: MemberRemoval>(member_change: &C) -> Result<StepCheck, StepFai
 /// Removes the member. Refusals come from here instead of from `check`: a refusal changes nothing,
 /// so the earlier steps are then undone.
 async fn run<C: MemberRemoval>(member_change: &C) -> Result<(), StepFailure> {
-    let Some((etcd, id)) = member_change.leaving_member() else {
+    let Some(id) = member_change.member_id() else {
         return Ok(());
     };
+    let etcd = member_change.etcd().await?;
 
     // Just after a promotion, the other members may be unhealthy for a moment.
     let view = wait_for_view(etcd, member_change.cx(), |view| {
@@ -109,8 +114,12 @@ async fn wait_for_view(
 }
 
 impl MemberRemoval for MembershipContext {
-    fn leaving_member(&self) -> Option<(&EtcdCluster, u64)> {
-        Some((&self.etcd, self.old.as_ref()?.id))
+    fn member_id(&self) -> Option<u64> {
+        Some(self.old.as_ref()?.id)
+    }
+
+    async fn etcd(&self) -> Result<&EtcdCluster, StepFailure> {
+        Ok(&self.etcd)
     }
 
     fn cx(&self) -> &RunContext {

@@ -30,7 +30,12 @@ async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
-    Ok(removal.kube.cordon(&removal.node, &removal.mark).await?)
+    Ok(removal
+        .cx
+        .kube()
+        .await?
+        .cordon(&removal.node, &removal.mark)
+        .await?)
 }
 
 async fn undo(removal: &RemoveContext) -> Result<String, StepFailure> {
@@ -38,7 +43,7 @@ async fn undo(removal: &RemoveContext) -> Result<String, StepFailure> {
     node.as_ref().map_or(Ok(()), require_no_deletion)?;
     match node.as_ref().and_then(cordoned_by) {
         Some(cordon) if cordon.by == removal.mark => {
-            removal.kube.uncordon(&removal.node).await?;
+            removal.cx.kube().await?.uncordon(&removal.node).await?;
             Ok(format!("{} is uncordoned", removal.node))
         }
         Some(cordon) => Ok(format!("stays cordoned by {}", cordon.by)),

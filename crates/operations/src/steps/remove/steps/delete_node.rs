@@ -32,7 +32,7 @@ async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
 /// Deletes the node and waits for its finalizers. First checks once more that the kubelet is
 /// stopped, because a running kubelet would register the node again at once.
 async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
-    if removal.remote.is_none() {
+    if !removal.has_machine {
         require_unreachable(removal).await?;
     } else if super::stop_kubelet::check(removal).await? == StepCheck::Needed {
         return Err(StepFailure::new(format!(
@@ -42,10 +42,10 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     } else {
         // A stopped kubelet leaves its containers running, and Kubernetes starts their pods
         // elsewhere as soon as the node is deleted.
-        crate::steps::leave::end_pods(&removal.cx, removal.machine()?).await?;
+        crate::steps::leave::end_pods(&removal.cx, &removal.machine().await?).await?;
     }
 
-    removal.kube.delete_node(&removal.node).await?;
+    removal.cx.kube().await?.delete_node(&removal.node).await?;
 
     let look = async || {
         Ok(removal

@@ -24,9 +24,10 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+    let kube = removal.cx.kube().await?;
     let settings = &removal.drain;
     Ok(
-        match drain::count_remaining_pods(&removal.kube, &removal.node, settings).await? {
+        match drain::count_remaining_pods(kube, &removal.node, settings).await? {
             0 => StepCheck::Done("no pods left to evict".to_owned()),
             _ => StepCheck::Needed,
         },
@@ -34,15 +35,16 @@ pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFail
 }
 
 async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+    let kube = removal.cx.kube().await?;
     let settings = &removal.drain;
-    let pods = settings.survey(&removal.kube, &removal.node).await?.evict;
+    let pods = settings.survey(kube, &removal.node).await?.evict;
     settings
-        .check_before_drain(&removal.kube, &removal.node, &pods, removal.cx.wait())
+        .check_before_drain(kube, &removal.node, &pods, removal.cx.wait())
         .await?;
 
     for _ in 0..FLAPS {
-        drain::drain(&removal.kube, &removal.node, settings, removal.cx.wait()).await?;
-        if drain::count_remaining_pods(&removal.kube, &removal.node, settings).await? == 0 {
+        drain::drain(kube, &removal.node, settings, removal.cx.wait()).await?;
+        if drain::count_remaining_pods(kube, &removal.node, settings).await? == 0 {
             break;
         }
     }
@@ -58,5 +60,5 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     let names: BTreeSet<_> = pods.filter_map(workload_name).collect();
     let limit = Duration::from_secs(settings.timeout).max(START);
     let otherwise = format!("{} is not removed", removal.node);
-    outcome::wait_for_workloads(&removal.cx, &removal.kube, &names, limit, &otherwise).await
+    outcome::wait_for_workloads(&removal.cx, kube, &names, limit, &otherwise).await
 }

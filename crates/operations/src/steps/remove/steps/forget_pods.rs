@@ -17,9 +17,10 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 
 async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     require_unreachable(removal).await?;
-    let survey = removal.drain.survey(&removal.kube, &removal.node).await?;
+    let kube = removal.cx.kube().await?;
+    let survey = removal.drain.survey(kube, &removal.node).await?;
     for pod in &survey.evict {
-        removal.kube.forget(pod).await?;
+        kube.forget(pod).await?;
     }
     Ok(())
 }

@@ -23,8 +23,9 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 /// Reports the step as done once the kubeconfig is gone: without it, the kubelet can't rejoin.
 async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
     use kopsrun_cluster::host_access::HostAccess;
-    let path = read_machine(removal.machine()?).await?.kubelet_kubeconfig();
-    let kubeconfig = removal.machine()?.read(&path).await;
+    let machine = removal.machine().await?;
+    let path = read_machine(&machine).await?.kubelet_kubeconfig();
+    let kubeconfig = machine.read(&path).await;
     let kubeconfig =
         kubeconfig.map_err(|error| StepFailure::new(format!("{}: {error}", removal.node)))?;
     Ok(match kubeconfig {

@@ -16,7 +16,7 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let machine = removal.machine()?;
+    let machine = removal.machine().await?;
     let services = removal.services();
     let [active, enabled] =
         ["is-active", "is-enabled"].map(|verb| [&["systemctl", verb][..], &services].concat());

@@ -16,7 +16,12 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
-    let attached = removal.kube.attached_volumes(&removal.node).await?;
+    let attached = removal
+        .cx
+        .kube()
+        .await?
+        .attached_volumes(&removal.node)
+        .await?;
     if attached.is_empty() {
         return Ok(StepCheck::Done("no volumes attached".to_owned()));
     }
@@ -38,7 +43,12 @@ async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     let look = async || {
-        let attached = removal.kube.attached_volumes(&removal.node).await?;
+        let attached = removal
+            .cx
+            .kube()
+            .await?
+            .attached_volumes(&removal.node)
+            .await?;
         Ok(if attached.is_empty() {
             Ok(())
         } else {

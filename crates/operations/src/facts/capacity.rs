@@ -3,10 +3,11 @@
 use crate::facts::workloads::has_finished;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kopsrun_cluster::kube::{Node, Pod};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// CPU in millicores, memory in bytes, and a number of pods.
-#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub struct ResourceAmount {
     pub cpu: f64,
     pub memory: f64,
@@ -14,11 +15,17 @@ pub struct ResourceAmount {
 }
 
 impl ResourceAmount {
-    pub(super) fn covers(&self, needs: Self) -> bool {
+    pub(crate) fn covers(&self, needs: Self) -> bool {
         self.cpu >= needs.cpu && self.memory >= needs.memory && self.pods >= needs.pods
     }
 
-    pub(super) fn subtract(&mut self, taken: Self) {
+    pub(crate) fn add(&mut self, more: Self) {
+        self.cpu += more.cpu;
+        self.memory += more.memory;
+        self.pods += more.pods;
+    }
+
+    pub(crate) fn subtract(&mut self, taken: Self) {
         self.cpu -= taken.cpu;
         self.memory -= taken.memory;
         self.pods -= taken.pods;
@@ -29,10 +36,7 @@ impl ResourceAmount {
 pub fn total_requests(pods: &[Pod]) -> ResourceAmount {
     let mut sum = ResourceAmount::default();
     for pod in pods.iter().filter(|pod| !has_finished(pod)) {
-        let requests = resource_requests(pod);
-        sum.cpu += requests.cpu;
-        sum.memory += requests.memory;
-        sum.pods += requests.pods;
+        sum.add(resource_requests(pod));
     }
     sum
 }
@@ -45,7 +49,7 @@ pub fn allocatable(node: &Node) -> ResourceAmount {
 
 /// Returns the pod's requests as the scheduler counts them: the sum of all containers, or the
 /// largest init container if that is more.
-pub(super) fn resource_requests(pod: &Pod) -> ResourceAmount {
+pub(crate) fn resource_requests(pod: &Pod) -> ResourceAmount {
     let Some(spec) = &pod.spec else {
         return ResourceAmount::default();
     };

@@ -1,0 +1,89 @@
+//! Reads whether a host can hold a virtual IP with keepalived or kube-vip.
+
+use crate::engine::{StepFailure, host_files};
+use crate::facts::host::{has_path, list_matching};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::machine::layout::{KEEPALIVED_CONFIG, KUBE_DIR, MANIFESTS};
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+/// A file that exists from before keepalived's configuration changes until keepalived has read it.
+/// By it, a later run finishes the work of one that was killed in between.
+pub(crate) const RELOAD_DUE: &str = "/run/kopsrun-keepalived";
+
+/// The peers in keepalived's configuration.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct KeepalivedConfig {
+    /// The file, with an `x` for each word other than `unicast_peer` and IP addresses. The file
+    /// itself has a password.
+    pub(crate) outline: String,
+    pub(crate) is_reload_due: bool,
+}
+
+impl KeepalivedConfig {
+    /// Returns `None` if the host has no such file.
+    pub(crate) async fn read(remote: &RemoteHost) -> Result<Option<Self>, StepFailure> {
+        let files = host_files::files(remote, &[KEEPALIVED_CONFIG, RELOAD_DUE]).await?;
+        Ok(files.get(KEEPALIVED_CONFIG).map(|file| Self {
+            outline: outline_config(&String::from_utf8_lossy(file.bytes.expose())),
+            is_reload_due: files.contains_key(RELOAD_DUE),
+        }))
+    }
+}
+
+fn outline_config(text: &str) -> String {
+    const SYNTAX: [char; 4] = ['{', '}', '#', '!'];
+
+    let hide_word = |word: &str| {
+        let bare = word.trim_matches(SYNTAX);
+        if bare.is_empty() || bare == "unicast_peer" || bare.parse::<IpAddr>().is_ok() {
+            word.to_owned()
+        } else {
+            word.replace(bare, "x")
+        }
+    };
+    let hide_line = |line: &str| {
+        let words: Vec<_> = line.split_whitespace().map(hide_word).collect();
+        words.join(" ") + "\n"
+    };
+    text.lines().map(hide_line).collect()
+}
+
+pub(crate) async fn runs_keepalived(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    let state = remote
+        .query(&["systemctl", "is-active", "keepalived"])
+        .await?;
+    Ok(state.is_success)
+}
+
+/// Returns true if keepalived or kube-vip runs.
+pub(crate) async fn may_hold_address(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    Ok(runs_keepalived(remote).await?
+        || !list_matching(remote, MANIFESTS, "kube-vip.y*ml")
+            .await?
+            .is_empty())
+}
+
+/// Returns true if keepalived or kube-vip runs, or was only stopped, maybe by an earlier run.
+pub(crate) async fn is_set_up(remote: &RemoteHost) -> Result<bool, StepFailure> {
+    Ok(may_hold_address(remote).await?
+        || has_path(remote, KEEPALIVED_CONFIG).await?
+        || !list_matching(remote, KUBE_DIR, "kube-vip.y*ml.stopped")
+            .await?
+            .is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outline_has_the_peers_and_no_password() {
+        let config =
+            "authentication { auth_pass hun#ter2 }\n  unicast_peer {\n    10.0.0.2 #second\n  }\n";
+        assert_eq!(
+            outline_config(config),
+            "x { x x }\nunicast_peer {\n10.0.0.2 #x\n}\n"
+        );
+    }
+}
