@@ -11,6 +11,8 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+#![warn(clippy::too_many_lines)]
+
 pub use kopsrun_backup as backup;
 pub mod cli;
 pub mod cluster_actions;

@@ -49,6 +49,7 @@ pub(crate) async fn open(context: &CommandContext) -> Result<Option<SharedFactCa
     if config.text("CACHE_PLUGIN") != run_playbooks::ETCD {
         return Ok(None);
     }
+
     let mut endpoints = config.list("CACHE_PLUGIN_CONNECTION");
     if endpoints.is_empty() {
         let usual = context.variable("ETCDCTL_ENDPOINTS").unwrap_or_default();
@@ -59,6 +60,7 @@ pub(crate) async fn open(context: &CommandContext) -> Result<Option<SharedFactCa
                 .map(str::to_owned),
         );
     }
+
     let way = shard_args::etcd_endpoint(endpoints, context)?;
     let settings = run_playbooks::facts(context);
     let folder = run_playbooks::shared_facts(context);
@@ -79,6 +81,7 @@ pub(crate) async fn open(context: &CommandContext) -> Result<Option<SharedFactCa
         shared.pull_changes(&store).await?;
         Ok::<_, SharedFactError>(shared)
     };
+
     match opened.await {
         Ok(shared) => Ok(Some(shared)),
         Err(why) => {
@@ -99,7 +102,7 @@ enum SharedFactError {
 }
 
 impl SharedFactCache {
-    /// Only what has changed since the last time travels.
+    /// Downloads the facts that have changed in etcd since the last run.
     async fn pull_changes(&mut self, store: &SharedFacts) -> Result<(), SharedFactError> {
         let there = store.revisions().await?;
         let new = there.iter().filter(|(host, revision)| {
@@ -112,6 +115,7 @@ impl SharedFactCache {
             .buffer_unordered(AT_ONCE)
             .try_collect()
             .await?;
+
         for (host, found) in read {
             let Some((revision, gathered)) = found else {
                 continue;
@@ -128,7 +132,8 @@ impl SharedFactCache {
             }
             self.known.insert(host.clone(), KnownFacts { revision, at });
         }
-        // What others have forgotten is forgotten here.
+
+        // Delete the facts that other runs have deleted in etcd.
         let gone: Vec<String> = self
             .known
             .keys()
@@ -149,7 +154,7 @@ impl SharedFactCache {
         )?)
     }
 
-    /// Sends what this run has found out, or has forgotten.
+    /// Uploads the facts that this run has changed, and deletes those that it has cleared.
     pub(crate) async fn send(mut self, context: &CommandContext) {
         if let Err(why) = self.try_to_send().await {
             let text = format!(
@@ -183,6 +188,7 @@ impl SharedFactCache {
             let revision = store.write(&entry.host, &gathered).await?;
             self.known.insert(entry.host, KnownFacts { revision, at });
         }
+
         let known: Vec<String> = self.known.keys().cloned().collect();
         for host in known {
             if self.cache.modified_at(&host)?.is_none() {

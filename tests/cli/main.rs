@@ -15,6 +15,7 @@ mod elections;
 mod hints;
 mod hostile_answers;
 mod hostile_repository;
+mod idioms;
 mod init_import;
 mod inventory_vault;
 mod layers;

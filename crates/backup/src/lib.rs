@@ -14,6 +14,8 @@
 //! assert_eq!(decisions, [RetentionDecision::Remove, RetentionDecision::Keep(vec!["last"])]);
 //! ```
 
+#![warn(clippy::too_many_lines)]
+
 mod added_files;
 mod api_server_files;
 mod api_server_references;

@@ -10,6 +10,8 @@
 //! assert!(voters.apply(MembershipChange::RemoveHealthy).is_ok_and(|after| !after.has_quorum()));
 //! ```
 
+#![warn(clippy::too_many_lines)]
+
 pub mod common_cause;
 mod error;
 pub mod etcd;

@@ -13,6 +13,8 @@
 //! assert_eq!(settings.mode, HealMode::Plan);
 //! ```
 
+#![warn(clippy::too_many_lines)]
+
 pub mod environment;
 pub mod import_settings;
 pub mod leader_election;

@@ -17,6 +17,8 @@
 //! assert_eq!(request.to_record(RunMode::default())["node"], "node4");
 //! ```
 
+#![warn(clippy::too_many_lines)]
+
 pub mod engine;
 pub mod facts;
 pub mod hint_commands;

@@ -52,7 +52,8 @@ impl KubeClient {
     pub async fn send(
         &self,
         what: &str,
-        (method, path): (Method, &str),
+        method: Method,
+        path: &str,
         body: &Value,
     ) -> Result<Value, KubeError> {
         let format = match method {

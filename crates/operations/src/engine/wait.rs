@@ -56,7 +56,8 @@ impl<'a> WaitControl<'a> {
     pub(crate) async fn until<T, F>(
         self,
         what: &str,
-        (pause, limit): (Duration, Duration),
+        pause: Duration,
+        limit: Duration,
         probe: impl Fn() -> F,
         on_timeout: impl FnOnce(String) -> StepFailure,
     ) -> Result<T, StepFailure>
@@ -182,7 +183,8 @@ mod tests {
     use kopsrun_journal::RunEvent;
     use std::sync::Mutex;
 
-    const PACE: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(60));
+    const PAUSE: Duration = Duration::from_millis(1);
+    const LIMIT: Duration = Duration::from_secs(60);
 
     #[derive(Default)]
     struct LiveTexts(Mutex<Vec<String>>);
@@ -206,7 +208,8 @@ mod tests {
             let reason = reasons.lock().expect("a lock").next();
             Ok(reason.map_or(Ok(()), |reason| Err((*reason).to_owned())))
         };
-        wait.until("node4", PACE, probe, StepFailure::new).await
+        wait.until("node4", PAUSE, LIMIT, probe, StepFailure::new)
+            .await
     }
 
     #[tokio::test]

@@ -54,7 +54,8 @@ impl ClientCredentials {
         let answer = kube
             .send(
                 "get a token of kube-system/default",
-                (Method::POST, TOKEN),
+                Method::POST,
+                TOKEN,
                 &request,
             )
             .await?;
@@ -103,14 +104,14 @@ async fn write_lease(kube: &KubeClient) -> Result<(), KubeError> {
 
     let lease = json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": PROBE } });
     tolerate(
-        kube.send("create a Lease", (Method::POST, LEASES), &lease)
+        kube.send("create a Lease", Method::POST, LEASES, &lease)
             .await,
         409,
     )?;
 
     let path = format!("{LEASES}/{PROBE}");
     tolerate(
-        kube.send("delete a Lease", (Method::DELETE, &path), &json!({}))
+        kube.send("delete a Lease", Method::DELETE, &path, &json!({}))
             .await,
         404,
     )

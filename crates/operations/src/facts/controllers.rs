@@ -102,7 +102,8 @@ pub(crate) async fn prove_deployments(
         match kube
             .send(
                 "delete the test Deployment",
-                (Method::DELETE, &path),
+                Method::DELETE,
+                &path,
                 &options,
             )
             .await
@@ -127,7 +128,7 @@ pub(crate) async fn prove_deployments(
         },
     });
     match kube
-        .send("create a test Deployment", (Method::POST, ALL), &deployment)
+        .send("create a test Deployment", Method::POST, ALL, &deployment)
         .await
     {
         // A policy of the cluster rejects it. That says nothing about the controllers.
@@ -151,7 +152,7 @@ pub(crate) async fn prove_deployments(
             .hint("check the flag `controllers` of kube-controller-manager: a list without `*` turns all others off")
     };
     let proof = wait
-        .until("the pod of a test Deployment", (PAUSE, limit), probe, late)
+        .until("the pod of a test Deployment", PAUSE, limit, probe, late)
         .await;
     delete().await?;
     proof

@@ -107,7 +107,7 @@ pub(crate) async fn wait_until_free(
         ))
         .hint("let that process finish, then run this command again")
     };
-    wait.until(&what, (PAUSE, PATIENCE), probe, late).await
+    wait.until(&what, PAUSE, PATIENCE, probe, late).await
 }
 
 /// Returns `kube_package_repository` without a trailing slash. An empty string means that the

@@ -174,7 +174,8 @@ async fn return_to_service(FencedNode { cx, name }: &FencedNode) -> Result<(), S
     cx.wait()
         .until(
             &format!("the kubelet of {name}"),
-            (PAUSE, BOOT_LIMIT),
+            PAUSE,
+            BOOT_LIMIT,
             look,
             late,
         )

@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 pub(crate) const STEP_FILE: &str = "remove-node.yml";
 /// Kubernetes' default `terminationGracePeriodSeconds`.
 const GRACE: Duration = Duration::from_secs(30);
-/// The poll interval and the time limit when waiting for processes to exit.
-const ENDING: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(60));
+const PAUSE: Duration = Duration::from_millis(300);
+/// The time limit for processes to exit.
+const EXIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// Stops the static pods `pods`, and then the systemd units `services`. A kubelet that is stopped
 /// too early would leave its pods running.
@@ -96,6 +97,6 @@ async fn wait_for_exit<F: Future<Output = Result<Vec<u32>, StepFailure>>>(
     // This is also how a join is undone, so Ctrl-C doesn't end the wait.
     cx.wait()
         .uninterruptible()
-        .until("the pods to end", ENDING, have_ended, on_timeout)
+        .until("the pods to end", PAUSE, EXIT_LIMIT, have_ended, on_timeout)
         .await
 }

@@ -514,7 +514,7 @@ pub(crate) async fn wait_for_workloads(
         .hint(DOWNTIME_HINT)
     };
     cx.wait()
-        .until("the workloads", (PAUSE, limit), probe, on_timeout)
+        .until("the workloads", PAUSE, limit, probe, on_timeout)
         .await
 }
 

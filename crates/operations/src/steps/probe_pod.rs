@@ -202,7 +202,8 @@ impl PodProbe<'_> {
             .wait
             .until(
                 &format!("the test pod on {host}"),
-                (PAUSE, limit),
+                PAUSE,
+                limit,
                 attempt,
                 on_timeout,
             )

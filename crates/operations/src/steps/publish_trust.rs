@@ -83,8 +83,15 @@ pub(crate) async fn publish_authorities(
             "the ConfigMaps with the CAs can't be written: {why}"
         ))
     };
-    let times = (Duration::from_secs(1), Duration::from_secs(60));
+    let pause = Duration::from_secs(1);
+    let limit = Duration::from_secs(60);
     cx.wait()
-        .until("the ConfigMaps with the CAs", times, attempt, on_timeout)
+        .until(
+            "the ConfigMaps with the CAs",
+            pause,
+            limit,
+            attempt,
+            on_timeout,
+        )
         .await
 }

@@ -8,7 +8,8 @@ use kopsrun_cluster::pki::port_certificate;
 use std::time::Duration;
 
 const KUBELET_PORT: u16 = 10250;
-const WAIT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(90));
+const PAUSE: Duration = Duration::from_secs(1);
+const WAIT_LIMIT: Duration = Duration::from_secs(90);
 
 /// Approves certificate requests of the node `name` until its kubelet serves a certificate at
 /// `address`. A request may ask only for names and addresses that the inventory knows for the host.
@@ -34,5 +35,7 @@ pub(crate) async fn approve(
             .ok_or(why.unwrap_or_else(|| "the kubelet has no serving certificate".to_owned())))
     };
     let what = format!("the serving certificate of {host}");
-    cx.wait().until(&what, WAIT, look, StepFailure::new).await
+    cx.wait()
+        .until(&what, PAUSE, WAIT_LIMIT, look, StepFailure::new)
+        .await
 }

@@ -123,7 +123,8 @@ pub(crate) async fn start_and_wait(
     };
     wait.until(
         &format!("the control plane of {}", remote.name),
-        (PAUSE, limit),
+        PAUSE,
+        limit,
         look,
         late,
     )

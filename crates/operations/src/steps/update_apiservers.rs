@@ -308,7 +308,8 @@ impl UpdateApiServers {
             .wait()
             .until(
                 &format!("the API server on {} to restart", remote.name),
-                (PAUSE, SERVES),
+                PAUSE,
+                SERVES,
                 look,
                 late,
             )

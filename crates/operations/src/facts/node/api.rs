@@ -60,7 +60,8 @@ pub(crate) async fn wait_for_apiserver(
     };
     wait.until(
         &format!("the API server on {host}"),
-        (PAUSE, limit),
+        PAUSE,
+        limit,
         probe,
         late,
     )

@@ -18,6 +18,7 @@ use crate::wording::list_some;
 use futures::future::join_all;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{self, KubeClient, KubeError, Kubelet, Node, WrittenBy, is_on};
+use kopsrun_cluster::machine::MachineModel;
 use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost};
 use kopsrun_journal::EventSink;
@@ -337,8 +338,15 @@ pub fn host(site: &ClusterSite, nodes: &[Node], node: &str) -> Option<String> {
 /// Returns whether the machine is set up as a node. A kubelet without a kubeconfig only runs static
 /// pods, as on an external etcd host of kubeadm.
 pub(crate) async fn is_node(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    let kubeconfig = read_machine(remote).await?.kubelet_kubeconfig();
-    Ok(remote.stat(&kubeconfig).await?.is_some())
+    has_kubeconfig(remote, &read_machine(remote).await?).await
+}
+
+/// Does the check of [`is_node`] with a machine model that the caller has already read.
+pub(crate) async fn has_kubeconfig(
+    remote: &RemoteHost,
+    machine: &MachineModel,
+) -> Result<bool, StepFailure> {
+    Ok(remote.stat(&machine.kubelet_kubeconfig()).await?.is_some())
 }
 
 /// Returns whether the node runs on this machine, and not on an earlier one at the same address.

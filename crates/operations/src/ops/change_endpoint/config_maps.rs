@@ -56,7 +56,7 @@ impl EndpointContext {
             json!({ "annotations": { "kopsrun.io/api-endpoint": format_address(&self.new) } });
         let patch = json!({ "spec": { "template": { "metadata": metadata } } });
         self.kube
-            .send("restart kube-proxy", (Method::PATCH, KUBE_PROXY), &patch)
+            .send("restart kube-proxy", Method::PATCH, KUBE_PROXY, &patch)
             .await?;
 
         let look = async || {
@@ -77,7 +77,7 @@ impl EndpointContext {
         let limit = Duration::from_secs(300 + 30 * self.nodes.len() as u64);
         self.cx
             .wait()
-            .until("kube-proxy", (Duration::from_secs(1), limit), look, late)
+            .until("kube-proxy", Duration::from_secs(1), limit, look, late)
             .await
     }
 

@@ -305,7 +305,8 @@ impl EndpointContext {
             .wait()
             .until(
                 "the new certificates",
-                (Duration::from_secs(1), Duration::from_secs(120)),
+                Duration::from_secs(1),
+                Duration::from_secs(120),
                 look,
                 late,
             )
@@ -341,7 +342,8 @@ impl EndpointContext {
             .wait()
             .until(
                 &format!("{new} to answer on {name}"),
-                (Duration::from_secs(1), START_LIMIT),
+                Duration::from_secs(1),
+                START_LIMIT,
                 look,
                 late,
             )

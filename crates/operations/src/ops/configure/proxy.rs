@@ -165,7 +165,8 @@ async fn replace_pod(
         match kube
             .send(
                 "delete a pod of kube-proxy",
-                (Method::DELETE, &path_of(pod)),
+                Method::DELETE,
+                &path_of(pod),
                 &json!({}),
             )
             .await

@@ -225,7 +225,7 @@ async fn wait<F: Future<Output = Result<(), StepFailure>>>(
         .cx
         .wait()
         .uninterruptible()
-        .until(&format!("{host} to come back"), (PAUSE, limit), look, late)
+        .until(&format!("{host} to come back"), PAUSE, limit, look, late)
         .await
 }
 

@@ -55,9 +55,15 @@ impl RescueOptions {
     }
 }
 
+pub(crate) struct RescueFindings {
+    rescue: Arc<RescueStep>,
+    /// Notes for the plan, on the rescue and on the restore that follows it.
+    notes: Vec<String>,
+}
+
 impl Operation for RescueOptions {
     /// The only step, and the notes for the plan.
-    type Facts = (Arc<RescueStep>, Vec<String>);
+    type Facts = RescueFindings;
 
     const WATCHES_KUBERNETES: bool = false;
 
@@ -82,14 +88,14 @@ impl Operation for RescueOptions {
             options: self.clone(),
             survivor,
         };
-        Ok((Arc::new(rescue), notes))
+        Ok(RescueFindings {
+            rescue: Arc::new(rescue),
+            notes,
+        })
     }
 
-    fn plan(
-        &self,
-        _: &RunContext,
-        (rescue, notes): &Self::Facts,
-    ) -> Result<OperationPlan, OperationStop> {
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let RescueFindings { rescue, notes } = facts;
         let host = &rescue.survivor.host.remote.name;
         Ok(OperationPlan::new(
             format!("Recover etcd from the data on {host}"),
@@ -100,10 +106,10 @@ impl Operation for RescueOptions {
     async fn report(
         &self,
         cx: &RunContext,
-        (rescue, _): &Self::Facts,
+        facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let host = &rescue.survivor.host.remote.name;
+        let host = &facts.rescue.survivor.host.remote.name;
         let done = OperationReport::done(format!("the data on {host} is in a verified backup set"));
         Ok(ended.into_report(cx, done, "no data was changed"))
     }

@@ -10,9 +10,9 @@ use futures::future::join_all;
 use kopsrun_cluster::kube::is_ready;
 use std::time::Duration;
 
-/// The pause between polls and the time limit for a kubelet to report Ready to an API server that
-/// has come back.
-const READY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time limit for a kubelet to report Ready to an API server that has come back.
+const READY_LIMIT: Duration = Duration::from_secs(60);
 
 impl DisasterFacts<'_> {
     /// Plans to start stopped components and to replace nodes that have a new machine, and checks
@@ -82,7 +82,13 @@ impl DisasterFacts<'_> {
                 sink: &kopsrun_journal::NullSink,
                 stop: Some(&self.site.request.cancel),
             }
-            .until(&format!("{host} to be Ready"), READY, read_ready_node, late)
+            .until(
+                &format!("{host} to be Ready"),
+                PAUSE,
+                READY_LIMIT,
+                read_ready_node,
+                late,
+            )
             .await
             .map_err(|why| why.message)?;
             Ok::<_, String>(None)

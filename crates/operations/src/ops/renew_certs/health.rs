@@ -133,7 +133,7 @@ impl HealthBefore {
         let voters = cx
             .wait()
             .uninterruptible()
-            .until("etcd to be healthy", (PAUSE, SETTLE), look, late)
+            .until("etcd to be healthy", PAUSE, SETTLE, look, late)
             .await?;
         Ok(format!(
             "{} of {} voters are healthy",

@@ -84,12 +84,7 @@ impl RenewContext {
 
         self.cx
             .wait()
-            .until(
-                &format!("the kubelet on {host}"),
-                (PAUSE, READY),
-                look,
-                late,
-            )
+            .until(&format!("the kubelet on {host}"), PAUSE, READY, look, late)
             .await
     }
 }

@@ -284,7 +284,8 @@ async fn wait_until_unreachable(
     cx.wait()
         .until(
             "the old node to become unreachable",
-            (PAUSE, SILENCE),
+            PAUSE,
+            SILENCE,
             look,
             late,
         )

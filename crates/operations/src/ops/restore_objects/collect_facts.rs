@@ -230,7 +230,8 @@ async fn wait_for_deletions(
         cx.wait()
             .until(
                 &format!("the deletion of {} to end", object.key),
-                (Duration::from_millis(500), DELETION_LIMIT),
+                Duration::from_millis(500),
+                DELETION_LIMIT,
                 look,
                 late,
             )

@@ -19,9 +19,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause between attempts, and the time limit, when waiting for a CRD to be served, for the
-/// pods of a webhook to start, or for a claim to be bound.
-const PATIENCE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(120));
+const PAUSE: Duration = Duration::from_millis(500);
+/// The time limit for a CRD to be served, for the pods of a webhook to start, or for a claim to be
+/// bound.
+const WAIT_LIMIT: Duration = Duration::from_secs(120);
 
 /// The context of the step that writes the objects of one stage.
 struct RestoreStage {
@@ -113,10 +114,8 @@ pub(super) async fn send_manifest(
     };
     kube.send(
         &format!("{verb} {key}"),
-        (
-            method,
-            &format!("{path}?fieldManager={UNFINISHED}&fieldValidation=Strict{query}"),
-        ),
+        method,
+        &format!("{path}?fieldManager={UNFINISHED}&fieldValidation=Strict{query}"),
         &body,
     )
     .await
@@ -191,7 +190,13 @@ async fn wait_for_quota(restore: &ObjectRestore, quota: &PlannedObject) -> Resul
     restore
         .cx
         .wait()
-        .until(&format!("{key} to be counted"), PATIENCE, look, late)
+        .until(
+            &format!("{key} to be counted"),
+            PAUSE,
+            WAIT_LIMIT,
+            look,
+            late,
+        )
         .await
 }
 
@@ -250,7 +255,7 @@ impl ObjectRestore {
             };
 
             // A webhook may refuse an object until another one of this stage exists.
-            if is_final(why) && wait.duration() > PATIENCE.0 * 4 || wait.duration() > PATIENCE.1 {
+            if is_final(why) && wait.duration() > PAUSE * 4 || wait.duration() > WAIT_LIMIT {
                 let mut failure = describe_rejection(object, why);
                 if failed.len() > 1 {
                     failure.hints.push(format!(
@@ -265,7 +270,7 @@ impl ObjectRestore {
                 return Err(failure);
             }
 
-            wait.pause(PATIENCE.0, &format!("{:.200}", why.to_string()))
+            wait.pause(PAUSE, &format!("{:.200}", why.to_string()))
                 .await?;
             left = failed.into_iter().map(|(object, _)| object).collect();
         }
@@ -295,7 +300,8 @@ impl ObjectRestore {
         self.kube
             .send(
                 &format!("update {}", object.stored.key),
-                (Method::PATCH, &path),
+                Method::PATCH,
+                &path,
                 &patch,
             )
             .await
@@ -420,7 +426,7 @@ async fn verify_objects(restore: &ObjectRestore) -> Result<String, StepFailure> 
         restore
             .cx
             .wait()
-            .until(&format!("{key} to be bound"), PATIENCE, look, late)
+            .until(&format!("{key} to be bound"), PAUSE, WAIT_LIMIT, look, late)
             .await?;
     }
 

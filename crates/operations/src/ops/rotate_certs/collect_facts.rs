@@ -250,7 +250,8 @@ pub(super) async fn read_context(
             .wait()
             .until(
                 "the restart of an earlier run",
-                (Duration::from_secs(1), RESTART),
+                Duration::from_secs(1),
+                RESTART,
                 look,
                 late,
             )

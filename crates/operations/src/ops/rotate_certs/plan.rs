@@ -23,8 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const ROOT_MAPS: &str = "/api/v1/configmaps?fieldSelector=metadata.name%3Dkube-root-ca.crt";
-/// The pause between attempts, and the time limit of a wait.
-const TIMES: (Duration, Duration) = (Duration::from_secs(1), supervise::START_LIMIT);
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// The context of a step that follows a phase.
 struct AfterPhase {
@@ -67,7 +66,8 @@ async fn publish_authorities(context: &AfterPhase) -> Result<String, StepFailure
         .wait()
         .until(
             "kube-root-ca.crt in all namespaces",
-            TIMES,
+            PAUSE,
+            supervise::START_LIMIT,
             look,
             StepFailure::new,
         )
@@ -154,7 +154,10 @@ impl RotateContext {
             StepFailure::new(format!("etcd is not back: {why}"))
                 .hint("the files are in place; see what else is wrong: kopsrun doctor")
         };
-        self.cx.wait().until("etcd", TIMES, look, late).await?;
+        self.cx
+            .wait()
+            .until("etcd", PAUSE, supervise::START_LIMIT, look, late)
+            .await?;
 
         let remotes: Vec<_> = self
             .state()

@@ -276,7 +276,7 @@ impl RotateContext {
         let kube = node::open(&self.cx.site).await?;
         let request = json!({ "spec": { "expirationSeconds": 600 } });
         let answer = kube
-            .send("get a test token", (Method::POST, TOKEN_REQUEST), &request)
+            .send("get a test token", Method::POST, TOKEN_REQUEST, &request)
             .await?;
 
         let present = |token: String| ProbeIdentity {
@@ -331,7 +331,7 @@ impl RotateContext {
                 let verdict = self
                     .cx
                     .wait()
-                    .until("the ports", (Duration::from_secs(1), LIMIT), look, late)
+                    .until("the ports", Duration::from_secs(1), LIMIT, look, late)
                     .await?;
                 match verdict {
                     PortVerdict::Proves => proven.push(index),

@@ -57,7 +57,8 @@ impl NodeChange for PodRestart {
                     .kube
                     .send(
                         &format!("delete the pod {namespace}/{name}"),
-                        (Method::DELETE, &path),
+                        Method::DELETE,
+                        &path,
                         &body,
                     )
                     .await?;
@@ -72,11 +73,12 @@ impl NodeChange for PodRestart {
             };
             let late =
                 |_| StepFailure::new(format!("pods of DaemonSets on {} don't end", target.name));
-            let times = (Duration::from_secs(1), rollout.options.ready_timeout.0);
+            let pause = Duration::from_secs(1);
+            let limit = rollout.options.ready_timeout.0;
             rollout
                 .cx
                 .wait()
-                .until("the pods of DaemonSets to end", times, look, late)
+                .until("the pods of DaemonSets to end", pause, limit, look, late)
                 .await
         })
     }

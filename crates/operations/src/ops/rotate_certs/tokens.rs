@@ -277,7 +277,8 @@ impl RotateContext {
             .wait()
             .until(
                 "new tokens in the pods",
-                (Duration::from_secs(2), REFRESH),
+                Duration::from_secs(2),
+                REFRESH,
                 look,
                 late,
             )

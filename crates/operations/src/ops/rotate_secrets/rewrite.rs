@@ -90,7 +90,7 @@ async fn run(rotation: &KeyRotation) -> Result<(), StepFailure> {
         tokio::time::sleep(PAUSE).await;
         match rotation
             .kube
-            .send(&format!("write {name}"), (Method::PATCH, &path), &json!({}))
+            .send(&format!("write {name}"), Method::PATCH, &path, &json!({}))
             .await
         {
             Err(why) if why.code() != 404 => Err(why.to_string()),

@@ -67,7 +67,7 @@ pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Resul
         };
         let what = format!("{host} to put back the files of an interrupted change");
         cx.wait()
-            .until(&what, (PAUSE, REVERTS_WITHIN), probe, late)
+            .until(&what, PAUSE, REVERTS_WITHIN, probe, late)
             .await?;
 
         if groups::control_plane_hosts(&cx.site).contains(host) {

@@ -296,7 +296,7 @@ impl SettingsChange {
             };
             cx.wait()
                 .uninterruptible()
-                .until(&what, (PAUSE, LONGEST_START), probe, late)
+                .until(&what, PAUSE, LONGEST_START, probe, late)
                 .await?;
         }
 
@@ -476,7 +476,8 @@ impl SettingsChange {
                 cx.wait()
                     .until(
                         &watch.describe(),
-                        (PAUSE, PAUSE * 10),
+                        PAUSE,
+                        PAUSE * 10,
                         probe,
                         StepFailure::new,
                     )

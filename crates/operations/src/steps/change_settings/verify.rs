@@ -90,7 +90,8 @@ pub(super) async fn wait_for_control_plane(
     cx.wait()
         .until(
             &what,
-            (PAUSE, limit),
+            PAUSE,
+            limit,
             async || Ok(probe().await),
             StepFailure::new,
         )
@@ -214,7 +215,7 @@ impl<'a> ComponentWatch<'a> {
 
         let wait = self.node.cx.wait();
         let mut waited = wait
-            .until(&self.describe(), (PAUSE, limit), probe, late)
+            .until(&self.describe(), PAUSE, limit, probe, late)
             .await;
         // On a slow machine the limit is reached before the last start. Read the log now, because
         // the kubelet removes it after the rollback.

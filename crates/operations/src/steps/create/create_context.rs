@@ -274,7 +274,7 @@ impl CreateContext {
         };
         self.cx
             .wait()
-            .until(what, (PAUSE, self.patience), probe, late)
+            .until(what, PAUSE, self.patience, probe, late)
             .await
     }
 }

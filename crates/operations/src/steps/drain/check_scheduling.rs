@@ -145,7 +145,7 @@ pub(crate) async fn prove_scheduler(
         .hint(controllers::advise_start("kube-scheduler"))
     };
     let proof = wait
-        .until("the scheduler", (PAUSE, SETTLE), probe, late)
+        .until("the scheduler", PAUSE, SETTLE, probe, late)
         .await;
 
     kube.forget(&pod).await?;

@@ -201,7 +201,8 @@ pub(crate) async fn switch_power(
     cx.wait()
         .until(
             &format!("{host} to be {}", describe_state(&wanted)),
-            (PAUSE, SWITCH_LIMIT),
+            PAUSE,
+            SWITCH_LIMIT,
             look,
             late,
         )

@@ -94,7 +94,7 @@ async fn run(FencedNode { cx, name }: &FencedNode) -> Result<String, StepFailure
         .hint("check the log of the CSI attacher, and: kubectl describe volumeattachment")
     };
     cx.wait()
-        .until("volumes to detach", (PAUSE, DETACH_LIMIT), look, late)
+        .until("volumes to detach", PAUSE, DETACH_LIMIT, look, late)
         .await?;
     if !staying.is_empty() {
         cx.warn(

@@ -114,7 +114,7 @@ impl CheckedChange {
 
         self.cx
             .wait()
-            .until("all etcd members", (PAUSE, SETTLE), probe, on_timeout)
+            .until("all etcd members", PAUSE, SETTLE, probe, on_timeout)
             .await
     }
 

@@ -16,9 +16,9 @@ use std::time::Duration;
 /// The name of the step file.
 const STEP_FILE: &str = "replace-node.yml";
 
-/// The poll interval and the time limit when waiting for etcd to stop. A kubelet needs some time to
-/// stop a pod.
-const ENDING: (Duration, Duration) = (Duration::from_millis(300), Duration::from_secs(120));
+const PAUSE: Duration = Duration::from_millis(300);
+/// The time limit for etcd to stop. A kubelet needs some time to stop a pod.
+const STOP_LIMIT: Duration = Duration::from_secs(120);
 
 impl MembershipContext {
     fn parts(&self) -> StepFileRun<'_> {
@@ -81,7 +81,8 @@ impl MembershipContext {
             .uninterruptible()
             .until(
                 &format!("etcd on {} to stop", remote.name),
-                ENDING,
+                PAUSE,
+                STOP_LIMIT,
                 has_ended,
                 on_timeout,
             )

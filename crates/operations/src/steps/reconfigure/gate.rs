@@ -57,7 +57,7 @@ impl Reconfigure<'_> {
             let what = format!("the cluster to allow a restart on {}", self.host);
             self.cx
                 .wait()
-                .until(&what, (PAUSE, SETTLE), probe, on_timeout)
+                .until(&what, PAUSE, SETTLE, probe, on_timeout)
                 .await?;
         }
 

@@ -98,7 +98,7 @@ impl Reconfigure<'_> {
         };
         let what = format!("a heartbeat of {node}");
         self.wait
-            .until(&what, (PAUSE, self.limit), probe, on_timeout)
+            .until(&what, PAUSE, self.limit, probe, on_timeout)
             .await
     }
 
@@ -134,7 +134,7 @@ impl Reconfigure<'_> {
         };
         let what = format!("the restart on {}", self.host);
         self.wait
-            .until(&what, (PAUSE, self.limit), probe, on_timeout)
+            .until(&what, PAUSE, self.limit, probe, on_timeout)
             .await
     }
 
@@ -159,7 +159,7 @@ impl Reconfigure<'_> {
                 .hint("check the members: kopsrun etcd status")
         };
         self.wait
-            .until(&what, (PAUSE, self.limit), probe, on_timeout)
+            .until(&what, PAUSE, self.limit, probe, on_timeout)
             .await
     }
 

@@ -46,7 +46,7 @@ impl RollingContext {
             };
             let wait = self.cx.wait();
             let members = wait
-                .until(NEXT_STEP, (PAUSE, SETTLE), look, StepFailure::new)
+                .until(NEXT_STEP, PAUSE, SETTLE, look, StepFailure::new)
                 .await?;
             next = self.options.budget.wave(&members);
             // Nodes that are already out of service cost no budget, but a cordoned one has pods.
@@ -220,7 +220,7 @@ impl RollingContext {
                 .map_or(Ok(()), Err))
         };
         let mut proof = wait
-            .until(name, (PAUSE, SETTLE), look, StepFailure::new)
+            .until(name, PAUSE, SETTLE, look, StepFailure::new)
             .await;
 
         if proof.is_ok() && target.plane {
@@ -229,7 +229,7 @@ impl RollingContext {
                 Ok(control_plane::find_stopped(&read_machine(&remote).await?).map_or(Ok(()), Err))
             };
             proof = wait
-                .until(name, (PAUSE, RESTART), look, |why| {
+                .until(name, PAUSE, RESTART, look, |why| {
                     StepFailure::new(format!("{host}: {why}"))
                 })
                 .await;
@@ -301,7 +301,7 @@ impl RollingContext {
         let late = |why| StepFailure::new(why).hint("check the cluster: kopsrun status");
         self.cx
             .wait()
-            .until(NEXT_STEP, (PAUSE, SETTLE), look, late)
+            .until(NEXT_STEP, PAUSE, SETTLE, look, late)
             .await
     }
 

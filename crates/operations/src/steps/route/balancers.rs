@@ -351,7 +351,7 @@ impl OutdatedFile {
         let answered = cx
             .wait()
             .uninterruptible()
-            .until(&what, (PAUSE, ANSWERS), look, late)
+            .until(&what, PAUSE, ANSWERS, look, late)
             .await;
 
         if answered.is_err() {

@@ -13,8 +13,9 @@ use kopsrun_cluster::machine::layout::KEEPALIVED_CONFIG;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The polling interval and the timeout of a failover. kube-vip's lease lasts 15 s, VRRP takes 4 s.
-const FAILOVER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time limit of a failover. kube-vip's lease lasts 15 s, VRRP takes 4 s.
+const FAILOVER_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) struct AddressHandOver {
     pub(super) leaving: String,
@@ -98,7 +99,8 @@ async fn run(handover: &AddressHandOver) -> Result<(), StepFailure> {
         .wait()
         .until(
             "another node to take the virtual IP",
-            FAILOVER,
+            PAUSE,
+            FAILOVER_LIMIT,
             || is_moved(handover),
             late,
         )

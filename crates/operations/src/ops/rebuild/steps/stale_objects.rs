@@ -21,9 +21,9 @@ use std::time::Duration;
 /// The ConfigMap in kube-system that marks this step as done. It holds the name of the set, and is
 /// written last. No machine joins before that, so all that exists without the mark is old.
 const MARK: &str = "kopsrun-rebuild";
-/// The pause between polls and the time limit while waiting for the mirror pod of etcd. A kubelet
-/// retries about once a minute.
-const MIRROR_POD: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(600));
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time limit for the mirror pod of etcd. A kubelet retries about once a minute.
+const MIRROR_POD_LIMIT: Duration = Duration::from_secs(600);
 const PLANE_TAINT: &str = "node-role.kubernetes.io/control-plane";
 
 pub(super) fn step() -> StepDefinition<RebuildContext> {
@@ -263,7 +263,13 @@ async fn wait_for_etcd_pod(
     rebuild_context
         .cx
         .wait()
-        .until("the etcd pod to register", MIRROR_POD, probe, late)
+        .until(
+            "the etcd pod to register",
+            PAUSE,
+            MIRROR_POD_LIMIT,
+            probe,
+            late,
+        )
         .await
 }
 

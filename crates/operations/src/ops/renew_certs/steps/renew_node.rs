@@ -123,12 +123,7 @@ async fn wait_for_etcd_ports(
         .cx
         .wait()
         .uninterruptible()
-        .until(
-            "the new certificate to be served",
-            (PAUSE, SHOWN),
-            look,
-            late,
-        )
+        .until("the new certificate to be served", PAUSE, SHOWN, look, late)
         .await
 }
 

@@ -27,7 +27,7 @@ async fn run(renewal: &RenewContext) -> Result<String, StepFailure> {
         renewal
             .cx
             .wait()
-            .until(host, (PAUSE, SETTLE), look, late)
+            .until(host, PAUSE, SETTLE, look, late)
             .await?;
     }
 

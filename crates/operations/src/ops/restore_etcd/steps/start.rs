@@ -58,6 +58,6 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     restore
         .cx
         .wait()
-        .until("etcd to form a cluster", (PAUSE, limit), look, late)
+        .until("etcd to form a cluster", PAUSE, limit, look, late)
         .await
 }

@@ -56,7 +56,8 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         .wait()
         .until(
             "etcd and the control plane to stop",
-            (PAUSE, ENDING),
+            PAUSE,
+            ENDING,
             look,
             late,
         )

@@ -85,6 +85,6 @@ async fn run(startup: &ColdstartContext) -> Result<(), StepFailure> {
     startup
         .cx
         .wait()
-        .until("etcd to form a cluster", (PAUSE, FORMING), look, late)
+        .until("etcd to form a cluster", PAUSE, FORMING, look, late)
         .await
 }

@@ -13,9 +13,10 @@ use kopsrun_journal::EventSink;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause and the time limit for waiting until the members agree on the cluster version. They do
-/// so a few seconds after the last member has that version.
-const AGREEMENT: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
+const PAUSE: Duration = Duration::from_secs(2);
+/// The time limit for the members to agree on the cluster version. They do so a few seconds after
+/// the last member has that version.
+const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
     let version = of.version;
@@ -53,7 +54,8 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
                 .wait()
                 .until(
                     "the stored member list",
-                    AGREEMENT,
+                    PAUSE,
+                    AGREEMENT_LIMIT,
                     || check_stored(of, member),
                     StepFailure::new,
                 )

@@ -150,7 +150,8 @@ impl ReleaseStep {
             .uninterruptible()
             .until(
                 &format!("the etcd member on {}", host.remote.name),
-                (PAUSE, limit),
+                PAUSE,
+                limit,
                 probe,
                 late,
             )

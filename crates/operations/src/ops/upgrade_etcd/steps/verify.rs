@@ -36,7 +36,8 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
         .wait()
         .until(
             "all etcd members",
-            (PAUSE, Duration::from_secs(60)),
+            PAUSE,
+            Duration::from_secs(60),
             probe,
             StepFailure::new,
         )

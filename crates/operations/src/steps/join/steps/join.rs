@@ -169,7 +169,7 @@ impl JoinContext {
                             .map_or(Ok(()), Err))
                     };
                     let on_timeout = |_| StepFailure::new(format!("{name} doesn't stay Ready"));
-                    wait.until(name, (PAUSE, time_left()), is_fit, on_timeout)
+                    wait.until(name, PAUSE, time_left(), is_fit, on_timeout)
                         .await?;
                     probe.verify_target(target, time_left(), None).await
                 };

@@ -183,7 +183,7 @@ impl JoinContext {
         let waited = self
             .cx
             .wait()
-            .until(&format!("{name} to register"), (PAUSE, limit), look, late)
+            .until(&format!("{name} to register"), PAUSE, limit, look, late)
             .await;
 
         if waited.is_err()

@@ -58,6 +58,6 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     removal
         .cx
         .wait()
-        .until("finalizers", (PAUSE, limit), look, late)
+        .until("finalizers", PAUSE, limit, look, late)
         .await
 }

@@ -67,6 +67,6 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     removal
         .cx
         .wait()
-        .until("volumes to detach", (PAUSE, limit), look, late)
+        .until("volumes to detach", PAUSE, limit, look, late)
         .await
 }

@@ -253,7 +253,7 @@ impl NodeWave {
             ))
         };
         let wait = cx.wait().uninterruptible();
-        wait.until(name, (PAUSE, PAUSE * LOOKS), look, late).await?;
+        wait.until(name, PAUSE, PAUSE * LOOKS, look, late).await?;
 
         let mut progress = self.lock_progress();
         progress.insert(target.host.clone(), NodeProgress::Done);

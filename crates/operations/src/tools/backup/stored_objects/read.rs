@@ -45,7 +45,8 @@ impl<'a> SnapshotObjectReader<'a> {
         let resources = wait
             .until(
                 "the temporary API server",
-                (Duration::from_millis(300), Duration::from_secs(180)),
+                Duration::from_millis(300),
+                Duration::from_secs(180),
                 look,
                 late,
             )
@@ -209,7 +210,8 @@ impl<'a> SnapshotObjectReader<'a> {
                     .kube
                     .send(
                         &what,
-                        (Method::POST, &definition.resource.path(None)),
+                        Method::POST,
+                        &definition.resource.path(None),
                         &definition.to_manifest(),
                     )
                     .await

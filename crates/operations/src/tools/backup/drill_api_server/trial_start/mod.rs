@@ -282,7 +282,8 @@ impl TrialStart {
         let look = async || Ok(self.try_requests(&trial, &credentials).await);
         wait.until(
             "requests to the trial start",
-            (PAUSE, SETTLE),
+            PAUSE,
+            SETTLE,
             look,
             StepFailure::new,
         )
@@ -418,7 +419,8 @@ impl TrialStart {
         };
         wait.until(
             "the API server of the trial start",
-            (PAUSE, limit),
+            PAUSE,
+            limit,
             look,
             late,
         )
