@@ -1,8 +1,7 @@
 //! Lists and evicts pods, and reads their PodDisruptionBudgets (PDBs).
 
-use super::Redact;
 use super::list::{LONGEST_STREAM, ListItem};
-use super::{KubeClient, KubeError, Tenant, WrittenBy, ignore_missing, none_if_missing};
+use super::{KubeClient, KubeError, Redact, Tenant, WrittenBy, ignore_missing, none_if_missing};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};

@@ -141,7 +141,7 @@ pub(crate) async fn list_last_copies(
 /// Decides which of the host's keys can be deleted, and why the others must stay.
 async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepFailure> {
     let credentials = HostCredentials::read(site, host).await?;
-    let is_node = node::is_node(&credentials.remote).await?;
+    let is_node = node::has_kubeconfig(&credentials.remote, &credentials.machine).await?;
     let mut components = credentials
         .machine
         .components

@@ -4,7 +4,7 @@
 //! Each file is compared by content with the files of the hosts that stay. So a machine that now
 //! belongs to another cluster loses nothing, and the last copy of a CA's key is never deleted.
 
-use super::credential_file::PemBlock;
+use super::credential_file::{PemBlock, has_kubeconfig_token};
 use super::host_credentials::{CredentialFile, CredentialFiles, NETWORK_DIRECTORIES};
 use super::kubelet_files;
 use super::rotation::{self, RotationRecord};
@@ -184,8 +184,7 @@ pub(crate) fn has_keys(files: &CredentialFiles) -> bool {
 }
 
 fn has_token(file: &CredentialFile) -> bool {
-    let text = String::from_utf8_lossy(file.found.bytes.expose());
-    text.contains(" token: ") || text.contains("\"token\":")
+    has_kubeconfig_token(&String::from_utf8_lossy(file.found.bytes.expose()))
 }
 
 fn list_encryption_keys(file: &CredentialFile) -> Vec<EncryptionKey> {

@@ -5,7 +5,7 @@ use super::keepalived_peers::PeerChange;
 use super::move_endpoint::EndpointMove;
 use super::{RouteFindings, virtual_address};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{groups, RunContext, StepFailure};
 use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
 use crate::facts::api_route::{AddressHolder, NodeRoute};
 use crate::facts::node;
