@@ -450,7 +450,8 @@ pub fn chart(
         if let Some(namespace) = object["metadata"].get_mut("namespace") {
             *namespace = "{{ .Release.Namespace }}".into();
         }
-        for subject in object["subjects"].as_array_mut().into_iter().flatten() {
+        let subjects = object.get_mut("subjects").and_then(Value::as_array_mut);
+        for subject in subjects.into_iter().flatten() {
             subject["namespace"] = "{{ .Release.Namespace }}".into();
         }
     }
