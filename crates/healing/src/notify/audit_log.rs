@@ -127,9 +127,9 @@ impl AuditLog {
                 Err(io_at(&self.path, source))
             }
             _ => {
-                let last = self.last.take();
-                *self = Self::open(&self.path)?;
-                self.last = self.last.take().or(last);
+                let mut reopened = Self::open(&self.path)?;
+                reopened.last = reopened.last.take().or(self.last.take());
+                *self = reopened;
                 Ok(())
             }
         }
