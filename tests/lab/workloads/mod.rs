@@ -202,8 +202,12 @@ fn a_fault_that_sleeps_stops_the_upgrade_at_the_first_node() {
     assert_eq!(cluster.kubelets(), [NEW, OLD, OLD, OLD].join(" "));
     run(lab, "doctor").says(2, &["no kube-scheduler is at work"]);
     run(lab, "node drain node4 --yes").says(5, &["no kube-scheduler is at work"]);
-    // Its message depends on whether it has seen the scheduler between two crashes.
-    let recovery = run(lab, "recover --yes").says(2, &[]).text();
+    // If it has seen the scheduler between two crashes, it starts nothing and only its last check fails.
+    let recovery = run(lab, "recover --yes");
+    if recovery.code != 2 {
+        recovery.says(3, &["kube-scheduler"]);
+    }
+    let recovery = recovery.text();
     assert!(!recovery.contains("kopsrun recover"), "{recovery}");
     lab.sh("node1", "sed -i 's|--config=/missing.yaml ||' /etc/systemd/system/kube-scheduler.service; systemctl daemon-reload");
 

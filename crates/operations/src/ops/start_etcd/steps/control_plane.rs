@@ -6,6 +6,11 @@ use crate::facts::etcd::member_host;
 use crate::facts::etcd::separate_planes;
 use crate::ops::start_etcd::ColdstartContext;
 use crate::steps::supervise;
+use futures::future::try_join_all;
+use std::time::Duration;
+
+/// The time that components which have served may take to stay up.
+const STABLE_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) fn step() -> StepDefinition<ColdstartContext> {
     StepDefinition::new("control-plane", check, run)
@@ -30,5 +35,12 @@ async fn run(startup: &ColdstartContext) -> Result<(), StepFailure> {
     )
     .await?;
     let remotes = member_host::all_remotes(&startup.hosts, &startup.control_plane_hosts);
-    supervise::start_control_planes(&remotes, startup.cx.wait()).await
+    let cx = &startup.cx;
+    supervise::start_control_planes(&remotes, cx.wait()).await?;
+
+    // A component that crashes at each start may have been seen running between two crashes.
+    let waits = remotes.iter().map(|remote| {
+        supervise::wait_until_stable(&cx.site, &remote.name, STABLE_LIMIT, cx.wait())
+    });
+    try_join_all(waits).await.map(drop)
 }
