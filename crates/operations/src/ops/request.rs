@@ -143,7 +143,7 @@ impl OperationRequest {
 mod tests {
     use super::*;
     use crate::ops::patch::PatchOptions;
-    use crate::ops::start_etcd::ColdstartOptions;
+    use crate::ops::start_etcd::StartEtcdOptions;
     use crate::steps::members::MemberChange;
     use crate::steps::remove::{RemoveGoal, RemoveOptions};
 
@@ -163,7 +163,7 @@ mod tests {
         let requests: [OperationRequest; 5] = [
             drain.into(),
             RemoveOptions::default().into(),
-            ColdstartOptions {}.into(),
+            StartEtcdOptions {}.into(),
             PatchOptions::default().into(),
             RecoverOptions::default().into(),
         ];

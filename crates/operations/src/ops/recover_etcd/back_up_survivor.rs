@@ -1,6 +1,6 @@
 //! Creates a verified backup set from the data of a stopped etcd member.
 
-use super::RescueOptions;
+use super::RecoverEtcdOptions;
 use super::select_survivor::{SurvivingData, read_log};
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::etcd_service::read_instances;
@@ -28,7 +28,7 @@ const STEP_FILE: &str = "restore-etcd.yml";
 /// backup set with it. Returns the name of the set.
 pub(super) async fn rescue(
     cx: &RunContext,
-    options: &RescueOptions,
+    options: &RecoverEtcdOptions,
     survivor: &SurvivingData,
 ) -> Result<String, StepFailure> {
     let name = &survivor.host.remote.name;

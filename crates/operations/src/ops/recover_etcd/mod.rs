@@ -30,7 +30,7 @@ const RESCUED: &str = "rescued.json";
 /// Options of `rescue etcd`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RescueOptions {
+pub struct RecoverEtcdOptions {
     /// The hosts and members that are confirmed to be powered off.
     pub fenced: Vec<String>,
     /// The host whose data to use, instead of the one with the most advanced log.
@@ -41,7 +41,7 @@ pub struct RescueOptions {
     pub path: Vec<PathBuf>,
 }
 
-impl RescueOptions {
+impl RecoverEtcdOptions {
     pub(super) fn restore_options(&self, set: String) -> RestoreEtcdOptions {
         RestoreEtcdOptions {
             set,
@@ -55,15 +55,15 @@ impl RescueOptions {
     }
 }
 
-pub(crate) struct RescueFindings {
-    rescue: Arc<RescueStep>,
+pub(crate) struct RecoverEtcdFindings {
+    rescue: Arc<RecoverEtcdStep>,
     /// Notes for the plan, on the rescue and on the restore that follows it.
     notes: Vec<String>,
 }
 
-impl Operation for RescueOptions {
+impl Operation for RecoverEtcdOptions {
     /// The only step, and the notes for the plan.
-    type Facts = RescueFindings;
+    type Facts = RecoverEtcdFindings;
 
     const WATCHES_KUBERNETES: bool = false;
 
@@ -83,19 +83,19 @@ impl Operation for RescueOptions {
                 .await?,
         );
 
-        let rescue = RescueStep {
+        let rescue = RecoverEtcdStep {
             cx: cx.clone(),
             options: self.clone(),
             survivor,
         };
-        Ok(RescueFindings {
+        Ok(RecoverEtcdFindings {
             rescue: Arc::new(rescue),
             notes,
         })
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let RescueFindings { rescue, notes } = facts;
+        let RecoverEtcdFindings { rescue, notes } = facts;
         let host = &rescue.survivor.host.remote.name;
         Ok(OperationPlan::new(
             format!("Recover etcd from the data on {host}"),
@@ -127,7 +127,7 @@ pub(super) fn read_set_name(cx: &RunContext, run_id: &str) -> Result<String, Ste
 /// no such set, or if it no longer holds all surviving data.
 pub(super) async fn find_earlier_set(
     cx: &RunContext,
-    options: &RescueOptions,
+    options: &RecoverEtcdOptions,
 ) -> Result<Option<String>, StepFailure> {
     let wanted = |made: &RescuedSet| options.from.as_ref().is_none_or(|from| *from == made.host);
     let Some(rescued) = find_earlier_rescue(cx)?.filter(wanted) else {
@@ -184,13 +184,13 @@ fn find_earlier_rescue(cx: &RunContext) -> Result<Option<RescuedSet>, StepFailur
         .transpose()
 }
 
-pub(crate) struct RescueStep {
+pub(crate) struct RecoverEtcdStep {
     cx: RunContext,
-    options: RescueOptions,
+    options: RecoverEtcdOptions,
     survivor: select_survivor::SurvivingData,
 }
 
-impl RescueStep {
+impl RecoverEtcdStep {
     fn to_rescued_set(&self, set: String) -> RescuedSet {
         RescuedSet {
             set,

@@ -1,7 +1,7 @@
 //! Selects the member with the most advanced log, and checks that a recovery from its data is
 //! appropriate. This module changes nothing.
 
-use super::{RescueOptions, RescuedSet};
+use super::{RecoverEtcdOptions, RescuedSet};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, StepFailure};
 use crate::engine::{groups, host_files};
@@ -37,7 +37,7 @@ pub(super) struct SurvivingData {
 /// has or can regain quorum, or if a member that is not fenced may still run unnoticed.
 pub(super) async fn select_survivor(
     site: &ClusterSite,
-    options: &RescueOptions,
+    options: &RecoverEtcdOptions,
 ) -> Result<(SurvivingData, Vec<String>), StepFailure> {
     let group = groups::list_group(site)?;
     let (remotes, unreachable) = etcd::connect_hosts(site, group.clone()).await;

@@ -9,11 +9,11 @@ use crate::facts::workloads::WorkloadSet;
 use crate::facts::{controllers, node};
 use crate::ops::child_run::{self, ChildRun};
 use crate::ops::recover_etcd::select_survivor::{LogEnd, read_log_ends};
-use crate::ops::recover_etcd::{self, RescueOptions};
+use crate::ops::recover_etcd::{self, RecoverEtcdOptions};
 use crate::ops::renew_certs;
 use crate::ops::replace_node::ReplaceOptions;
 use crate::ops::restore_etcd::collect_facts::find_earlier_intent;
-use crate::ops::start_etcd::ColdstartOptions;
+use crate::ops::start_etcd::StartEtcdOptions;
 use crate::ops::update_etcd_servers::EtcdServersOptions;
 use crate::steps::members::MemberChange;
 use crate::steps::{drain, outcome, supervise};
@@ -127,15 +127,15 @@ impl RecoverOptions {
         let request = match action.clone() {
             RecoveryAction::FromSurvivor(from) => {
                 return self
-                    .recover_from_survivor(cx, self.rescue_options(from))
+                    .recover_from_survivor(cx, self.recover_etcd_options(from))
                     .await;
             }
             RecoveryAction::RenewCerts(hosts) => certificates::renew_options(hosts).into(),
             RecoveryAction::UpdateEtcdServers => EtcdServersOptions {}.into(),
-            RecoveryAction::Coldstart => ColdstartOptions {}.into(),
+            RecoveryAction::StartEtcd => StartEtcdOptions {}.into(),
             RecoveryAction::Restore(set) => {
                 self.require_no_new_writes(cx, &set).await?;
-                self.rescue_options(None).restore_options(set).into()
+                self.recover_etcd_options(None).restore_options(set).into()
             }
             RecoveryAction::Reclaim => MemberChange::Reclaim {}.into(),
             RecoveryAction::RemoveCorrupt { ids, .. } => MemberChange::RemoveCorrupt(ids).into(),
@@ -153,7 +153,7 @@ impl RecoverOptions {
     async fn recover_from_survivor(
         &self,
         cx: &RunContext,
-        rescue: RescueOptions,
+        rescue: RecoverEtcdOptions,
     ) -> Result<OperationReport, OperationStop> {
         let earlier = recover_etcd::find_earlier_set(cx, &rescue).await?;
         let is_new = earlier.is_none();
@@ -238,8 +238,8 @@ impl RecoverOptions {
             .into())
     }
 
-    fn rescue_options(&self, from: Option<String>) -> RescueOptions {
-        RescueOptions {
+    fn recover_etcd_options(&self, from: Option<String>) -> RecoverEtcdOptions {
+        RecoverEtcdOptions {
             fenced: self.fenced.clone(),
             from,
             programs: self.programs.clone(),

@@ -52,7 +52,7 @@ pub struct RecoverOptions {
 pub(crate) enum RecoveryAction {
     /// Renew the expired certificates on these hosts.
     RenewCerts(Vec<String>),
-    Coldstart,
+    StartEtcd,
     /// Recover from the data of this host or, if `None`, of the host with the most advanced log.
     FromSurvivor(Option<String>),
     Restore(String),
@@ -72,7 +72,7 @@ impl fmt::Display for RecoveryAction {
         match self {
             Self::RenewCerts(_) => write!(f, "certs renew --within 0"),
             Self::UpdateEtcdServers => write!(f, "update --etcd-servers on the API servers"),
-            Self::Coldstart => write!(f, "start etcd and the control plane"),
+            Self::StartEtcd => write!(f, "start etcd and the control plane"),
             Self::FromSurvivor(None) => write!(f, "recover etcd from a surviving member"),
             Self::FromSurvivor(Some(host)) => write!(f, "recover etcd from the data on {host}"),
             Self::Restore(set) => write!(f, "restore etcd {set}"),
@@ -152,7 +152,7 @@ pub(crate) async fn assess(
         if action.is_ok() && !facts.remotes.is_empty() {
             closed.retain(|(host, _)| !crate::facts::fence::has_device(site, host));
         }
-        if action != Ok(RecoveryAction::Coldstart)
+        if action != Ok(RecoveryAction::StartEtcd)
             && let Some(why) = refuse_unreachable(closed)
         {
             return Err(why);

@@ -23,7 +23,7 @@ impl DisasterFacts<'_> {
             stopped |= control_plane::why_not_serving(&remote).await?.is_some();
         }
         if stopped {
-            plan.actions.push(RecoveryAction::Coldstart);
+            plan.actions.push(RecoveryAction::StartEtcd);
             return Ok(());
         }
 

@@ -172,7 +172,7 @@ impl DisasterFacts<'_> {
         }
 
         if stopped {
-            plan.actions.push(RecoveryAction::Coldstart);
+            plan.actions.push(RecoveryAction::StartEtcd);
         }
         let is_full = view.has_alarm("NOSPACE");
         // A replacement removes its own dead member. But it needs an etcd without alarms and with

@@ -54,7 +54,7 @@ impl DisasterFacts<'_> {
             notes.push(format!(
                 "{with_data} of {voters} members have their data: nothing is lost"
             ));
-            return Ok(RecoveryAction::Coldstart);
+            return Ok(RecoveryAction::StartEtcd);
         }
 
         let mut revision = stored.revision;

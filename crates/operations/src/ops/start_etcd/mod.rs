@@ -21,10 +21,10 @@ const STEP_FILE: &str = "restore-etcd.yml";
 
 /// Options of `start etcd`. There are none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ColdstartOptions {}
+pub struct StartEtcdOptions {}
 
-impl Operation for ColdstartOptions {
-    type Facts = Arc<ColdstartContext>;
+impl Operation for StartEtcdOptions {
+    type Facts = Arc<StartEtcdContext>;
 
     const WATCHES_KUBERNETES: bool = false;
 
@@ -45,7 +45,7 @@ impl Operation for ColdstartOptions {
             0,
             format!("hosts with this cluster's etcd data: {}", names.join(", ")),
         );
-        Ok(Arc::new(ColdstartContext {
+        Ok(Arc::new(StartEtcdContext {
             cx: cx.clone(),
             hosts,
             control_plane_hosts,
@@ -74,7 +74,7 @@ impl Operation for ColdstartOptions {
     }
 }
 
-pub(crate) struct ColdstartContext {
+pub(crate) struct StartEtcdContext {
     notes: Vec<String>,
     cx: RunContext,
     hosts: Vec<RestoreHost>,
@@ -82,7 +82,7 @@ pub(crate) struct ColdstartContext {
     control_plane_hosts: Vec<RemoteHost>,
 }
 
-impl ColdstartContext {
+impl StartEtcdContext {
     fn step_file(&self) -> StepFileRun<'_> {
         self.cx.step_file(STEP_FILE)
     }
@@ -122,7 +122,7 @@ mod tests {
     #[test]
     fn what_was_started_is_never_stopped_again() {
         let cluster = TestCluster::new();
-        let facts = Arc::new(ColdstartContext {
+        let facts = Arc::new(StartEtcdContext {
             notes: Vec::new(),
             cx: cluster.cx.clone(),
             hosts: Vec::new(),
@@ -130,7 +130,7 @@ mod tests {
         });
         assert_plan(
             "start-etcd",
-            &cluster.draw_plan(&ColdstartOptions {}, &facts),
+            &cluster.draw_plan(&StartEtcdOptions {}, &facts),
         );
     }
 }

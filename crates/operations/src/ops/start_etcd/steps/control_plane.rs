@@ -4,7 +4,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::etcd::member_host;
 use crate::facts::etcd::separate_planes;
-use crate::ops::start_etcd::ColdstartContext;
+use crate::ops::start_etcd::StartEtcdContext;
 use crate::steps::supervise;
 use futures::future::try_join_all;
 use std::time::Duration;
@@ -12,13 +12,13 @@ use std::time::Duration;
 /// The time that components which have served may take to stay up.
 const STABLE_LIMIT: Duration = Duration::from_secs(60);
 
-pub(super) fn step() -> StepDefinition<ColdstartContext> {
+pub(super) fn step() -> StepDefinition<StartEtcdContext> {
     StepDefinition::new("control-plane", check, run)
         .title("Start the control plane")
         .sentence("start stopped control-plane components and wait until every API server is ready")
 }
 
-async fn check(startup: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
     member_host::check_control_plane(&member_host::all_remotes(
         &startup.hosts,
         &startup.control_plane_hosts,
@@ -26,7 +26,7 @@ async fn check(startup: &ColdstartContext) -> Result<StepCheck, StepFailure> {
     .await
 }
 
-async fn run(startup: &ColdstartContext) -> Result<(), StepFailure> {
+async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
     startup.parts("control-plane").await?;
     separate_planes::run_part(
         startup.step_file(),

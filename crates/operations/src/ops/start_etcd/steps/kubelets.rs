@@ -3,16 +3,16 @@
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::kubelet;
-use crate::ops::start_etcd::ColdstartContext;
+use crate::ops::start_etcd::StartEtcdContext;
 use futures::future::try_join_all;
 
-pub(super) fn step() -> StepDefinition<ColdstartContext> {
+pub(super) fn step() -> StepDefinition<StartEtcdContext> {
     StepDefinition::new("kubelets", check, run)
         .title("Start stopped kubelets")
         .sentence("start the kubelet on every reachable node where it is enabled but not running")
 }
 
-async fn check(startup: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
     let stopped = kubelet::find_stopped(&startup.cx.site).await;
     Ok(StepCheck::done_if(
         stopped.is_empty(),
@@ -20,7 +20,7 @@ async fn check(startup: &ColdstartContext) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-async fn run(startup: &ColdstartContext) -> Result<(), StepFailure> {
+async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
     let stopped = kubelet::find_stopped(&startup.cx.site).await;
     try_join_all(
         stopped

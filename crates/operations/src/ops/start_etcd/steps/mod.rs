@@ -5,11 +5,11 @@ mod control_plane;
 mod kubelets;
 mod start;
 
-use super::ColdstartContext;
+use super::StartEtcdContext;
 use crate::engine::SharedStep;
 use std::sync::Arc;
 
-pub(super) fn steps(startup: &Arc<ColdstartContext>) -> Vec<SharedStep> {
+pub(super) fn steps(startup: &Arc<StartEtcdContext>) -> Vec<SharedStep> {
     [start::step(), control_plane::step(), kubelets::step()]
         .map(|step| step.point_of_no_return().bind_context(startup))
         .into()

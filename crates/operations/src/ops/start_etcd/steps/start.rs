@@ -4,7 +4,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::status;
-use crate::ops::start_etcd::ColdstartContext;
+use crate::ops::start_etcd::StartEtcdContext;
 use crate::wording::count_of;
 use futures::future::try_join_all;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 const FORMING: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) fn step() -> StepDefinition<ColdstartContext> {
+pub(super) fn step() -> StepDefinition<StartEtcdContext> {
     StepDefinition::new("start", check, run)
         .tolerate_lost_answer()
         .title("Start all etcd members together")
@@ -21,7 +21,7 @@ pub(super) fn step() -> StepDefinition<ColdstartContext> {
 }
 
 /// Returns the reason why the cluster doesn't serve yet, or `None` if all started members serve.
-async fn why_not_formed(startup: &ColdstartContext) -> Option<String> {
+async fn why_not_formed(startup: &StartEtcdContext) -> Option<String> {
     let view = match status::open(&startup.cx.site).await {
         Ok((etcd, _)) => match etcd.cluster_view().await {
             Ok(view) => view,
@@ -52,7 +52,7 @@ async fn why_not_formed(startup: &ColdstartContext) -> Option<String> {
     Some(format!("{} is not healthy yet", late.remote.name))
 }
 
-async fn check(startup: &ColdstartContext) -> Result<StepCheck, StepFailure> {
+async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
     let running = try_join_all(startup.hosts.iter().map(RestoreHost::may_run_etcd)).await?;
     if running.contains(&false) {
         return Ok(StepCheck::Needed);
@@ -66,7 +66,7 @@ async fn check(startup: &ColdstartContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(startup: &ColdstartContext) -> Result<(), StepFailure> {
+async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
     startup.parts("start").await?;
     let look = async || {
         let Some(why) = why_not_formed(startup).await else {
