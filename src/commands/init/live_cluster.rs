@@ -151,8 +151,8 @@ fn temporary_site(
         let vars = vars.map(|(name, text)| ((*name).to_owned(), Value::name(text)));
         inventory.add_host(&machine.name, vars.collect())?;
         if machine.plane {
-            inventory.add_to_group(groups::PLANES[0], &machine.name)?;
-            inventory.add_to_group(groups::GROUP, &machine.name)?;
+            inventory.add_to_group(groups::CONTROL_PLANE[0], &machine.name)?;
+            inventory.add_to_group(groups::ETCD, &machine.name)?;
         }
     }
     args.operation

@@ -22,10 +22,7 @@ pub(super) fn text(
     let mut text = format!("{file}: {}, from {from}\n", count_of(hosts.len(), "host"));
 
     let mut line = |name: &str, value: &str| text.push_str(&format!("  {name:<15}{value}\n"));
-    let members = site
-        .inventory
-        .group_hosts(groups::GROUP)
-        .unwrap_or_default();
+    let members = site.inventory.group_hosts(groups::ETCD).unwrap_or_default();
     line(
         "control plane",
         &list_names(&groups::control_plane_hosts(site)),

@@ -302,7 +302,7 @@ impl ClusterSite {
         let control_plane_hosts: BTreeSet<_> = crate::engine::groups::control_plane_hosts(self)
             .into_iter()
             .collect();
-        let members: BTreeSet<_> = crate::engine::groups::list_group(self)
+        let members: BTreeSet<_> = crate::engine::groups::require_etcd_hosts(self)
             .unwrap_or_default()
             .into_iter()
             .collect();

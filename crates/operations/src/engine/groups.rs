@@ -5,7 +5,7 @@ use crate::engine::cluster_site::ClusterSite;
 use std::collections::BTreeSet;
 
 /// The groups whose hosts run the control plane: kubespray's, and its older names.
-pub const PLANES: [&str; 3] = ["kube_control_plane", "kube_master", "kube-master"];
+pub const CONTROL_PLANE: [&str; 3] = ["kube_control_plane", "kube_master", "kube-master"];
 
 /// The groups whose hosts are worker nodes: kubespray's, and its older name.
 pub(crate) const WORKERS: [&str; 2] = ["kube_node", "kube-node"];
@@ -26,7 +26,7 @@ pub const DERIVED: &[(&str, &[&str])] = &[
 
 /// Returns the control-plane hosts of the inventory.
 pub fn control_plane_hosts(site: &ClusterSite) -> Vec<String> {
-    hosts_of(site, &PLANES)
+    hosts_of(site, &CONTROL_PLANE)
 }
 
 /// Returns the worker hosts of the inventory. Some of them may also be control-plane hosts.
@@ -64,20 +64,20 @@ fn hosts_of(site: &ClusterSite, groups: &[&str]) -> Vec<String> {
 }
 
 /// The group of the inventory whose hosts run etcd.
-pub const GROUP: &str = "etcd";
+pub const ETCD: &str = "etcd";
 
 /// Returns true if `host` is in the etcd group of the inventory.
 pub(crate) fn is_member(site: &ClusterSite, host: &str) -> bool {
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    let group = site.inventory.group_hosts(ETCD).unwrap_or_default();
     group.iter().any(|member| member.as_ref() == host)
 }
 
 /// Returns the hosts of the etcd group. Fails if there are none.
-pub(crate) fn list_group(site: &ClusterSite) -> Result<Vec<String>, StepFailure> {
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+pub(crate) fn require_etcd_hosts(site: &ClusterSite) -> Result<Vec<String>, StepFailure> {
+    let group = site.inventory.group_hosts(ETCD).unwrap_or_default();
     if group.is_empty() {
         return Err(StepFailure::new(format!(
-            "the inventory has no group '{GROUP}' with hosts in it"
+            "the inventory has no group '{ETCD}' with hosts in it"
         )));
     }
     Ok(group.iter().map(ToString::to_string).collect())
@@ -97,7 +97,7 @@ pub fn servers(site: &ClusterSite) -> Vec<String> {
 
 /// Returns the hosts of the etcd group, through which etcd is reached.
 pub fn etcd_hosts(site: &ClusterSite) -> Vec<String> {
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    let group = site.inventory.group_hosts(ETCD).unwrap_or_default();
     group.iter().map(ToString::to_string).collect()
 }
 

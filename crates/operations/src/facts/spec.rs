@@ -74,7 +74,7 @@ impl ClusterSpec {
     pub fn read(site: &ClusterSite) -> Result<Self, StepFailure> {
         let control_plane_hosts = groups::control_plane_hosts(site);
         if control_plane_hosts.is_empty() {
-            let group = groups::PLANES[0];
+            let group = groups::CONTROL_PLANE[0];
             return Err(StepFailure::new(format!(
                 "the inventory group '{group}' is missing or empty"
             ))

@@ -53,9 +53,9 @@ struct RecordedHost {
 impl RecordedCluster {
     pub(crate) fn new(site: &ClusterSite, reader: StateReader<'_>) -> Self {
         let groups = [
-            (groups::PLANES[0], groups::control_plane_hosts(site)),
+            (groups::CONTROL_PLANE[0], groups::control_plane_hosts(site)),
             (groups::WORKERS[0], groups::workers(site)),
-            (groups::GROUP, groups::etcd_hosts(site)),
+            (groups::ETCD, groups::etcd_hosts(site)),
         ];
 
         let shared_devices = fence::list_shared_devices(site);

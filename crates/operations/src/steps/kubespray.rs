@@ -136,7 +136,10 @@ pub(crate) fn with_host_last(site: &ClusterSite, host: &str) -> Result<ClusterSi
         }
     }
 
-    for group in crate::engine::groups::PLANES.into_iter().chain(["etcd"]) {
+    for group in crate::engine::groups::CONTROL_PLANE
+        .into_iter()
+        .chain(["etcd"])
+    {
         inventory.move_to_end(group, host);
     }
     let mut site = site.clone();

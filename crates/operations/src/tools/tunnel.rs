@@ -2,7 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::GROUP;
+use crate::engine::groups::ETCD;
 use crate::facts::etcd::status;
 use crate::facts::node;
 use crate::facts::urls::url_host;
@@ -50,7 +50,7 @@ pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDial
             let remotes = status::remotes(site).await;
             if remotes.is_empty() {
                 return Err(StepFailure::new(format!(
-                    "all hosts in the group '{GROUP}' are unreachable"
+                    "all hosts in the group '{ETCD}' are unreachable"
                 )));
             }
             let accesses = remotes

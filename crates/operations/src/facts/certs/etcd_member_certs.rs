@@ -3,7 +3,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::GROUP;
+use crate::engine::groups::ETCD;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::{KeyState, key_of};
@@ -117,7 +117,7 @@ impl CertificateFiles {
 /// Returns the CAs that the other members trust now, from the first etcd host other than `node`
 /// that can be read. Empty if there is none.
 pub(crate) async fn live_authorities(site: &ClusterSite, node: &str) -> LiveAuthorities {
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    let group = site.inventory.group_hosts(ETCD).unwrap_or_default();
     for other in group.iter().filter(|host| host.as_ref() != node) {
         if let Ok(remote) = site.host(other).await
             && let Ok(Some(settings)) = etcd_settings::settings(&remote).await

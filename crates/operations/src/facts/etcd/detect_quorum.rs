@@ -3,7 +3,7 @@
 use crate::engine;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::list_group;
+use crate::engine::groups::require_etcd_hosts;
 use crate::facts::etcd::status;
 use futures::future::join_all;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
@@ -78,7 +78,7 @@ pub(crate) async fn majority(
                 let steady =
                     all.filter(|(_, (first, now))| now.pid.is_some() && first.pid == now.pid);
                 let steady: Vec<_> = steady.map(|(remote, _)| remote.name.as_str()).collect();
-                if steady.len() >= quorum::quorum(list_group(site)?.len()) {
+                if steady.len() >= quorum::quorum(require_etcd_hosts(site)?.len()) {
                     return Err(refuse_silent_members(&steady, &why));
                 }
                 false

@@ -158,7 +158,7 @@ pub(crate) async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, St
 
 /// Connects to the etcd hosts. Unreachable hosts are left out.
 pub(crate) async fn remotes(site: &ClusterSite) -> Vec<RemoteHost> {
-    let group = crate::engine::groups::list_group(site).unwrap_or_default();
+    let group = crate::engine::groups::require_etcd_hosts(site).unwrap_or_default();
     super::connect_hosts(site, group).await.0
 }
 
@@ -197,7 +197,7 @@ pub async fn open_within(
     site: &ClusterSite,
     each: Duration,
 ) -> Result<(EtcdCluster, Vec<(String, String)>), StepFailure> {
-    let group = crate::engine::groups::list_group(site)?;
+    let group = crate::engine::groups::require_etcd_hosts(site)?;
     let connected = join_all(group.iter().map(|name| site.host_within(name, each))).await;
     let mut remotes = Vec::new();
     let mut closed = Vec::new();

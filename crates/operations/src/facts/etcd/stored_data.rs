@@ -4,7 +4,7 @@ use super::etcd_service::EtcdService;
 use super::member_host::{self, RestoreHost};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::GROUP;
+use crate::engine::groups::ETCD;
 use crate::facts::api_route::former_address;
 use crate::facts::etcd::inspect_machine::DataDirState;
 use crate::facts::urls::host_and_port;
@@ -107,7 +107,7 @@ impl KnownMembers {
             },
             None => Self::Count(
                 site.inventory
-                    .group_hosts(GROUP)
+                    .group_hosts(ETCD)
                     .map_or(0, |group| group.len()),
             ),
         }

@@ -12,7 +12,7 @@ pub mod parse_labels;
 
 use kopsrun_cluster::machine::MachineModel;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::{PLANES, control_plane_hosts};
+use crate::engine::groups::{CONTROL_PLANE, control_plane_hosts};
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::machine::read_machine;
 use crate::wording::list_some;
@@ -53,7 +53,7 @@ pub async fn accesses(
     if control_plane_hosts.is_empty() {
         return Err(StepFailure::new(format!(
             "the inventory group '{}' is missing or empty",
-            PLANES[0]
+            CONTROL_PLANE[0]
         ))
         .hint("the older names 'kube_master' and 'kube-master' work too")
         .hint("add the control-plane hosts to it, or use a kubeconfig on the controller: --kubeconfig FILE"));
@@ -129,7 +129,7 @@ pub fn check_inventory_groups(
     }
     Err(StepFailure::new(format!(
         "{host} has a control-plane label or taint, but is not in the inventory group '{}'",
-        PLANES[0]
+        CONTROL_PLANE[0]
     ))
     .hint("add it to that group, and to 'etcd' if it is an etcd member; to generate both groups: kopsrun init --from kubeadm"))
 }

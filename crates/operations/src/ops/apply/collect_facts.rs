@@ -118,7 +118,7 @@ impl<'a> LiveCluster<'a> {
         kube: &KubeClient,
         spec: &ClusterSpec,
     ) -> Result<Self, StepFailure> {
-        let etcd_hosts = groups::list_group(site).unwrap_or_default();
+        let etcd_hosts = groups::require_etcd_hosts(site).unwrap_or_default();
         let view = if etcd_hosts.is_empty() {
             None
         } else {

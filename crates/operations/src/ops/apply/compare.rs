@@ -6,8 +6,8 @@
 use super::facts::{
     ComparedNode, DeclaredHost, DriftFacts, MachineFinding, MemberStanding, NodeHolder, SurplusHost,
 };
-use crate::engine::groups::GROUP;
-use crate::engine::groups::PLANES;
+use crate::engine::groups::CONTROL_PLANE;
+use crate::engine::groups::ETCD;
 use crate::facts::configuration::group_by_text;
 use kopsrun_cluster::ReleaseVersion;
 use serde::Serialize;
@@ -100,12 +100,12 @@ fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<
 
     if host.member.is_some() && !host.wants_member {
         return Some(format!(
-            "{name} is an etcd member, but is not in the group '{GROUP}'; add it to that group"
+            "{name} is an etcd member, but is not in the group '{ETCD}'; add it to that group"
         ));
     }
 
     let node = host.node.as_ref()?;
-    let group = PLANES[0];
+    let group = CONTROL_PLANE[0];
     if node.is_plane && !host.wants_plane {
         return Some(format!(
             "{name} is a control-plane node, but is not in the group '{group}'; to change its role, remove it first"

@@ -158,10 +158,10 @@ pub(super) fn include_hosts(
             // Its member may already have been removed, by a run that this controller has no record
             // of.
             (
-                groups::GROUP,
+                groups::ETCD,
                 host.member_id.is_some() || host.is_plane && is_stacked(site),
             ),
-            (groups::PLANES[0], host.is_plane),
+            (groups::CONTROL_PLANE[0], host.is_plane),
             (
                 groups::WORKERS[0],
                 !host.is_plane && host.machine_id.is_some(),

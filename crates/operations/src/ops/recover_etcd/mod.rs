@@ -8,7 +8,7 @@
 mod back_up_survivor;
 pub(crate) mod select_survivor;
 
-use crate::engine::groups::GROUP;
+use crate::engine::groups::ETCD;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
@@ -205,7 +205,7 @@ impl RecoverEtcdStep {
         StepDefinition::new("rescue", Self::check, Self::run)
             .title(format!("Back up {host}, then restore all etcd members"))
             .sentence(format!(
-                "stop etcd on {host} and create a verified backup set from its data; then restore that set on all hosts of the group '{GROUP}'"
+                "stop etcd on {host} and create a verified backup set from its data; then restore that set on all hosts of the group '{ETCD}'"
             ))
             .undo(Self::undo)
             .bind_context(self)

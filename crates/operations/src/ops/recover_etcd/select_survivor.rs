@@ -39,7 +39,7 @@ pub(super) async fn select_survivor(
     site: &ClusterSite,
     options: &RecoverEtcdOptions,
 ) -> Result<(SurvivingData, Vec<String>), StepFailure> {
-    let group = groups::list_group(site)?;
+    let group = groups::require_etcd_hosts(site)?;
     let (remotes, unreachable) = etcd::connect_hosts(site, group.clone()).await;
     require_fenced(&unreachable, &options.fenced)?;
 

@@ -17,7 +17,7 @@ impl RecoverOptions {
     /// will be refused anyway.
     pub(super) async fn fence_unreachable(&mut self, cx: &RunContext) -> Result<(), OperationStop> {
         let site = &cx.site;
-        let mut hosts = groups::list_group(site)?;
+        let mut hosts = groups::require_etcd_hosts(site)?;
         hosts.retain(|host| !self.fenced.contains(host));
         if !hosts.iter().any(|host| fence::has_device(site, host)) {
             return Ok(());

@@ -117,7 +117,7 @@ pub(crate) async fn assess(
     fenced: &[String],
 ) -> Result<RecoveryPlan, StepFailure> {
     addresses::observe(site, None).await;
-    let (remotes, mut closed) = etcd::connect_hosts(site, groups::list_group(site)?).await;
+    let (remotes, mut closed) = etcd::connect_hosts(site, groups::require_etcd_hosts(site)?).await;
     let mut plan = RecoveryPlan::default();
     plan.problems
         .extend(closed.iter().map(|(host, _)| describe_unreached(host)));

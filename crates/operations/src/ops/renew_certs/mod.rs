@@ -18,7 +18,7 @@ pub(crate) mod subjects;
 pub use facts::{CertificateUse, RenewOptions};
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::GROUP;
+use crate::engine::groups::ETCD;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::wording::count_of;
@@ -82,7 +82,7 @@ impl Operation for RenewOptions {
             )
         });
 
-        let group = cx.site.inventory.group_hosts(GROUP).unwrap_or_default();
+        let group = cx.site.inventory.group_hosts(ETCD).unwrap_or_default();
         let members: Vec<String> = group.iter().map(ToString::to_string).collect();
         let health =
             health::HealthBefore::check_health(&cx.site, &members, &plan.targets, now).await?;

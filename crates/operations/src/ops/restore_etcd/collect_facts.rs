@@ -44,7 +44,8 @@ pub(super) async fn gather(
     })?;
     let snapshot = open_snapshot(&cx.site, &set).await?;
 
-    let (remotes, closed) = etcd::connect_hosts(&cx.site, groups::list_group(&cx.site)?).await;
+    let (remotes, closed) =
+        etcd::connect_hosts(&cx.site, groups::require_etcd_hosts(&cx.site)?).await;
     let closed: Vec<_> = closed
         .into_iter()
         .map(|(host, why)| (host, why.message))

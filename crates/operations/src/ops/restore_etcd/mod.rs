@@ -16,7 +16,7 @@ pub use facts::RestoreOverrides;
 pub(crate) use plan::raised_revision;
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::GROUP;
+use crate::engine::groups::ETCD;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::run_identity::lock_machines;
@@ -236,7 +236,7 @@ pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, StepFailu
         .hint("check the members: kopsrun etcd status"));
     }
 
-    let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+    let group = site.inventory.group_hosts(ETCD).unwrap_or_default();
     let found = join_all(group.iter().map(|name| async move {
         let remote = site.host(name).await?;
         let found = member_host::list_old_data(&remote).await?;

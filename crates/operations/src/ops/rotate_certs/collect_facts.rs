@@ -194,7 +194,7 @@ pub(super) async fn read_context(
         )
         .into());
     }
-    groups::list_group(site)?;
+    groups::require_etcd_hosts(site)?;
     let supplied = options
         .ca_cert
         .as_deref()

@@ -18,7 +18,7 @@ use kopsrun_cluster::etcd::wal::WalIdentity;
 pub(super) async fn hosts_with_data(
     site: &ClusterSite,
 ) -> Result<(Vec<RestoreHost>, Vec<String>), StepFailure> {
-    let (remotes, unreachable) = etcd::connect_hosts(site, groups::list_group(site)?).await;
+    let (remotes, unreachable) = etcd::connect_hosts(site, groups::require_etcd_hosts(site)?).await;
     let mut notes = Vec::new();
     for (name, why) in unreachable {
         notes.push(format!("{name} is unreachable and is left out: {why}"));

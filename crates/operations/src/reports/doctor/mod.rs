@@ -272,7 +272,7 @@ async fn check_etcd_data(
         return None;
     }
 
-    let mut group = groups::list_group(site).ok()?;
+    let mut group = groups::require_etcd_hosts(site).ok()?;
     group.retain(|host| hosts.contains(&host.as_str()));
     let cluster = etcd::status::open_through(&etcd::connect_hosts(site, group).await.0)
         .await

@@ -26,7 +26,7 @@ pub(super) fn check_inventory(
     spec: &ClusterSpec,
     has_seed: bool,
 ) -> Result<(), StepFailure> {
-    check_layout(spec, &groups::list_group(site).unwrap_or_default())?;
+    check_layout(spec, &groups::require_etcd_hosts(site).unwrap_or_default())?;
     kubespray_variables::refuse_unsupported(site, &spec.hosts())?;
     if has_seed {
         return Ok(());

@@ -40,7 +40,7 @@ pub async fn find_cluster(site: &ClusterSite) -> Result<ClusterPresence, StepFai
 /// Returns the control-plane hosts, followed by the hosts that are only etcd members.
 fn list_planes(site: &ClusterSite) -> Vec<String> {
     let mut control_plane_hosts = groups::control_plane_hosts(site);
-    let mut members = groups::list_group(site).unwrap_or_default();
+    let mut members = groups::require_etcd_hosts(site).unwrap_or_default();
     members.retain(|member| !control_plane_hosts.contains(member));
     control_plane_hosts.extend(members);
     control_plane_hosts

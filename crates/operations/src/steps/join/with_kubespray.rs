@@ -49,7 +49,7 @@ impl JoinContext {
         }
 
         let (group, members) = if self.plane {
-            (groups::PLANES[0], control_plane_hosts.clone())
+            (groups::CONTROL_PLANE[0], control_plane_hosts.clone())
         } else {
             (groups::WORKERS[0], groups::workers(site))
         };
@@ -80,7 +80,7 @@ impl JoinContext {
 
         for group in [
             control_plane_hosts,
-            groups::list_group(site).unwrap_or_default(),
+            groups::require_etcd_hosts(site).unwrap_or_default(),
         ] {
             if let Some(first) = group
                 .iter()

@@ -10,7 +10,7 @@ use super::steps::prepare::find_docker_packages;
 use super::{issue_certificates, member_urls};
 use crate::engine;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::{GROUP, is_member};
+use crate::engine::groups::{ETCD, is_member};
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::certs::etcd_files::named_paths;
 use crate::facts::certs::etcd_member_certs::{self, LiveAuthorities};
@@ -61,10 +61,10 @@ pub(super) async fn connect(
     target: &str,
     consent: &KeyConsent,
 ) -> Result<ClusterAccess, StepFailure> {
-    let group = cx.site.inventory.group_hosts(GROUP).unwrap_or_default();
+    let group = cx.site.inventory.group_hosts(ETCD).unwrap_or_default();
     if group.is_empty() {
         return Err(StepFailure::new(format!(
-            "the inventory has no group '{GROUP}' with hosts in it"
+            "the inventory has no group '{ETCD}' with hosts in it"
         ))
         .hint("list the etcd hosts in this group, as in a kubespray inventory"));
     }
@@ -74,7 +74,7 @@ pub(super) async fn connect(
             return Err(StepFailure::new(format!("{name} is not in the inventory"))
                 .suggest(name, &cx.site.inventory.hosts())
                 .hint(format!(
-                    "hosts of the group '{GROUP}' are: {}",
+                    "hosts of the group '{ETCD}' are: {}",
                     known.join(", ")
                 )));
         }
@@ -300,7 +300,7 @@ impl ClusterAccess {
 
     /// Maps the id of each member to its host in the inventory.
     fn hosts(&self, site: &ClusterSite, members: &[EtcdMember]) -> HostsByMember {
-        let group = site.inventory.group_hosts(GROUP).unwrap_or_default();
+        let group = site.inventory.group_hosts(ETCD).unwrap_or_default();
         let known = group.iter().filter_map(|host| {
             let place = self.place(site, host, members).ok()?;
             Some((place.find(members)?.id, host.to_string()))

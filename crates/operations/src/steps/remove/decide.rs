@@ -357,7 +357,7 @@ impl NodeRemoval<'_> {
             return Err(StepFailure::new(format!(
                 "{} runs an API server, but is not in the inventory group '{}'",
                 identity.node,
-                groups::PLANES[0]
+                groups::CONTROL_PLANE[0]
             ))
             .hint("add it to that group, and to 'etcd' if it is an etcd member")
             .into());
@@ -436,7 +436,7 @@ impl NodeRemoval<'_> {
 fn refuse_unlisted_member(node: &str) -> StepFailure {
     StepFailure::new(format!(
         "{node} runs an etcd member, but is not in the inventory group '{}'",
-        groups::GROUP
+        groups::ETCD
     ))
     .hint("add it to that group: its member is then removed first, if etcd keeps its quorum")
 }

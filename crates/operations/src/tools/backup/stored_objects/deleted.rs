@@ -34,7 +34,7 @@ pub async fn save_history(
     site: &ClusterSite,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, StepFailure> {
-    let hosts: BTreeSet<_> = groups::list_group(site)?
+    let hosts: BTreeSet<_> = groups::require_etcd_hosts(site)?
         .into_iter()
         .chain(groups::control_plane_hosts(site))
         .collect();
