@@ -7,7 +7,7 @@ pub(crate) mod credentials;
 pub mod drain;
 pub(crate) mod fence;
 pub mod host_key;
-pub(crate) mod inspect_machine;
+pub(crate) mod inspect_new_machine;
 pub mod join;
 pub(crate) mod kubespray;
 pub(crate) mod labels_taints;

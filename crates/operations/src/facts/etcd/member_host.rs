@@ -3,7 +3,7 @@
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::control_plane;
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
-use crate::facts::etcd::inspect_machine::{self, DataDirState};
+use crate::facts::etcd::inspect_member_machine::{self, DataDirState};
 use crate::facts::host::{has_path, list_matching};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
@@ -84,7 +84,7 @@ pub(crate) async fn read_member_host(
     let settings = service.instance.settings.clone();
     let program = service.program();
     let data_dir = service.data_dir().to_owned();
-    let inspection = inspect_machine::inspect_machine(remote, &service).await?;
+    let inspection = inspect_member_machine::inspect_machine(remote, &service).await?;
 
     // The programs in a pod's image can't be used while the pod is stopped, so they are uploaded
     // as for a host that lacks them.
@@ -189,7 +189,8 @@ impl RestoreHost {
     /// Reads the current state of the data directory. One with only unrelated files counts as
     /// empty, because they don't hinder a restore.
     pub(crate) async fn data_now(&self) -> Result<DataDirState, StepFailure> {
-        let inspection = inspect_machine::inspect_machine(&self.remote, &self.service).await?;
+        let inspection =
+            inspect_member_machine::inspect_machine(&self.remote, &self.service).await?;
         Ok(if inspection.has_only_other_files {
             DataDirState::None
         } else {

@@ -5,7 +5,7 @@ pub(crate) mod detect_quorum;
 pub(crate) mod etcd_service;
 pub(crate) mod events;
 pub mod host_members;
-pub(crate) mod inspect_machine;
+pub(crate) mod inspect_member_machine;
 pub(crate) mod member_host;
 pub(crate) mod separate_planes;
 pub mod status;

@@ -6,7 +6,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::ETCD;
 use crate::facts::api_route::former_address;
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::urls::host_and_port;
 use kopsrun_backup::PlainFile;
 use kopsrun_backup::snapshot::{self, StoredDatabase};

@@ -3,7 +3,7 @@
 
 use super::{DisasterFacts, RecoveryAction};
 use crate::engine::StepFailure;
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::stored_data::{self, KnownMembers};
 use crate::facts::recent_backup;
 use crate::ops::recover_etcd;

@@ -9,7 +9,7 @@ use crate::engine::groups;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::cluster_identity;
 use crate::facts::etcd::detect_quorum::{LiveMember, MemberCensus, majority};
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::{self, stored_data};
 use crate::tools::backup::snapshot;

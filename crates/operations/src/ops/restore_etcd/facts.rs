@@ -1,7 +1,7 @@
 //! The facts that a restore is planned from, and the decisions that all its attempts share.
 
 use crate::facts::etcd::detect_quorum::AnsweringMajority;
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::{FutureMember, RestoreMachine};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::ids;

@@ -1,6 +1,6 @@
 use super::*;
 use crate::facts::etcd::detect_quorum::AnsweringMajority;
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::FutureMember;
 use kopsrun_cluster::etcd::wal::WalIdentity;
 

@@ -4,7 +4,7 @@ use super::facts::RestoreIntent;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::etcd_service::read_instances;
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::{self, RestoreHost};
 use crate::facts::etcd::separate_planes;
 use crate::tools::backup::drill;

@@ -5,7 +5,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::etcd;
 use crate::facts::etcd::detect_quorum;
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::stored_data::{self, KnownMembers};
 use crate::ops::recover_etcd::select_survivor;

@@ -7,10 +7,10 @@
 //! across several minor versions repeats this for each of them.
 
 mod add_ons;
+mod check_requirements;
 mod collect_facts;
 mod follow_step;
 mod hand_edits;
-mod inspect_machines;
 mod kubernetes_change;
 mod package_sources;
 mod plan;
@@ -160,7 +160,7 @@ impl Operation for UpgradeOptions {
 
         let targets = collect_facts::targets(&cx.site, kube, &plan, &self.rolling.hosts).await?;
         let keeps_chain =
-            inspect_machines::needs_cross_certificate(&cx.site, kube, &targets).await?;
+            check_requirements::needs_cross_certificate(&cx.site, kube, &targets).await?;
 
         let progress = Arc::default();
         let roll = |version_plan: &VersionPlan| {
@@ -191,7 +191,7 @@ impl Operation for UpgradeOptions {
         let mut notes = plan.notes.clone();
         let mut trials = PlanPart::default();
         if keeps_chain {
-            notes.push(inspect_machines::CHAIN_NOTE.to_owned());
+            notes.push(check_requirements::CHAIN_NOTE.to_owned());
         }
         if !self.back {
             let nodes = kube.nodes().await.map_err(StepFailure::from)?;
@@ -211,7 +211,8 @@ impl Operation for UpgradeOptions {
             }
 
             let route: Vec<_> = plan.versions.iter().map(|one| one.version).collect();
-            notes.extend(inspect_machines::check(&cx.site, kube, &nodes, &targets, &route).await?);
+            notes
+                .extend(check_requirements::check(&cx.site, kube, &nodes, &targets, &route).await?);
             let outlook = hand_edits::check(&cx.site, kube, &targets, self.discard_edits).await?;
             notes.extend(outlook.notes.iter().cloned());
 

@@ -14,7 +14,7 @@ use crate::facts::kubespray_variables;
 use crate::facts::manifests::read_manifests;
 use crate::facts::node::kubeconfig::is_plain;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
-use crate::steps::inspect_machine::NewMachineInspection;
+use crate::steps::inspect_new_machine::NewMachineInspection;
 use crate::steps::machine_rules;
 use futures::future::try_join_all;
 use kopsrun_cluster::quote;

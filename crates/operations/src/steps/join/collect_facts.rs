@@ -12,7 +12,7 @@ use crate::facts::node::kubeconfig;
 use crate::facts::template::template_node::TemplateNode;
 use crate::facts::urls::url_host;
 use crate::facts::{api_route, node};
-use crate::steps::inspect_machine::{self, NewMachineInspection};
+use crate::steps::inspect_new_machine::{self, NewMachineInspection};
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::route;
@@ -115,7 +115,7 @@ pub(super) async fn read_machine(
                     &format!("//{}:", url_host(&address.to_string())),
                 );
             }
-            inspect_machine::can_reach_api(&new_node.remote, &server)
+            inspect_new_machine::can_reach_api(&new_node.remote, &server)
                 .await
                 .err()
         }

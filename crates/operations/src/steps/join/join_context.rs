@@ -11,7 +11,7 @@ use crate::facts::template::container_runtime;
 use crate::facts::template::template_node::TemplateNode;
 use crate::facts::urls::{is_local, url_host};
 use crate::facts::{node, proxy};
-use crate::steps::inspect_machine::NewMachineInspection;
+use crate::steps::inspect_new_machine::NewMachineInspection;
 use crate::steps::kubespray;
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::maintenance_cordon;

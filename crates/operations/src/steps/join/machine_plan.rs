@@ -18,7 +18,7 @@ use crate::facts::template::node_files::{NodeFile, files_to_copy, is_verbatim};
 use crate::facts::template::node_system::{
     KUBERNETES_PACKAGES, NodeProgram, NodeSystem, SystemQuery, USUAL_SYSCTLS, is_plain_word,
 };
-use crate::steps::inspect_machine::INSTALL_MODULES;
+use crate::steps::inspect_new_machine::INSTALL_MODULES;
 use crate::steps::provisioner::NodeProvisioner;
 use futures::future::try_join_all;
 use kopsrun_backup::find_certificates::HostFile;

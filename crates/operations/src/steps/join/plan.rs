@@ -2,7 +2,7 @@
 //! set up every situation.
 
 use crate::engine::StepFailure;
-use crate::steps::inspect_machine::NewMachineInspection;
+use crate::steps::inspect_new_machine::NewMachineInspection;
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::kube::Node;
 use std::collections::BTreeSet;

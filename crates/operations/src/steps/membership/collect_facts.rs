@@ -17,8 +17,8 @@ use crate::facts::certs::etcd_member_certs::{self, LiveAuthorities};
 use crate::facts::certs::rotation;
 use crate::facts::cluster_identity;
 use crate::facts::etcd::etcd_service::EtcdService;
-use crate::facts::etcd::inspect_machine;
-use crate::facts::etcd::inspect_machine::MachineState;
+use crate::facts::etcd::inspect_member_machine;
+use crate::facts::etcd::inspect_member_machine::MachineState;
 use crate::facts::etcd::{events, status, stored_data};
 use crate::facts::node;
 use crate::steps::credentials;
@@ -222,7 +222,7 @@ impl ClusterAccess {
         let service =
             service.ok_or_else(|| StepFailure::new(format!("{host} no longer has an etcd")))?;
         service.check_copy(&host)?;
-        let inspection = inspect_machine::inspect_machine(&remote, &service).await?;
+        let inspection = inspect_member_machine::inspect_machine(&remote, &service).await?;
 
         let [old, new] =
             [&host, &self.target].map(|host| member_urls::inventory_addresses(site, host));
@@ -326,7 +326,7 @@ impl ClusterAccess {
         };
 
         let service = &template_member.service;
-        let inspection = match inspect_machine::inspect_machine(remote, service).await {
+        let inspection = match inspect_member_machine::inspect_machine(remote, service).await {
             Ok(inspection) => inspection,
             Err(why) => return Ok(MachineState::Unreachable(why)),
         };

@@ -1,7 +1,7 @@
 //! The facts on which the plan is based. They are plain data, so a test can build any situation.
 
 use crate::engine::StepFailure;
-use crate::facts::etcd::inspect_machine::MachineState;
+use crate::facts::etcd::inspect_member_machine::MachineState;
 use kopsrun_cluster::{ClusterView, EtcdMember};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

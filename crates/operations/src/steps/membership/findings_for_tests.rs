@@ -4,7 +4,7 @@ use super::facts::{CertificateSource, HostsByMember, MemberHost, MembershipFacts
 use super::plan::{MembershipOverrides, plan};
 use super::planned_member::CheckedMemberChange;
 use super::{MemberFindings, MembershipRequest, title};
-use crate::facts::etcd::inspect_machine::{DataDirState, MachineState};
+use crate::facts::etcd::inspect_member_machine::{DataDirState, MachineState};
 use crate::steps::update_apiservers::UpdateApiServers;
 use crate::test_cluster::{TestCluster, view_of};
 

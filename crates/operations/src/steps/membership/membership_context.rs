@@ -4,8 +4,8 @@ use super::facts::{MemberHost, MembershipOrder};
 use super::member_settings;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::etcd_service::EtcdService;
-use crate::facts::etcd::inspect_machine::DataDirState;
-use crate::facts::etcd::inspect_machine::{self, MachineInspection};
+use crate::facts::etcd::inspect_member_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::{self, MachineInspection};
 use indexmap::IndexMap;
 use kopsrun_backup::BackupSet;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
@@ -87,7 +87,7 @@ impl MembershipContext {
     }
 
     pub(super) async fn inspect_target(&self) -> Result<MachineInspection, StepFailure> {
-        inspect_machine::inspect_machine(&self.remote, &self.template_member.service).await
+        inspect_member_machine::inspect_machine(&self.remote, &self.template_member.service).await
     }
 
     /// Returns the settings that the new member needs, given the current member list.

@@ -2,7 +2,7 @@
 //! interrupted after each step and in the middle of it, and planned again from the resulting state.
 
 use super::{MembershipOverrides, MembershipPlan, plan};
-use crate::facts::etcd::inspect_machine::{DataDirState, MachineState};
+use crate::facts::etcd::inspect_member_machine::{DataDirState, MachineState};
 use crate::steps::membership::facts::{
     CertificateSource, HostsByMember, MemberHost, MembershipFacts, MembershipIntent,
     MembershipOrder,

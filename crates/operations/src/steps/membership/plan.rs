@@ -6,7 +6,7 @@ use super::facts::{
 };
 use super::steps::{self, MembershipStep, PlanInput, StepForecast};
 use crate::engine::StepFailure;
-use crate::facts::etcd::inspect_machine::{DataDirState, MachineState};
+use crate::facts::etcd::inspect_member_machine::{DataDirState, MachineState};
 use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{VoterCount, may_replace};
 use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, ObservedMember};

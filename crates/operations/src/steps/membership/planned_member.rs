@@ -7,7 +7,7 @@ use super::plan::{MembershipOverrides, MembershipPlan};
 use super::{MembershipRequest, intent_file, steps};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{PlanPart, RunContext};
-use crate::facts::etcd::inspect_machine::{DataDirState, MachineState};
+use crate::facts::etcd::inspect_member_machine::{DataDirState, MachineState};
 use kopsrun_backup::BackupSet;
 use kopsrun_journal::PlannedStep;
 use std::sync::Arc;

@@ -11,7 +11,7 @@ use super::step_rules;
 use super::steps;
 use crate::engine::step::StepDefinition;
 use crate::engine::{self, SharedStep, StepCheck, StepFailure};
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_cluster::ClusterView;
 use kopsrun_journal::{
     self, EventSink, NullSink, PlannedStep, RecordedRun, RunEnd, RunEvent, RunMeta,

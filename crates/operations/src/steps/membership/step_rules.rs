@@ -4,7 +4,7 @@
 use super::facts::MembershipOrder;
 use super::membership_context::is_new;
 use crate::engine::{StepCheck, StepFailure};
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember, etcd::quorum};
 
 /// Returns `Done` if `target`, the new member's machine, has neither a process nor data of an

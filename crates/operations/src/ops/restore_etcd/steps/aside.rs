@@ -3,7 +3,7 @@
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{StepCheck, StepFailure};
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::ops::restore_etcd::restore_context::RestoreContext;
 use futures::future::join_all;

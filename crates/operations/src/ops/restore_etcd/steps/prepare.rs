@@ -67,8 +67,8 @@ async fn hosts_to_prepare(restore: &RestoreContext) -> Result<Vec<&RestoreHost>,
 
 /// Names the first thing that the host lacks for the restore. Returns `None` if it lacks nothing.
 async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
-    use crate::facts::etcd::inspect_machine;
-    let machine = inspect_machine::inspect_machine(&host.remote, &host.service).await?;
+    use crate::facts::etcd::inspect_member_machine;
+    let machine = inspect_member_machine::inspect_machine(&host.remote, &host.service).await?;
     if !machine.directory {
         return Ok(Some("the data directory"));
     }

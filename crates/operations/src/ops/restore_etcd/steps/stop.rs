@@ -2,7 +2,7 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::machine::read_machine;
 use crate::ops::restore_etcd::restore_context::{PAUSE, RestoreContext};

@@ -3,8 +3,8 @@
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::facts::etcd::inspect_machine;
-use crate::facts::etcd::inspect_machine::DataDirState;
+use crate::facts::etcd::inspect_member_machine;
+use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::steps::membership::facts::MembershipOrder;
 use crate::steps::membership::membership_context::MembershipContext;
 
@@ -33,7 +33,8 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
     };
 
     let inspection =
-        inspect_machine::inspect_machine(remote, &member_change.template_member.service).await?;
+        inspect_member_machine::inspect_machine(remote, &member_change.template_member.service)
+            .await?;
     Ok(match inspection.data() {
         DataDirState::None if !inspection.running => {
             StepCheck::Done("no etcd runs, its data directory is clear".to_owned())
