@@ -29,7 +29,7 @@ const STOPPED_RUNTIMES: &str = "for u in containerd crio cri-docker docker; do \
     find /run/kopsrun-revived -mmin -10 2>/dev/null | sed 's/.*/rests/'; exit 0";
 
 /// The enabled units of one control-plane node.
-struct PlaneServices {
+struct ControlPlaneServices {
     remote: RemoteHost,
     /// The stopped unit to start first: the container runtime, the kubelet, or the API server.
     stopped: Option<String>,
@@ -85,7 +85,7 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
             .map(|host| find_stopped_parts(site, host)),
     )
     .await;
-    let hosts: Vec<PlaneServices> = hosts.into_iter().flatten().collect();
+    let hosts: Vec<ControlPlaneServices> = hosts.into_iter().flatten().collect();
 
     if hosts.len() * 2 <= control_plane_hosts.len() {
         return Err(
@@ -98,7 +98,7 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
     }
     check_no_operation(site).await?;
 
-    let stopped = |host: &PlaneServices| Some((host.remote.clone(), host.stopped.clone()?));
+    let stopped = |host: &ControlPlaneServices| Some((host.remote.clone(), host.stopped.clone()?));
     let (remote, unit) = match hosts.iter().find_map(stopped) {
         Some(found) => found,
         None => find_hung_apiserver(site, &hosts)
@@ -122,7 +122,7 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
 }
 
 /// Reads the state of the control-plane services on a host. Returns `None` if that fails.
-async fn find_stopped_parts(site: &ClusterSite, host: &str) -> Option<PlaneServices> {
+async fn find_stopped_parts(site: &ClusterSite, host: &str) -> Option<ControlPlaneServices> {
     let read_services = async {
         let remote = site.host(host).await.ok()?;
         let (runtimes, machine) =
@@ -143,7 +143,7 @@ async fn find_stopped_parts(site: &ClusterSite, host: &str) -> Option<PlaneServi
             .or_else(|| server.filter(|server| !server.is_active)?.supervisor.unit());
         let running = server.filter(|server| server.process.is_some());
 
-        Some(PlaneServices {
+        Some(ControlPlaneServices {
             stopped: stopped.map(str::to_owned),
             api_server: running
                 .and_then(|server| server.supervisor.unit())
@@ -181,9 +181,9 @@ async fn check_no_operation(site: &ClusterSite) -> Result<(), String> {
 /// Returns the host and the unit of an API server that is running but doesn't answer, if any.
 async fn find_hung_apiserver(
     site: &ClusterSite,
-    hosts: &[PlaneServices],
+    hosts: &[ControlPlaneServices],
 ) -> Option<(RemoteHost, String)> {
-    for PlaneServices {
+    for ControlPlaneServices {
         remote, api_server, ..
     } in hosts
     {

@@ -162,8 +162,8 @@ impl<'a> ClusterCheck<'a> {
             .iter()
             .map(|host| self.address(host))
             .collect();
-        let is_plane = self.control_planes.iter().any(|plane| plane == host);
-        let plane = if is_plane { "yes" } else { "" };
+        let is_control_plane = self.control_planes.iter().any(|plane| plane == host);
+        let plane = if is_control_plane { "yes" } else { "" };
         let script = format!(
             "plane={plane}; planes='{}'\n{HOST}",
             control_planes.join(" ")

@@ -365,7 +365,7 @@ impl NodeProber {
             node: watched.name.clone(),
             rule: watched.rule,
             zone: node.map(node::zone).unwrap_or_default(),
-            control_plane: plane || node.is_some_and(node::is_plane),
+            control_plane: plane || node.is_some_and(node::is_control_plane),
             member: member
                 .filter(|seen| !seen.member.learner)
                 .map(Member::healthy),

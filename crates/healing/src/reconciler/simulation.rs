@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 const WORKERS: usize = 9;
-const PLANES: usize = 3;
+const CONTROL_PLANES: usize = 3;
 const DAEMONS: usize = 2;
 const SETTINGS: &str = r#"{
   "mode": "act", "every": "15s",
@@ -144,7 +144,7 @@ impl LeaseStore for SimulatedLeaseLink {
     }
 }
 
-fn is_plane(node: &str) -> bool {
+fn is_control_plane(node: &str) -> bool {
     node.starts_with("plane")
 }
 
@@ -197,7 +197,7 @@ impl SimulatedEnvironment {
             _ => CheckResult::Fine,
         };
         let mut looks = vec![Some((condition.clone(), None))];
-        if !is_plane(name) {
+        if !is_control_plane(name) {
             looks.push(Some((script, None)));
         }
 
@@ -205,10 +205,10 @@ impl SimulatedEnvironment {
             ready: (condition, None),
             observation: NodeObservation {
                 node: name.to_owned(),
-                rule: usize::from(is_plane(name)),
+                rule: usize::from(is_control_plane(name)),
                 zone: String::new(),
-                control_plane: is_plane(name),
-                member: is_plane(name).then_some(node.is_up()),
+                control_plane: is_control_plane(name),
+                member: is_control_plane(name).then_some(node.is_up()),
                 created: None,
                 api: if ready {
                     ApiStatus::Ready
@@ -233,7 +233,7 @@ impl SimulatedEnvironment {
     /// Checks the invariants at the start of an action, and records violations and the action.
     fn must_hold(&self, name: &str, record: &NodeIncident, act: HealingAction) {
         let mut cluster = self.cluster();
-        let rule = &self.settings.rules[usize::from(is_plane(name))];
+        let rule = &self.settings.rules[usize::from(is_control_plane(name))];
         let mut broken = Vec::new();
         let known = cluster.changed != Some(Instant::now());
         let mut must = |holds: bool, rule: &str| {
@@ -273,7 +273,7 @@ impl SimulatedEnvironment {
                 "a network that is broken is no node's fault",
             );
             must(
-                !others.any(|(other, _)| is_plane(other) == is_plane(name)),
+                !others.any(|(other, _)| is_control_plane(other) == is_control_plane(name)),
                 "one node of a rule at a time",
             );
         }
@@ -281,10 +281,13 @@ impl SimulatedEnvironment {
         let disruptive = act
             .kind(rule)
             .is_some_and(|kind| [StepKind::Reboot, StepKind::Replace].contains(&kind));
-        if is_plane(name) && disruptive {
-            let control_plane_nodes = cluster.nodes.iter().filter(|(node, _)| is_plane(node));
+        if is_control_plane(name) && disruptive {
+            let control_plane_nodes = cluster
+                .nodes
+                .iter()
+                .filter(|(node, _)| is_control_plane(node));
             let up = control_plane_nodes.filter(|(node, state)| *node != name && state.is_up());
-            must(up.count() * 2 > PLANES, "etcd keeps its majority");
+            must(up.count() * 2 > CONTROL_PLANES, "etcd keeps its majority");
         }
 
         cluster.broken.extend(broken);
@@ -322,7 +325,10 @@ impl Environment for SimulatedEnvironment {
 
     async fn read_cluster(&self) -> Result<ClusterReading, String> {
         let cluster = self.api()?;
-        let control_plane_nodes = cluster.nodes.iter().filter(|(name, _)| is_plane(name));
+        let control_plane_nodes = cluster
+            .nodes
+            .iter()
+            .filter(|(name, _)| is_control_plane(name));
         let records = cluster.nodes.iter();
         Ok(ClusterReading {
             nodes: cluster
@@ -338,7 +344,7 @@ impl Environment for SimulatedEnvironment {
             unsure: None,
             gate: Ok(()),
             etcd: Some(EtcdCount {
-                total: PLANES,
+                total: CONTROL_PLANES,
                 healthy: control_plane_nodes.filter(|(_, node)| node.is_up()).count(),
                 learners: 0,
             }),
@@ -383,7 +389,7 @@ impl Environment for SimulatedEnvironment {
     ) -> ActionResult {
         self.must_hold(name, record, act);
         let _acting = ActionInProgress(self, name);
-        let rule = &self.settings.rules[usize::from(is_plane(name))];
+        let rule = &self.settings.rules[usize::from(is_control_plane(name))];
         let with = |change: &mut dyn FnMut(&mut SimulatedNode)| {
             change(self.cluster().nodes.get_mut(name).expect("a node"));
         };
@@ -521,7 +527,7 @@ async fn life(
 async fn history(seed: u64) -> (usize, Vec<String>) {
     let settings: Arc<HealSettings> = Arc::new(serde_json::from_str(SETTINGS).expect("settings"));
     let workers = (1..=WORKERS).map(|n| format!("worker{n}"));
-    let names = workers.chain((1..=PLANES).map(|n| format!("plane{n}")));
+    let names = workers.chain((1..=CONTROL_PLANES).map(|n| format!("plane{n}")));
     let cluster = Arc::new(Mutex::new(SimulatedCluster {
         nodes: names.map(|name| (name, SimulatedNode::default())).collect(),
         ..SimulatedCluster::default()

@@ -47,7 +47,7 @@ pub fn plain_workers(site: &ClusterSite) -> Vec<String> {
 }
 
 /// Returns the hosts that are meant to be control-plane nodes or worker nodes.
-pub(crate) fn planes_and_workers(site: &ClusterSite) -> BTreeSet<String> {
+pub(crate) fn control_planes_and_workers(site: &ClusterSite) -> BTreeSet<String> {
     control_plane_hosts(site)
         .into_iter()
         .chain(workers(site))
@@ -107,7 +107,9 @@ pub(crate) fn advise_limit(site: &ClusterSite, selected: &[String], left_out: &[
     const MOST_NAMES: usize = 8;
 
     let without = left_out.join(":!");
-    let mut all = planes_and_workers(site).into_iter().chain(etcd_hosts(site));
+    let mut all = control_planes_and_workers(site)
+        .into_iter()
+        .chain(etcd_hosts(site));
     let mut rest: Vec<_> = selected.iter().map(String::as_str).collect();
     rest.retain(|host| !left_out.contains(host));
 

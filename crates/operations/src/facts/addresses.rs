@@ -110,7 +110,7 @@ pub async fn list_nodes(site: &ClusterSite, kube: &KubeClient) -> Result<Vec<Nod
     }
 
     let mut unlisted = node::list_unlisted(site, &nodes);
-    unlisted.retain(|node| !node::is_plane(node));
+    unlisted.retain(|node| !node::is_control_plane(node));
     if unlisted.is_empty() {
         return Ok(nodes);
     }

@@ -87,7 +87,7 @@ pub fn describe_machine(node: &Node) -> CloudMachine {
             .take_to_confirm()
             .map(str::to_owned)
             .collect(),
-        control_plane: node::is_plane(node),
+        control_plane: node::is_control_plane(node),
         labels: labels(node).take_to_confirm().clone(),
     }
 }

@@ -48,7 +48,7 @@ pub(crate) async fn read_authority(remote: &RemoteHost) -> Result<String, StepFa
 
 /// Returns the reachable nodes whose kubelet should run but doesn't, each with the unit's name.
 pub(crate) async fn find_stopped(site: &ClusterSite) -> Vec<(RemoteHost, String)> {
-    let hosts = groups::planes_and_workers(site);
+    let hosts = groups::control_planes_and_workers(site);
     let probes = hosts.iter().map(|host| async move {
         let remote = site.host(host).await.ok()?;
         let machine = read_machine(&remote).await.ok()?;

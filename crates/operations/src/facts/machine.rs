@@ -197,14 +197,14 @@ pub(crate) async fn read_named_files(
     remote: &RemoteHost,
 ) -> Result<BTreeSet<String>, StepFailure> {
     let has_host = |hosts: Vec<String>| hosts.contains(&remote.name);
-    let is_plane = has_host(groups::control_plane_hosts(site));
-    if !is_plane && !has_host(groups::workers(site)) {
+    let is_control_plane = has_host(groups::control_plane_hosts(site));
+    if !is_control_plane && !has_host(groups::workers(site)) {
         return Ok(BTreeSet::new());
     }
 
     let machine = read_machine(remote).await?;
     let mut paths = BTreeSet::new();
-    if is_plane {
+    if is_control_plane {
         paths.extend(machine.components.iter().flat_map(list_named_files));
     }
     paths.extend(machine.components.iter().filter_map(find_node_kubeconfig));

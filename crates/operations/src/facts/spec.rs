@@ -106,7 +106,10 @@ impl ClusterSpec {
 
     /// Returns the control-plane hosts, then the workers that are not among them.
     pub fn hosts(&self) -> Vec<String> {
-        let others = self.workers.iter().filter(|host| !self.is_plane(host));
+        let others = self
+            .workers
+            .iter()
+            .filter(|host| !self.is_control_plane(host));
         self.control_plane_hosts
             .iter()
             .chain(others)
@@ -114,7 +117,7 @@ impl ClusterSpec {
             .collect()
     }
 
-    pub fn is_plane(&self, host: &str) -> bool {
+    pub fn is_control_plane(&self, host: &str) -> bool {
         self.control_plane_hosts.iter().any(|plane| plane == host)
     }
 

@@ -247,7 +247,7 @@ impl AddOptions {
             joining = Some(join::observe(cx, request, all, kube).await?);
         }
 
-        let routes = match self.find_plane(cx) {
+        let routes = match self.find_control_plane(cx) {
             Some(plane) => route::observe(cx, kube, None, Some(plane)).await?,
             None => RouteFindings::default(),
         };
@@ -255,7 +255,7 @@ impl AddOptions {
     }
 
     /// Returns the first of the hosts to add that is a control-plane host.
-    fn find_plane(&self, cx: &RunContext) -> Option<&String> {
+    fn find_control_plane(&self, cx: &RunContext) -> Option<&String> {
         let control_plane_hosts = groups::control_plane_hosts(&cx.site);
         self.nodes
             .iter()
@@ -266,7 +266,7 @@ impl AddOptions {
         let mut parts = match found {
             NewNodes::Replace(replacement) => replacement.0.plan_node(cx, &replacement.1),
             NewNodes::Join(joining, routes) => {
-                let balancers = self.find_plane(cx).map(|plane| UpdateBalancers {
+                let balancers = self.find_control_plane(cx).map(|plane| UpdateBalancers {
                     cx: cx.clone(),
                     without: None,
                     with: Some(plane.clone()),
@@ -276,7 +276,7 @@ impl AddOptions {
                 NodeParts {
                     move_clients: routes.move_clients(),
                     keepalived: routes.update_keepalived().followed_by(
-                        self.find_plane(cx)
+                        self.find_control_plane(cx)
                             .map(|plane| routes.start_keepalived(cx, plane))
                             .unwrap_or_default(),
                     ),

@@ -445,8 +445,8 @@ async fn kubernetes(site: &ClusterSite) -> Result<KubernetesOverview, StepFailur
     let is = |node: &Node, host: &str| node::find(site, std::slice::from_ref(node), host).is_some();
     let line = |node: &Node| {
         let mut roles = roles(node);
-        let is_plane = control_plane_hosts.iter().any(|host| is(node, host));
-        if is_plane && !roles.iter().any(|r| r == "control-plane" || r == "master") {
+        let is_control_plane = control_plane_hosts.iter().any(|host| is(node, host));
+        if is_control_plane && !roles.iter().any(|r| r == "control-plane" || r == "master") {
             roles.push("control-plane".to_owned());
         }
         let is_member = members.iter().any(|host| is(node, host));

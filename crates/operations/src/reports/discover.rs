@@ -48,7 +48,7 @@ pub async fn discover(
             "The worker {node} has the name or address of the etcd member at {at}. A login there did not confirm that, so they are two hosts here. If they are one machine, merge them."
         ));
     }
-    if !all.iter().any(node::has_plane_label) && all.iter().any(node::is_plane) {
+    if !all.iter().any(node::has_control_plane_label) && all.iter().any(node::is_control_plane) {
         draft.notes.push("The control-plane nodes were recognised by their taints, which a node can give itself: check that group.".to_owned());
     }
     for address in contested_addresses(&all) {
@@ -72,21 +72,21 @@ type MemberClaim<'a> = (&'a str, &'a str);
 
 /// Returns the test for control-plane nodes. A kubelet can register with any taint, but not with
 /// the control-plane label (NodeRestriction), so taints count only if no node has the label.
-fn plane_test(all: &[Node]) -> fn(&Node) -> bool {
-    if all.iter().any(node::has_plane_label) {
-        node::has_plane_label
+fn choose_control_plane_test(all: &[Node]) -> fn(&Node) -> bool {
+    if all.iter().any(node::has_control_plane_label) {
+        node::has_control_plane_label
     } else {
-        node::is_plane
+        node::is_control_plane
     }
 }
 
 /// Returns the workers that have the name or an address of an etcd member.
 fn list_claims<'a>(all: &'a [Node], members: &'a [EtcdMember]) -> Vec<MemberClaim<'a>> {
-    let is_plane = plane_test(all);
+    let is_control_plane = choose_control_plane_test(all);
     let mut claims = Vec::new();
     for worker in all
         .iter()
-        .filter(|node| !is_plane(node) && is_plain(node::name(node)))
+        .filter(|node| !is_control_plane(node) && is_plain(node::name(node)))
     {
         let name = node::name(worker);
         claims.extend(members.iter().find_map(|member| {
@@ -145,11 +145,11 @@ fn assign_members(
     let mut machines = Vec::new();
     let mut left: Vec<&EtcdMember> = members.iter().collect();
     let contested = contested_addresses(all);
-    let is_plane = plane_test(all);
+    let is_control_plane = choose_control_plane_test(all);
 
     for node in all {
         let name = node::name(node);
-        let plane = is_plane(node);
+        let plane = is_control_plane(node);
         let is_of_other_member = |at: &str| {
             !plane
                 && !confirmed.contains(&(name, at))

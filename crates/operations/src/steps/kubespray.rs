@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The paths of a playbook in different versions of kubespray, the newer first.
 pub(crate) const FACTS: &[&str] = &["playbooks/facts.yml", "facts.yml"];
 pub(crate) const WORKERS: &[&str] = &["playbooks/scale.yml", "scale.yml"];
-pub(crate) const PLANES: &[&str] = &["playbooks/cluster.yml", "cluster.yml"];
+pub(crate) const CONTROL_PLANE: &[&str] = &["playbooks/cluster.yml", "cluster.yml"];
 pub(crate) const UPGRADE: &[&str] = &["playbooks/upgrade_cluster.yml", "upgrade-cluster.yml"];
 
 /// The paths of the file with the checksums of kubespray's downloads, the newer first.

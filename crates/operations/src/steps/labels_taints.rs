@@ -29,7 +29,7 @@ const OWN_TAINTS: &[&str] = &[
 /// The prefix of the labels that name a node's role.
 const ROLE: &str = "node-role.kubernetes.io/";
 /// The role of the control plane, and its name before Kubernetes 1.24.
-const PLANE: [&str; 2] = [
+const CONTROL_PLANE_ROLES: [&str; 2] = [
     "node-role.kubernetes.io/control-plane",
     "node-role.kubernetes.io/master",
 ];
@@ -46,8 +46,8 @@ pub(crate) fn is_temporary(taint: &NodeTaint) -> bool {
     OWN_TAINTS.iter().any(|own| taint.key.starts_with(own))
 }
 
-pub(crate) fn is_plane_taint(taint: &NodeTaint) -> bool {
-    PLANE.contains(&taint.key.as_str()) && taint.effect == "NoSchedule"
+pub(crate) fn is_control_plane_taint(taint: &NodeTaint) -> bool {
+    CONTROL_PLANE_ROLES.contains(&taint.key.as_str()) && taint.effect == "NoSchedule"
 }
 
 impl NodeMarks {
@@ -75,7 +75,7 @@ impl NodeMarks {
     pub(crate) fn role_of(node: &Node) -> Self {
         let mut marks = Self::from_node(node);
         let is_general = |key: &str| {
-            PLANE.contains(&key)
+            CONTROL_PLANE_ROLES.contains(&key)
                 || key
                     .strip_prefix(ROLE)
                     .is_some_and(|role| WORKER.contains(&role))
@@ -83,7 +83,7 @@ impl NodeMarks {
         marks.labels.retain(|key, _| is_general(key));
         marks
             .taints
-            .retain(|taint| PLANE.contains(&taint.key.as_str()));
+            .retain(|taint| CONTROL_PLANE_ROLES.contains(&taint.key.as_str()));
         marks
     }
 
@@ -91,16 +91,22 @@ impl NodeMarks {
     /// is true for a control-plane node, `works` for a worker, and `peer_works` if the template is
     /// a worker.
     pub(crate) fn for_role(mut self, plane: bool, works: bool, peer_works: bool) -> Self {
-        let is_of_plane = |key: &str| PLANE.contains(&key);
+        let belongs_to_control_plane = |key: &str| CONTROL_PLANE_ROLES.contains(&key);
         if !plane {
-            self.labels.retain(|key, _| !is_of_plane(key));
+            self.labels.retain(|key, _| !belongs_to_control_plane(key));
         }
         if !plane || works {
-            self.taints.retain(|taint| !is_of_plane(&taint.key));
-        } else if peer_works && !self.taints.iter().any(|taint| is_of_plane(&taint.key)) {
+            self.taints
+                .retain(|taint| !belongs_to_control_plane(&taint.key));
+        } else if peer_works
+            && !self
+                .taints
+                .iter()
+                .any(|taint| belongs_to_control_plane(&taint.key))
+        {
             // As with kubespray, a node that isn't in kube_node takes no pods.
             self.taints.push(NodeTaint {
-                key: PLANE[0].to_owned(),
+                key: CONTROL_PLANE_ROLES[0].to_owned(),
                 value: String::new(),
                 effect: "NoSchedule".to_owned(),
             });

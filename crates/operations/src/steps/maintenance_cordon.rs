@@ -64,7 +64,7 @@ pub(crate) fn has_half_done_node(site: &ClusterSite, nodes: &[Node]) -> bool {
     };
     nodes
         .iter()
-        .any(|one| is_held(one) && (node::is_plane(one) || has_open_run(one)))
+        .any(|one| is_held(one) && (node::is_control_plane(one) || has_open_run(one)))
 }
 
 /// Returns the id of the run that has cordoned the node, or `None` if no run has.

@@ -179,7 +179,11 @@ impl<'a> ClusterWatch<'a> {
         refuses_new: bool,
     ) -> Result<(), StepFailure> {
         let site = &self.cx.site;
-        let hosts = hosts.unwrap_or_else(|| groups::planes_and_workers(site).into_iter().collect());
+        let hosts = hosts.unwrap_or_else(|| {
+            groups::control_planes_and_workers(site)
+                .into_iter()
+                .collect()
+        });
         if hosts.is_empty() {
             return Ok(());
         }
@@ -289,7 +293,7 @@ impl<'a> ClusterWatch<'a> {
         let (nodes, workloads) = objects?;
 
         let site = &self.cx.site;
-        let listed = groups::planes_and_workers(site).into_iter();
+        let listed = groups::control_planes_and_workers(site).into_iter();
         let listed = listed.filter_map(|host| node::find(site, &nodes, &host));
         Ok(ClusterHealth {
             listed_nodes: listed.map(|one| node::name(one).to_owned()).collect(),

@@ -11,13 +11,13 @@ use std::collections::BTreeSet;
 
 /// A control-plane node whose address goes away.
 #[derive(Clone, Copy)]
-pub(crate) struct LeavingPlane<'a> {
+pub(crate) struct LeavingControlPlane<'a> {
     pub(crate) host: &'a str,
     /// The former addresses, if the host stays in the inventory with another one. Otherwise empty.
     pub(crate) former: &'a BTreeSet<String>,
 }
 
-impl<'a> LeavingPlane<'a> {
+impl<'a> LeavingControlPlane<'a> {
     pub(crate) fn with_all_addresses(host: &'a str) -> Self {
         static NONE: BTreeSet<String> = BTreeSet::new();
         Self {

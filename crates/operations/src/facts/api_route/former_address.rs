@@ -88,10 +88,10 @@ pub(crate) fn keep_if_unlisted(
 pub(crate) async fn dead_backends(site: &ClusterSite, routes: &[NodeRoute]) -> BTreeSet<String> {
     // Skip a load balancer that lists no address of the inventory: it may reach the control plane
     // through another network.
-    let is_plane = |address: &String| super::plane_at(site, address).is_some();
+    let is_control_plane = |address: &String| super::find_control_plane_at(site, address).is_some();
     let routes: Vec<&NodeRoute> = routes
         .iter()
-        .filter(|route| route.has_balancer && route.targets.iter().any(is_plane))
+        .filter(|route| route.has_balancer && route.targets.iter().any(is_control_plane))
         .collect();
 
     let mut dead: BTreeSet<String> = routes.iter().flat_map(|r| r.targets.clone()).collect();

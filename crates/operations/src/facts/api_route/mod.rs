@@ -204,7 +204,7 @@ impl NodeRoute {
         let gone = self
             .targets
             .iter()
-            .find(|address| plane_at(site, address).is_none())?;
+            .find(|address| find_control_plane_at(site, address).is_none())?;
         Some(format!(
             "its load balancer lists {gone}, which is not a control-plane node"
         ))
@@ -215,7 +215,7 @@ impl NodeRoute {
         let behind = self
             .targets
             .iter()
-            .map(|address| plane_at(site, address).unwrap_or_else(|| address.clone()));
+            .map(|address| find_control_plane_at(site, address).unwrap_or_else(|| address.clone()));
         let behind = behind.collect::<Vec<_>>().join(", ");
         Some(match () {
             () if self.has_balancer => format!("local load balancer → {behind}"),
@@ -244,15 +244,14 @@ impl NodeRoute {
     /// Returns true if the kubelet connects to an external load balancer or a virtual IP.
     pub(crate) fn is_external(&self, site: &ClusterSite) -> bool {
         !self.has_balancer
-            && self
-                .targets
-                .iter()
-                .any(|address| !is_loopback(address) && plane_at(site, address).is_none())
+            && self.targets.iter().any(|address| {
+                !is_loopback(address) && find_control_plane_at(site, address).is_none()
+            })
     }
 }
 
 /// Returns the control-plane host that has `address`, if any.
-fn plane_at(site: &ClusterSite, address: &str) -> Option<String> {
+fn find_control_plane_at(site: &ClusterSite, address: &str) -> Option<String> {
     groups::control_plane_hosts(site)
         .into_iter()
         .find(|plane| names_of(site, plane).contains(address))
@@ -264,7 +263,7 @@ pub(crate) async fn read_all(
     site: &ClusterSite,
     except: Option<&str>,
 ) -> (Vec<NodeRoute>, Vec<String>) {
-    let mut hosts = groups::planes_and_workers(site);
+    let mut hosts = groups::control_planes_and_workers(site);
     hosts.retain(|host| Some(host.as_str()) != except);
     let read = join_all(
         hosts
@@ -285,7 +284,7 @@ pub(crate) async fn read_all(
 /// Reads routes only for display, so it skips slow hosts, and all but `samples` workers of a big
 /// cluster. For a big cluster it also returns a line with the number of workers that were not read.
 async fn read_quickly(site: &ClusterSite, samples: usize) -> (Vec<NodeRoute>, Option<String>) {
-    let mut hosts = groups::planes_and_workers(site);
+    let mut hosts = groups::control_planes_and_workers(site);
     let workers = groups::plain_workers(site);
     let is_big = workers.len() > groups::FEW_WORKERS;
     if is_big {

@@ -245,7 +245,7 @@ impl DeclaredNodeFiles {
             let (path, text) = parse_patch(index, entry).map_err(locate(PATCHES, index))?;
             found.patches.insert(path, text);
         }
-        if !spec.is_plane(host) {
+        if !spec.is_control_plane(host) {
             found.patches = select_patches(&found.patches, ComponentKind::Kubelet);
             return Ok(found);
         }

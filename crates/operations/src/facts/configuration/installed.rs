@@ -57,11 +57,11 @@ impl InstalledSettings {
     /// Reads the files of the node's components, kubeadm's patches, and the paths in `more`.
     pub(crate) async fn read(
         remote: RemoteHost,
-        is_plane: bool,
+        is_control_plane: bool,
         more: &[&str],
     ) -> Result<Self, StepFailure> {
         let mut kinds = vec![ComponentKind::Kubelet];
-        if is_plane {
+        if is_control_plane {
             kinds.extend(
                 ComponentKind::CONTROL_PLANE
                     .into_iter()

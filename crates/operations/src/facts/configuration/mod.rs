@@ -210,7 +210,7 @@ impl SettingsDrift {
         // Validate first, because a misspelt key would otherwise be refused for another reason.
         let first = hosts
             .iter()
-            .find(|host| spec.is_plane(host))
+            .find(|host| spec.is_control_plane(host))
             .unwrap_or(&spec.control_plane_hosts[0]);
         let changed = DocumentKind::ALL
             .into_iter()

@@ -97,24 +97,25 @@ pub(super) async fn find_missing_names(
 impl NodeSettings {
     pub(super) async fn read(all: &ClusterSettings<'_>, host: &str) -> Result<Self, StepFailure> {
         let site = all.site;
-        let is_plane = all.spec.is_plane(host);
+        let is_control_plane = all.spec.is_control_plane(host);
         let mut declared = DeclaredNodeFiles::read(site, all.spec, host)?;
         let mut paths: Vec<_> = declared
             .files
             .iter()
             .map(|file| file.path.as_str())
             .collect();
-        if is_plane {
+        if is_control_plane {
             paths.push(encryption::OWN_FILE);
         }
-        let installed = InstalledSettings::read(site.host(host).await?, is_plane, &paths).await?;
+        let installed =
+            InstalledSettings::read(site.host(host).await?, is_control_plane, &paths).await?;
 
         let mut node = Self {
             host: host.to_owned(),
             has_patches: !declared.patches.is_empty(),
             ..Self::default()
         };
-        if is_plane {
+        if is_control_plane {
             node.compare_etcd(all, &installed);
 
             let compared = installed

@@ -7,7 +7,7 @@ pub(crate) mod events;
 pub mod host_members;
 pub(crate) mod inspect_member_machine;
 pub(crate) mod member_host;
-pub(crate) mod separate_planes;
+pub(crate) mod separate_control_planes;
 pub mod status;
 pub(crate) mod stored_data;
 

@@ -10,7 +10,10 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Connects to the API server that runs on the host.
-pub async fn plane(site: &ClusterSite, host: &str) -> Result<KubeClient, StepFailure> {
+pub async fn connect_control_plane(
+    site: &ClusterSite,
+    host: &str,
+) -> Result<KubeClient, StepFailure> {
     let remote = site.host(host).await?;
     Ok(KubeClient::open(vec![Arc::new(remote) as Arc<dyn HostAccess>]).await?)
 }
@@ -22,7 +25,9 @@ pub async fn answers(site: &ClusterSite, host: &str) -> bool {
 
 /// Checks that the host's API server is ready. The error says why it is not.
 pub async fn readiness(site: &ClusterSite, host: &str) -> Result<(), String> {
-    let kube = plane(site, host).await.map_err(|error| error.message)?;
+    let kube = connect_control_plane(site, host)
+        .await
+        .map_err(|error| error.message)?;
     readiness_of(&kube).await
 }
 

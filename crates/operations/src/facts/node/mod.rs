@@ -98,21 +98,21 @@ pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, Ste
 }
 
 /// Returns whether the node has a control-plane label or taint.
-pub fn is_plane(node: &Node) -> bool {
-    has_plane_label(node)
+pub fn is_control_plane(node: &Node) -> bool {
+    has_control_plane_label(node)
         || kube::taints(node)
             .iter()
-            .any(|taint| is_plane_role(&taint.key))
+            .any(|taint| is_control_plane_role(&taint.key))
 }
 
-pub(crate) fn has_plane_label(node: &Node) -> bool {
+pub(crate) fn has_control_plane_label(node: &Node) -> bool {
     kube::labels(node)
         .take_from_administrator()
         .keys()
-        .any(|key| is_plane_role(key))
+        .any(|key| is_control_plane_role(key))
 }
 
-pub(crate) fn is_plane_role(key: &str) -> bool {
+pub(crate) fn is_control_plane_role(key: &str) -> bool {
     let role = key.strip_prefix("node-role.kubernetes.io/");
     matches!(role, Some("control-plane" | "master"))
 }
@@ -124,7 +124,7 @@ pub fn check_inventory_groups(
     node: &Node,
     host: &str,
 ) -> Result<(), StepFailure> {
-    if !is_plane(node) || control_plane_hosts(site).iter().any(|plane| plane == host) {
+    if !is_control_plane(node) || control_plane_hosts(site).iter().any(|plane| plane == host) {
         return Ok(());
     }
     Err(StepFailure::new(format!(
@@ -209,7 +209,7 @@ pub(crate) fn refuse_contested(
 
 /// Returns the nodes that [`find`] matches with no host of the inventory.
 pub(crate) fn list_unlisted<'a>(site: &ClusterSite, nodes: &'a [Node]) -> Vec<&'a Node> {
-    let hosts = crate::engine::groups::planes_and_workers(site);
+    let hosts = crate::engine::groups::control_planes_and_workers(site);
     let listed: BTreeSet<&str> = hosts
         .iter()
         .filter_map(|host| find(site, nodes, host))
@@ -232,7 +232,7 @@ pub(crate) fn require_absent(
     host: &str,
 ) -> Result<(), StepFailure> {
     refuse_contested(site, nodes, host)?;
-    let hosts = crate::engine::groups::planes_and_workers(site);
+    let hosts = crate::engine::groups::control_planes_and_workers(site);
     if !hosts.iter().any(|listed| listed == host)
         || site.declared_addresses(host)?.has_cluster_address()
     {
@@ -285,12 +285,12 @@ pub(crate) fn map_all_hosts(
     nodes: &[Node],
 ) -> Result<BTreeMap<String, String>, StepFailure> {
     let planes = control_plane_hosts(site);
-    let hosts = crate::engine::groups::planes_and_workers(site);
+    let hosts = crate::engine::groups::control_planes_and_workers(site);
     let node_names: BTreeMap<_, _> = hosts
         .into_iter()
         .filter_map(|host| {
             let node = find(site, nodes, &host)
-                .filter(|node| !has_plane_label(node) || planes.contains(&host))?;
+                .filter(|node| !has_control_plane_label(node) || planes.contains(&host))?;
             Some((host, name(node).to_owned()))
         })
         .collect();

@@ -28,7 +28,7 @@ pub(crate) struct NodeSoftware<'a> {
     pub(crate) who: &'a NodeNames,
     pub(crate) system: &'a NodeSystem,
     pub(crate) files: &'a BTreeMap<String, HostFile>,
-    pub(crate) is_plane: bool,
+    pub(crate) is_control_plane: bool,
     /// True if the node's kubelet reads the files that kubeadm writes.
     pub(crate) reads_kubeadm_files: bool,
     pub(crate) kubeconfig: &'a str,
@@ -47,7 +47,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             units,
             system,
             version,
-            is_plane,
+            is_control_plane,
             has_same_role: _,
             withheld: _,
             files,
@@ -63,7 +63,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             who,
             system,
             files,
-            is_plane: *is_plane,
+            is_control_plane: *is_control_plane,
             reads_kubeadm_files: *kubeadm,
             kubeconfig,
             kubeconfig_path,
@@ -154,7 +154,7 @@ impl NodeSoftware<'_> {
         let servers = [self, other]
             .map(|node| kubeconfig::value(node.kubeconfig, "server").unwrap_or_default());
         // Skip control-plane nodes: each version of kubeadm chooses their API server differently.
-        if names.name(&servers[0]) != servers[1] && !self.is_plane {
+        if names.name(&servers[0]) != servers[1] && !self.is_control_plane {
             for (facts, server) in facts.iter_mut().zip(servers) {
                 facts.insert("the kubelet's API server".to_owned(), server);
             }
@@ -174,8 +174,8 @@ impl NodeSoftware<'_> {
         // Installers leave the certificates of other hosts, and old copies, on some control-plane
         // nodes. On the first of these nodes, the files also have other owners.
         let is_of_pki = |path: &str| {
-            self.is_plane
-                && other.is_plane
+            self.is_control_plane
+                && other.is_control_plane
                 && PATHS.iter().any(|directory| path.starts_with(directory))
         };
         let mut unmatched: BTreeSet<_> = other
@@ -218,11 +218,11 @@ impl NodeSoftware<'_> {
             | ADMIN_KUBECONFIG
             | SUPER_ADMIN_KUBECONFIG
             | ROOT_KUBECONFIG
-            | ETCDCTL_SCRIPT => !self.is_plane,
+            | ETCDCTL_SCRIPT => !self.is_control_plane,
             // Each holder of the virtual IP has its own priority and peers.
-            KEEPALIVED_CONFIG => !self.is_plane,
+            KEEPALIVED_CONFIG => !self.is_control_plane,
             _ => {
-                !(self.is_plane
+                !(self.is_control_plane
                     && [".srl", ".old", ".csr"]
                         .iter()
                         .any(|end| path.ends_with(end)))
@@ -368,7 +368,7 @@ mod tests {
                 who: &self.who,
                 system: &self.system,
                 files: &self.files,
-                is_plane: false,
+                is_control_plane: false,
                 reads_kubeadm_files: false,
                 kubeconfig: &self.kubeconfig,
                 kubeconfig_path: "/etc/kubernetes/kubelet.conf",

@@ -24,22 +24,29 @@ pub async fn diff_nodes(
 ) -> Result<Vec<NodeDifference>, StepFailure> {
     let all = addresses::list_nodes(site, &node::open(site).await?).await?;
     let control_plane_hosts = groups::control_plane_hosts(site);
-    let is_plane = hosts
+    let is_control_plane = hosts
         .iter()
         .all(|host| control_plane_hosts.iter().any(|plane| plane == host));
 
     let [one, other] =
         hosts.map(|host| Ok::<_, StepFailure>((host, node::require_node(site, &all, host)?)));
-    compare_hosts(site, [one?, other?], is_plane, ProgramCheck::Checksum).await
+    compare_hosts(
+        site,
+        [one?, other?],
+        is_control_plane,
+        ProgramCheck::Checksum,
+    )
+    .await
 }
 
 pub(crate) async fn compare_hosts(
     site: &ClusterSite,
     hosts: [(&str, &Node); 2],
-    is_plane: bool,
+    is_control_plane: bool,
     check: ProgramCheck,
 ) -> Result<Vec<NodeDifference>, StepFailure> {
-    let [one, other] = hosts.map(|(host, node)| read_host(site, host, node, is_plane, check));
+    let [one, other] =
+        hosts.map(|(host, node)| read_host(site, host, node, is_control_plane, check));
     let (one, other) = tokio::try_join!(one, other)?;
     Ok(list_differences(&one, &other))
 }
@@ -48,10 +55,17 @@ pub(crate) async fn read_host(
     site: &ClusterSite,
     host: &str,
     node: &Node,
-    is_plane: bool,
+    is_control_plane: bool,
     check: ProgramCheck,
 ) -> Result<TemplateNode, StepFailure> {
-    Box::pin(TemplateNode::read(site, host, node, is_plane, check)).await
+    Box::pin(TemplateNode::read(
+        site,
+        host,
+        node,
+        is_control_plane,
+        check,
+    ))
+    .await
 }
 
 pub(crate) fn list_differences(one: &TemplateNode, other: &TemplateNode) -> Vec<NodeDifference> {
@@ -89,14 +103,20 @@ pub(crate) async fn find_odd_nodes(
 ) -> Vec<OddNode> {
     let control_plane_hosts = groups::control_plane_hosts(site);
     let mut odd = Vec::new();
-    for is_plane in [true, false] {
-        let of_role = hosts
-            .iter()
-            .filter(|host| control_plane_hosts.iter().any(|plane| plane == *host) == is_plane);
+    for is_control_plane in [true, false] {
+        let of_role = hosts.iter().filter(|host| {
+            control_plane_hosts.iter().any(|plane| plane == *host) == is_control_plane
+        });
         let reads: Vec<_> = of_role
             .filter_map(|host| {
                 let node = node::find(site, all, host).filter(|node| is_ready(node))?;
-                Some(read_host(site, host, node, is_plane, ProgramCheck::Size))
+                Some(read_host(
+                    site,
+                    host,
+                    node,
+                    is_control_plane,
+                    ProgramCheck::Size,
+                ))
             })
             .collect();
         if reads.len() < 2 {

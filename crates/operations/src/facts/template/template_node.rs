@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The services of every node, in the order in which they start.
 const NODE: &[&str] = &["kubelet", "kube-proxy"];
 /// The services of the control plane, in the order in which they start.
-pub(crate) const PLANE: &[&str] = &[
+pub(crate) const CONTROL_PLANE_SERVICES: &[&str] = &[
     "kube-apiserver",
     "kube-controller-manager",
     "kube-scheduler",
@@ -69,7 +69,7 @@ pub(crate) struct TemplateNode {
     /// The kubelet's version.
     pub(crate) version: String,
     /// True if the node was read as the template for a control-plane node.
-    pub(crate) is_plane: bool,
+    pub(crate) is_control_plane: bool,
     /// True if the node has the role that it was read for. False for the template of the first
     /// worker node, which is a control-plane node.
     pub(crate) has_same_role: bool,
@@ -92,7 +92,7 @@ pub(crate) struct TemplateNode {
 impl TemplateNode {
     /// Returns whether its host is a control-plane node, whatever role it was read for.
     pub(crate) fn is_on_control_plane(&self) -> bool {
-        self.is_plane == self.has_same_role
+        self.is_control_plane == self.has_same_role
     }
 
     /// Applies `change` to the kubelet's kubeconfig, because a new kubelet can't use the API server
@@ -122,7 +122,7 @@ impl TemplateNode {
     ) -> Result<Self, StepFailure> {
         let remote = site.host(host).await?;
         let services: Vec<&str> = if plane {
-            PLANE.iter().chain(NODE).copied().collect()
+            CONTROL_PLANE_SERVICES.iter().chain(NODE).copied().collect()
         } else {
             NODE.to_vec()
         };
@@ -205,7 +205,7 @@ impl TemplateNode {
                 .collect(),
             units: units.chain(timer).chain(balancer).collect(),
             version: kubelet_version(node).take_to_confirm().to_owned(),
-            is_plane: plane,
+            is_control_plane: plane,
             has_same_role,
             withheld,
             system,
@@ -315,10 +315,10 @@ fn has_token(text: &str) -> bool {
 }
 
 /// Returns true if `path` is the static pod manifest of etcd or of a control-plane component.
-pub(crate) fn is_of_plane(path: &str) -> bool {
+pub(crate) fn belongs_to_control_plane(path: &str) -> bool {
     let name = path.rsplit_once("/manifests/").map(|(_, name)| name);
     let name = name.and_then(|name| name.split('.').next());
-    name.is_some_and(|name| name == "etcd" || PLANE.contains(&name))
+    name.is_some_and(|name| name == "etcd" || CONTROL_PLANE_SERVICES.contains(&name))
 }
 
 async fn fetch(
@@ -348,7 +348,7 @@ fn is_leftover(path: &str) -> bool {
 /// Builds the query for the programs and files of these services, and for those of every node.
 fn build_query<'a>(
     services: impl Iterator<Item = &'a ComponentState>,
-    is_plane: bool,
+    is_control_plane: bool,
     check: ProgramCheck,
 ) -> SystemQuery {
     let mut query = SystemQuery {
@@ -358,7 +358,7 @@ fn build_query<'a>(
         check,
         ..SystemQuery::default()
     };
-    if is_plane {
+    if is_control_plane {
         query
             .files
             .extend(["service", "timer"].map(|kind| format!("{UNIT_DIRECTORY}/{RENEWAL}.{kind}")));
@@ -558,8 +558,11 @@ mod tests {
 
     #[test]
     fn control_plane_pods_differ_from_pods_of_every_node() {
-        let of_plane = |name: &str| is_of_plane(&format!("/etc/kubernetes/manifests/{name}"));
+        let of_plane =
+            |name: &str| belongs_to_control_plane(&format!("/etc/kubernetes/manifests/{name}"));
         assert!(of_plane("kube-apiserver.yaml") && of_plane("etcd.yaml"));
-        assert!(!of_plane("nginx-proxy.yml") && !is_of_plane("/etc/kubernetes/ssl/ca.crt"));
+        assert!(
+            !of_plane("nginx-proxy.yml") && !belongs_to_control_plane("/etc/kubernetes/ssl/ca.crt")
+        );
     }
 }

@@ -18,7 +18,7 @@ use crate::facts::node::{self, api};
 use crate::facts::spec::ClusterSpec;
 use crate::ops::renew_certs::{self, RenewOptions};
 use crate::ops::{configure, upgrade};
-use crate::steps::labels_taints::is_plane_taint;
+use crate::steps::labels_taints::is_control_plane_taint;
 use crate::steps::{join, maintenance_cordon};
 use futures::future::join_all;
 use kopsrun_cluster::kube::{KubeClient, Node, is_ready, machine_id, taints};
@@ -159,12 +159,12 @@ impl<'a> LiveCluster<'a> {
 
     /// Returns true if the node has the control-plane role or runs an API server. Not every
     /// installer labels its control-plane nodes.
-    pub(super) fn is_plane(&self, found: &Node) -> bool {
+    pub(super) fn is_control_plane(&self, found: &Node) -> bool {
         let mut servers = self.api_servers["endpoints"]
             .as_array()
             .into_iter()
             .flatten();
-        node::is_plane(found)
+        node::is_control_plane(found)
             || servers.any(|server| {
                 node::addresses(found)
                     .take_for_own_node()
@@ -183,7 +183,7 @@ impl<'a> LiveCluster<'a> {
         // change.
         let marks = node_marks::read_declared(site, host)?;
         let machine = self.read_machine(host, found).await;
-        let wants_plane = spec.is_plane(host);
+        let wants_plane = spec.is_control_plane(host);
         let is_worker = spec.workers.iter().any(|worker| worker == host);
 
         let mut live = None;
@@ -193,10 +193,11 @@ impl<'a> LiveCluster<'a> {
             live = Some(ComparedNode {
                 kubelet: node::parse_kubelet_version(found)?,
                 is_ready: is_ready(found),
-                is_plane: self.is_plane(found) || wants_plane && api::answers(site, host).await,
+                is_plane: self.is_control_plane(found)
+                    || wants_plane && api::answers(site, host).await,
                 refuses_pods: is_worker
-                    && taints(found).iter().any(is_plane_taint)
-                    && !marks.taints.iter().any(is_plane_taint),
+                    && taints(found).iter().any(is_control_plane_taint)
+                    && !marks.taints.iter().any(is_control_plane_taint),
                 holder: self.find_holder(found),
                 marks: MarkChanges::find(&marks, &applied, found),
             });

@@ -94,14 +94,14 @@ pub(super) async fn read_settings(
     add_inventory_notes(site, spec, &all, &mut found)?;
 
     compare_kubelets(live, kube, spec, &nodes, &mut found).await?;
-    let planes = nodes.iter().filter(|host| spec.is_plane(host));
+    let planes = nodes.iter().filter(|host| spec.is_control_plane(host));
     let strays = try_join_all(planes.map(|host| find_stray_manifests(site, host))).await?;
     for (host, text) in strays.into_iter().flatten() {
         found.add(DifferenceKind::Manual, host, text);
     }
 
     if let Some(wanted) = spec.encrypts_secrets {
-        let planes = nodes.iter().filter(|host| spec.is_plane(host));
+        let planes = nodes.iter().filter(|host| spec.is_control_plane(host));
         let planes = planes.map(async |host| NodeEncryption::read(site.host(host).await?).await);
         let planes = try_join_all(planes.collect::<Vec<_>>()).await?;
         if wanted && !planes.is_empty() {

@@ -71,7 +71,7 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
                 .map(str::to_owned),
             machine_id: machine_id(found).take_to_confirm().map(str::to_owned),
             member_id: member.map(|seen| seen.member.id),
-            is_plane: live.is_plane(found) || member.is_some() && is_stacked(site),
+            is_plane: live.is_control_plane(found) || member.is_some() && is_stacked(site),
             is_down: member.map_or(is_unreachable(found), |seen| {
                 member_standing(seen) != MemberStanding::Healthy
             }),

@@ -155,7 +155,7 @@ pub(super) async fn record(
         let before = map.data.clone().unwrap_or_default();
         let mut data = before.clone();
         data.retain(|name, _| nodes.iter().any(|node| node::name(node) == name));
-        for host in groups::planes_and_workers(site) {
+        for host in groups::control_planes_and_workers(site) {
             if !options.selects(&host) {
                 continue;
             }

@@ -60,7 +60,7 @@ fn format_address(server: &ServerAddress) -> String {
 
 impl EndpointContext {
     /// Returns true if `server` is the address of the API server on `host`.
-    fn is_plane_address(&self, host: &str, server: &ServerAddress) -> bool {
+    fn is_control_plane_address(&self, host: &str, server: &ServerAddress) -> bool {
         let (address, port) = server;
         self.planes.get(host) == Some(port) && names_of(&self.cx.site, host).contains(address)
     }
@@ -128,7 +128,7 @@ impl Operation for EndpointOptions {
         let nodes = node::map_all_hosts(site, &addresses::list_nodes(site, &kube).await?)?;
         let mut planes = BTreeMap::new();
         let mut served = Vec::new();
-        for host in nodes.keys().filter(|host| spec.is_plane(host)) {
+        for host in nodes.keys().filter(|host| spec.is_control_plane(host)) {
             let remote = site.host(host).await.map_err(StepFailure::from)?;
             let machine = read_machine(&remote).await?;
             let down = || {

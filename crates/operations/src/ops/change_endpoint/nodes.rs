@@ -131,13 +131,13 @@ impl EndpointContext {
             }
 
             let choose = |server: &ServerAddress| {
-                let is_own = self.is_plane_address(name, server)
+                let is_own = self.is_control_plane_address(name, server)
                     || is_loopback(&server.0) && own_port == Some(server.1);
                 let is_ours = self.former.contains(server)
                     || self
                         .planes
                         .keys()
-                        .any(|plane| self.is_plane_address(plane, server));
+                        .any(|plane| self.is_control_plane_address(plane, server));
                 match own_port {
                     // Components keep using their own node's API server, as with kubeadm: during an
                     // upgrade, the other API servers may be too old for them.

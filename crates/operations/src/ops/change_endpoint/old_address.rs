@@ -91,7 +91,7 @@ impl EndpointContext {
         for old in &self.former {
             // A control-plane node keeps using its own API server, and load balancers use all of
             // them.
-            if self.is_plane_address(host, old)
+            if self.is_control_plane_address(host, old)
                 || is_loopback(&old.0) && self.planes.contains_key(host)
             {
                 continue;
@@ -100,7 +100,7 @@ impl EndpointContext {
             let is_backend = self
                 .planes
                 .keys()
-                .any(|plane| self.is_plane_address(plane, old));
+                .any(|plane| self.is_control_plane_address(plane, old));
             let old_host = quote(&old.0);
             let new_host = quote(&self.new.0);
             let script = format!(

@@ -110,7 +110,7 @@ impl ConfigureContext {
             name: node::name(node).to_owned(),
             host: host.to_owned(),
             is_node: drains,
-            plane: self.spec.is_plane(host),
+            plane: self.spec.is_control_plane(host),
             ready: ReadinessConditions::default(),
         }
     }

@@ -32,7 +32,7 @@ impl RecoverOptions {
         &self,
         cx: &RunContext,
     ) -> Result<Vec<String>, StepFailure> {
-        let mut hosts = groups::planes_and_workers(&cx.site);
+        let mut hosts = groups::control_planes_and_workers(&cx.site);
         hosts.extend(groups::etcd_hosts(&cx.site));
         let connections =
             hosts

@@ -4,7 +4,7 @@ use super::{DisasterFacts, RecoveryAction, RecoveryPlan, describe_unreached};
 use crate::engine::groups;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::addresses;
-use crate::facts::etcd::separate_planes;
+use crate::facts::etcd::separate_control_planes;
 use crate::facts::{control_plane, kubelet, node};
 use futures::future::join_all;
 use kopsrun_cluster::kube::is_ready;
@@ -19,7 +19,7 @@ impl DisasterFacts<'_> {
     /// that the other nodes are Ready. Runs last, so that no broken node delays the repair of etcd.
     pub(super) async fn check_nodes(&self, plan: &mut RecoveryPlan) -> Result<(), StepFailure> {
         let mut stopped = !kubelet::find_stopped(self.site).await.is_empty();
-        for remote in separate_planes::connect(self.site).await.0 {
+        for remote in separate_control_planes::connect(self.site).await.0 {
             stopped |= control_plane::why_not_serving(&remote).await?.is_some();
         }
         if stopped {
@@ -31,7 +31,7 @@ impl DisasterFacts<'_> {
             return Ok(());
         };
         let nodes = addresses::list_nodes(self.site, &kube).await?;
-        let mut hosts = groups::planes_and_workers(self.site);
+        let mut hosts = groups::control_planes_and_workers(self.site);
         hosts.retain(|host| !self.fenced.contains(host));
 
         // Check this before matching nodes: the replacement may already have deleted the node.

@@ -1,12 +1,12 @@
 //! Collects facts about the old node, the machine that replaces it, and the clients of its API
 //! server. This module changes nothing.
 
-use super::{COMMAND, NewMachine, NodeReplacement, ReplaceOptions, is_plane_host};
+use super::{COMMAND, NewMachine, NodeReplacement, ReplaceOptions, is_control_plane_host};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::addresses;
-use crate::facts::api_route::endpoint_change::LeavingPlane;
+use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::node::{self, own_machine};
 use crate::state::StateReader;
 use crate::steps::join::ReplacedNode;
@@ -39,20 +39,20 @@ impl ReplaceOptions {
             node::require_absent(&cx.site, &all, old)?;
         }
 
-        let is_plane = is_plane_host(&cx.site, old);
+        let is_control_plane = is_control_plane_host(&cx.site, old);
         let mut former = BTreeSet::new();
-        if is_plane && old == new {
+        if is_control_plane && old == new {
             former = before.former_addresses(cx).await;
         }
         let observe = observe_machines(cx, self, machine, kube, all, before, &former);
         let mut found = Box::pin(observe).await?;
         self.hooks.check(cx, COMMAND, new)?;
 
-        if is_plane {
+        if is_control_plane {
             found.is_old_machine_off =
                 self.hooks.before.is_some() && cx.site.host(old).await.is_err();
             let moves = old != new || !former.is_empty();
-            let leaving = moves.then_some(LeavingPlane {
+            let leaving = moves.then_some(LeavingControlPlane {
                 host: old,
                 former: &former,
             });
@@ -188,7 +188,7 @@ fn build_remove_options(
     let target = options.target_host();
     let keeps_name = target == options.node;
     // For a control-plane node, `plan_node` runs this hook earlier, before all other steps.
-    let before_hook = if is_plane_host(site, &options.node) {
+    let before_hook = if is_control_plane_host(site, &options.node) {
         None
     } else {
         options.hooks.before.clone()

@@ -76,7 +76,7 @@ impl ReplaceOptions {
         let mut effects = PlanEffects::default();
         if old != new {
             effects.retired_hosts.push(old.to_owned());
-            if is_plane_host(site, old) {
+            if is_control_plane_host(site, old) {
                 effects.new_planes.push(new.to_owned());
             }
         }
@@ -119,7 +119,7 @@ fn describe_unknown_host(site: &ClusterSite, name: &str) -> StepFailure {
         .hint("a new host must be in the inventory, in the groups of the old one")
 }
 
-fn is_plane_host(site: &ClusterSite, host: &str) -> bool {
+fn is_control_plane_host(site: &ClusterSite, host: &str) -> bool {
     groups::control_plane_hosts(site)
         .iter()
         .any(|plane| plane == host)

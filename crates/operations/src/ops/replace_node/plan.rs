@@ -1,7 +1,7 @@
 //! Plans the steps for the Kubernetes node: the old one leaves, and the new one joins with its
 //! labels and taints. `steps::order` decides their order.
 
-use super::{COMMAND, NodeReplacement, ReplaceOptions, is_plane_host};
+use super::{COMMAND, NodeReplacement, ReplaceOptions, is_control_plane_host};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::{PlanPart, RunContext};
 use crate::steps::join::JoinFindings;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 impl ReplaceOptions {
     pub(crate) fn plan_node(&self, cx: &RunContext, found: &NodeReplacement) -> NodeParts {
         let (old, new) = self.hosts();
-        let was_plane = is_plane_host(&cx.site, old);
+        let was_plane = is_control_plane_host(&cx.site, old);
         let moves = old != new;
 
         let mut parts = found
@@ -52,7 +52,7 @@ impl ReplaceOptions {
                 .ends_with(balancers.map(UpdateBalancers::step));
         }
 
-        if was_plane || is_plane_host(&cx.site, new) {
+        if was_plane || is_control_plane_host(&cx.site, new) {
             let balancers = UpdateBalancers {
                 cx: cx.clone(),
                 without: moves.then(|| old.to_owned()),

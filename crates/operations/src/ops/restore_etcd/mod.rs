@@ -23,7 +23,7 @@ use crate::engine::run_identity::lock_machines;
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::control_plane;
 use crate::facts::etcd::member_host;
-use crate::facts::etcd::{separate_planes, status};
+use crate::facts::etcd::{separate_control_planes, status};
 use crate::tools::backup::drill;
 use crate::wording::count_of;
 use futures::future::{join_all, try_join_all};
@@ -106,7 +106,7 @@ impl Operation for RestoreEtcdOptions {
             cx.unlock_cluster().await;
         }
 
-        let (control_plane_hosts, unreached) = connect_planes(&cx.site).await?;
+        let (control_plane_hosts, unreached) = connect_control_planes(&cx.site).await?;
         let remotes = member_host::all_remotes(&observed.hosts, &control_plane_hosts);
         let (keys, key_notes) =
             steps::keys::find_additions(&cx.site, &observed.set, observed.snapshot.path(), remotes)
@@ -176,8 +176,10 @@ impl Operation for RestoreEtcdOptions {
 
 /// Connects to the control-plane nodes that have no etcd member. Returns the reachable ones, and a
 /// warning for each of the others.
-async fn connect_planes(site: &ClusterSite) -> Result<(Vec<RemoteHost>, Vec<String>), StepFailure> {
-    let (control_plane_hosts, unreached) = separate_planes::connect(site).await;
+async fn connect_control_planes(
+    site: &ClusterSite,
+) -> Result<(Vec<RemoteHost>, Vec<String>), StepFailure> {
+    let (control_plane_hosts, unreached) = separate_control_planes::connect(site).await;
     try_join_all(control_plane_hosts.iter().map(control_plane::check_stop)).await?;
     let warnings = unreached.iter().map(|name| {
         format!("control-plane node {name} is unreachable: if it is running, power it off now, and power it on after the restore")
@@ -207,7 +209,7 @@ pub(crate) async fn preview_restore(
     }
     notes.extend(plan::describe_members(machines.len(), &options.overrides));
     notes.extend(chosen.notes);
-    notes.extend(connect_planes(&cx.site).await?.1);
+    notes.extend(connect_control_planes(&cx.site).await?.1);
     Ok(notes)
 }
 

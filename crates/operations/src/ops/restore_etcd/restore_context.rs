@@ -6,7 +6,7 @@ use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::{self, RestoreHost};
-use crate::facts::etcd::separate_planes;
+use crate::facts::etcd::separate_control_planes;
 use crate::tools::backup::drill;
 use futures::future::{join_all, try_join_all};
 use indexmap::IndexMap;
@@ -100,7 +100,7 @@ impl RestoreContext {
     pub(super) async fn run_part_everywhere(&self, part: &str) -> Result<(), StepFailure> {
         let (members, control_plane_hosts) = tokio::join!(
             self.parts_on(self.hosts.iter().collect(), part),
-            separate_planes::run_part(self.parts(), &self.control_plane_hosts, part)
+            separate_control_planes::run_part(self.parts(), &self.control_plane_hosts, part)
         );
         members.and(control_plane_hosts)
     }

@@ -236,7 +236,7 @@ impl RotateContext {
         let mut hosts = Vec::new();
         for host in groups::control_plane_hosts(&self.cx.site) {
             let metrics = async {
-                api::plane(&self.cx.site, &host)
+                api::connect_control_plane(&self.cx.site, &host)
                     .await
                     .ok()?
                     .metrics()

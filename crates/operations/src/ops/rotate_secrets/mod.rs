@@ -251,7 +251,7 @@ impl Operation for RotateOptions {
 
         let all = kube.nodes().await?;
         if let Some(other) = all.iter().find(|object| {
-            node::is_plane(object)
+            node::is_control_plane(object)
                 && node::host(site, &all, node::name(object))
                     .is_none_or(|host| !groups::control_plane_hosts(site).contains(&host))
         }) {

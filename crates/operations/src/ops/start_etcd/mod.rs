@@ -8,7 +8,7 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::tagged_playbook::StepFileRun;
 use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::etcd::member_host::RestoreHost;
-use crate::facts::etcd::{separate_planes, status};
+use crate::facts::etcd::{separate_control_planes, status};
 use futures::future::join_all;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_journal::EventSink;
@@ -34,7 +34,7 @@ impl Operation for StartEtcdOptions {
 
     async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
         let (hosts, mut notes) = collect_facts::hosts_with_data(&cx.site).await?;
-        let (control_plane_hosts, unreached) = separate_planes::connect(&cx.site).await;
+        let (control_plane_hosts, unreached) = separate_control_planes::connect(&cx.site).await;
         notes.extend(
             unreached
                 .iter()

@@ -80,7 +80,12 @@ pub(super) async fn facts(
 
 /// Returns the version of the API server on this host, or `None` if it can't be read.
 pub(super) async fn server(site: &ClusterSite, host: &str) -> Option<ReleaseVersion> {
-    let version = api::plane(site, host).await.ok()?.version().await.ok()?;
+    let version = api::connect_control_plane(site, host)
+        .await
+        .ok()?
+        .version()
+        .await
+        .ok()?;
     ReleaseVersion::parse(&version)
 }
 
@@ -89,7 +94,12 @@ pub(super) async fn server(site: &ClusterSite, host: &str) -> Option<ReleaseVers
 pub(super) async fn removed_api_usage(site: &ClusterSite, to: ReleaseVersion) -> Vec<String> {
     let control_plane_hosts = groups::control_plane_hosts(site);
     let reads = control_plane_hosts.iter().map(|host| async move {
-        let metrics = api::plane(site, host).await.ok()?.metrics().await.ok()?;
+        let metrics = api::connect_control_plane(site, host)
+            .await
+            .ok()?
+            .metrics()
+            .await
+            .ok()?;
         Some(removed_apis::parse_removed_apis(&metrics, to))
     });
     let results = futures::future::join_all(reads).await;

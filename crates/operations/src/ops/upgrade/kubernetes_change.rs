@@ -122,7 +122,7 @@ impl KubernetesChange {
                 !hosts.contains(host)
                     && node::find(&rollout.cx.site, nodes, host).is_some_and(is_ready)
             };
-            let others: Vec<String> = groups::planes_and_workers(&rollout.cx.site)
+            let others: Vec<String> = groups::control_planes_and_workers(&rollout.cx.site)
                 .into_iter()
                 .filter(is_other)
                 .collect();

@@ -144,7 +144,7 @@ impl<'a> ComponentWatch<'a> {
         let mut kube = kube.clone();
         match state.kind {
             ComponentKind::ApiServer => {
-                kube = api::plane(&cx.site, &remote.name)
+                kube = api::connect_control_plane(&cx.site, &remote.name)
                     .await
                     .map_err(|_| "it doesn't answer")?;
                 api::readiness_of(&kube).await?;

@@ -10,7 +10,7 @@ use kopsrun_cluster::kube::PORT;
 
 fn list_ports(node: &PlannedNode) -> Vec<u16> {
     let mut ports = Vec::new();
-    if node.registration.is_plane {
+    if node.registration.is_control_plane {
         ports.push(PORT);
         ports.extend(ETCD_PORTS);
     }
@@ -62,7 +62,7 @@ pub(super) async fn check_ports(creation: &CreateContext) -> Result<Vec<String>,
             let outbound = list_ports(other)
                 .into_iter()
                 .map(|port| (plane, other, port));
-            let inbound = (!other.registration.is_plane).then_some((other, plane, PORT));
+            let inbound = (!other.registration.is_control_plane).then_some((other, plane, PORT));
             probes.extend(outbound.chain(inbound).map(|(from, to, port)| async move {
                 let is_open = can_connect(&from.remote, &to.registration.address, port).await;
                 (!is_open).then(|| ClosedPort {

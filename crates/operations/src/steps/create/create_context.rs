@@ -77,7 +77,7 @@ impl PlannedNode {
             registration: NodeRegistration {
                 name: host.to_lowercase(),
                 address,
-                is_plane: spec.is_plane(host),
+                is_control_plane: spec.is_control_plane(host),
                 taints: marks.taints.clone(),
                 ignored_errors: ignored.unwrap_or_default(),
                 has_patches: !files.patches.is_empty(),
@@ -119,7 +119,7 @@ impl CreateContext {
         let version = spec.require_version()?;
         let init = states
             .iter()
-            .find(|state| state.host == init_host && spec.is_plane(init_host));
+            .find(|state| state.host == init_host && spec.is_control_plane(init_host));
         let init = init.ok_or_else(|| {
             StepFailure::new(format!(
                 "{init_host} is not a control-plane host of the inventory"
@@ -158,7 +158,9 @@ impl CreateContext {
     }
 
     pub(super) fn control_plane_hosts(&self) -> impl Iterator<Item = &PlannedNode> {
-        self.nodes.iter().filter(|node| node.registration.is_plane)
+        self.nodes
+            .iter()
+            .filter(|node| node.registration.is_control_plane)
     }
 
     /// Returns the URL of the first API server. Nodes join through it, because the endpoint may
@@ -210,9 +212,11 @@ impl CreateContext {
 
     pub(super) async fn open_kube(&self) -> Result<KubeClient, StepFailure> {
         let probe = async || {
-            Ok(api::plane(&self.cx.site, self.init_node().host())
-                .await
-                .map_err(|why| why.message))
+            Ok(
+                api::connect_control_plane(&self.cx.site, self.init_node().host())
+                    .await
+                    .map_err(|why| why.message),
+            )
         };
         self.wait_until("the API server", probe).await
     }
@@ -244,7 +248,7 @@ impl CreateContext {
             ("cluster_admin_server", json!(self.admin_server())),
             (
                 "cluster_is_control_plane",
-                json!(node.registration.is_plane),
+                json!(node.registration.is_control_plane),
             ),
             ("cluster_is_restored", json!(self.has_seed())),
             ("cluster_stage", json!(stage)),

@@ -30,7 +30,7 @@ pub(super) struct KubeadmDocuments {
 pub(super) struct NodeRegistration {
     pub(super) name: String,
     pub(super) address: String,
-    pub(super) is_plane: bool,
+    pub(super) is_control_plane: bool,
     pub(super) taints: Vec<NodeTaint>,
     pub(super) ignored_errors: Vec<String>,
     pub(super) has_patches: bool,
@@ -135,7 +135,7 @@ impl NodeRegistration {
         let mut ignored = self.ignored_errors.clone();
         // The manifest of the local load balancer is already in that directory. kubeadm refuses
         // `all` together with other names.
-        if !self.is_plane && !ignored.iter().any(|name| name == "all") {
+        if !self.is_control_plane && !ignored.iter().any(|name| name == "all") {
             ignored.push("DirAvailable--etc-kubernetes-manifests".to_owned());
         }
         json!({
@@ -158,7 +158,7 @@ impl NodeRegistration {
             "nodeRegistration": self.to_json(),
             "patches": self.patches(),
         });
-        if self.is_plane {
+        if self.is_control_plane {
             join["controlPlane"] =
                 json!({ "localAPIEndpoint": { "advertiseAddress": self.address } });
         }

@@ -30,7 +30,7 @@ pub(super) struct CreationMark {
 pub(super) struct CreationState {
     pub(super) host: String,
     /// True if the inventory lists the host as a control-plane node or an etcd member.
-    pub(super) is_plane: bool,
+    pub(super) is_control_plane: bool,
     /// Files and directories that only a node or an etcd member has.
     pub(super) traces: Vec<String>,
     lines: BTreeMap<String, String>,

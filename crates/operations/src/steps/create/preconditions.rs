@@ -249,7 +249,7 @@ async fn list_problems(
             problems.push(format!("it can't resolve the API endpoint {host}"));
         }
         ApiEndpoint::LocalBalancer { .. }
-            if !registration.is_plane && has_other_nginx(remote).await? =>
+            if !registration.is_control_plane && has_other_nginx(remote).await? =>
         {
             problems.push("the local load balancer needs /etc/nginx/nginx.conf, but another nginx uses it: remove that, or set `loadbalancer_apiserver`".to_owned());
         }

@@ -211,7 +211,8 @@ impl MachinePreparation {
             .collect();
         // Sorted, so that a reordered inventory doesn't prepare the machine again.
         addresses.sort();
-        (self.has_balancers && !self.spec.is_plane(host)).then_some((image.as_str(), addresses))
+        (self.has_balancers && !self.spec.is_control_plane(host))
+            .then_some((image.as_str(), addresses))
     }
 
     /// Returns the hash of all settings that decide how the machine is prepared.

@@ -29,7 +29,7 @@ pub enum ClusterPresence {
 /// An unreachable machine may hold the cluster, or the machines don't belong to the same cluster.
 pub async fn find_cluster(site: &ClusterSite) -> Result<ClusterPresence, StepFailure> {
     // Read the control plane first: if a cluster exists, there is no need to wait for its workers.
-    let control_plane_hosts = read_hosts(site, &list_planes(site)).await;
+    let control_plane_hosts = read_hosts(site, &list_control_planes(site)).await;
     let reachable: Vec<CreationState> = control_plane_hosts.into_iter().flatten().collect();
     match classify(&reachable) {
         Ok(found @ ClusterPresence::Exists { .. }) => Ok(found),
@@ -38,7 +38,7 @@ pub async fn find_cluster(site: &ClusterSite) -> Result<ClusterPresence, StepFai
 }
 
 /// Returns the control-plane hosts, followed by the hosts that are only etcd members.
-fn list_planes(site: &ClusterSite) -> Vec<String> {
+fn list_control_planes(site: &ClusterSite) -> Vec<String> {
     let mut control_plane_hosts = groups::control_plane_hosts(site);
     let mut members = groups::require_etcd_hosts(site).unwrap_or_default();
     members.retain(|member| !control_plane_hosts.contains(member));
@@ -48,7 +48,7 @@ fn list_planes(site: &ClusterSite) -> Vec<String> {
 
 /// Reads the state of all nodes and etcd members of the inventory. Fails if one is unreachable.
 pub(super) async fn read_machines(site: &ClusterSite) -> Result<Vec<CreationState>, StepFailure> {
-    let mut hosts = list_planes(site);
+    let mut hosts = list_control_planes(site);
     let mut workers = groups::workers(site);
     workers.retain(|worker| !hosts.contains(worker));
     hosts.extend(workers);
@@ -62,10 +62,10 @@ async fn read_hosts(
     site: &ClusterSite,
     hosts: &[String],
 ) -> Vec<Result<CreationState, StepFailure>> {
-    let control_plane_hosts = list_planes(site);
+    let control_plane_hosts = list_control_planes(site);
     let reads = hosts.iter().map(async |host| {
         let mut state = CreationState::read(&site.host(host).await?).await?;
-        state.is_plane = control_plane_hosts.contains(host);
+        state.is_control_plane = control_plane_hosts.contains(host);
         Ok(state)
     });
     join_all(reads).await
@@ -94,7 +94,7 @@ pub(super) fn classify(machines: &[CreationState]) -> Result<ClusterPresence, St
     // A mark counts only while the machine of `kubeadm init`, which it names, has it too.
     let begun = used().filter_map(CreationState::mark).find_map(|mark| {
         let init = machines.iter().find(|machine| {
-            machine.is_plane
+            machine.is_control_plane
                 && machine.host == mark.init_host
                 && machine.machine_id() == mark.init_machine
                 && machine.mark().as_ref() == Some(&mark)
@@ -102,7 +102,7 @@ pub(super) fn classify(machines: &[CreationState]) -> Result<ClusterPresence, St
         Some((init, mark))
     });
     let Some((init, mark)) = begun else {
-        return match used().find(|machine| machine.is_plane && machine.mark().is_none()) {
+        return match used().find(|machine| machine.is_control_plane && machine.mark().is_none()) {
             Some(plane) => Ok(ClusterPresence::Exists {
                 evidence: describe_trace(plane),
             }),
@@ -157,7 +157,7 @@ mod tests {
             .map(|(host, lines)| {
                 let mut state =
                     CreationState::parse(host, &format!("id id-{host}\n{}", lines.join("\n")));
-                state.is_plane = host != "w1";
+                state.is_control_plane = host != "w1";
                 state
             });
         classify(&machines.collect::<Vec<_>>())

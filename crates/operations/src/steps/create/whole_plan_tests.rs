@@ -14,7 +14,7 @@ fn network_is_installed_before_other_nodes_join() {
         remote: cluster.remote(&host),
         registration: NodeRegistration {
             address: host.replace("node", "10.0.0."),
-            is_plane: spec.is_plane(&host),
+            is_control_plane: spec.is_control_plane(&host),
             name: host,
             taints: Vec::new(),
             ..NodeRegistration::default()

@@ -202,11 +202,11 @@ fn choose_best(
 ) -> Option<TemplateChoice> {
     let nodes: Vec<NodeSoftware<'_>> = read.iter().map(|(peer, _)| peer.into()).collect();
     // The nodes were read role by role, so those of the preferred role come first.
-    let is_plane =
+    let is_control_plane =
         |(peer, _): &(TemplateNode, Node)| control_plane_hosts.contains(&peer.remote.name);
     let alike = read
         .iter()
-        .take_while(|candidate| is_plane(candidate) == is_plane(&read[0]));
+        .take_while(|candidate| is_control_plane(candidate) == is_control_plane(&read[0]));
     compare_nodes::choose(&nodes, alike.count())
 }
 

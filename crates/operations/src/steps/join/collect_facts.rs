@@ -7,7 +7,7 @@ use super::{ReplacedNode, endpoint_access, node_names};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::{RunContext, StepFailure};
-use crate::facts::api_route::endpoint_change::LeavingPlane;
+use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::node::kubeconfig;
 use crate::facts::template::template_node::TemplateNode;
 use crate::facts::urls::url_host;
@@ -40,7 +40,7 @@ pub(super) async fn set_endpoint(
         } else {
             BTreeSet::new()
         };
-        let leaving = LeavingPlane {
+        let leaving = LeavingControlPlane {
             host: &before.node,
             former: &former,
         };

@@ -17,7 +17,7 @@ impl JoinFindings {
             units: Vec::new(),
             system: Default::default(),
             version: String::new(),
-            is_plane: etcd_pod,
+            is_control_plane: etcd_pod,
             has_same_role: true,
             withheld: Vec::new(),
             files: Default::default(),

@@ -102,7 +102,7 @@ impl InheritedMarks {
             !mark
                 .split(['=', ':'])
                 .next()
-                .is_some_and(node::is_plane_role)
+                .is_some_and(node::is_control_plane_role)
         });
 
         let mut notes = Vec::new();

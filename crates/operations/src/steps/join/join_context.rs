@@ -82,7 +82,7 @@ impl JoinContext {
 
     pub(super) fn choose_kubespray_playbook(&self) -> &'static [&'static str] {
         if self.plane {
-            kubespray::PLANES
+            kubespray::CONTROL_PLANE
         } else {
             kubespray::WORKERS
         }

@@ -9,7 +9,7 @@ use crate::facts::cluster_identity::sets_of_this_cluster;
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
 use crate::facts::settings;
 use crate::facts::template::compare_files::compare_contents;
-use crate::facts::template::template_node::{TemplateNode, is_of_plane};
+use crate::facts::template::template_node::{TemplateNode, belongs_to_control_plane};
 use kopsrun_backup::find_certificates::{self, HostFile};
 use kopsrun_cluster::machine::layout::{KUBELET_KUBECONFIG, MACHINE_SETTINGS, MANIFESTS};
 use kopsrun_safe_types::secret::Secret;
@@ -66,7 +66,7 @@ impl SavedSettings {
             hosts.iter().all(|host| {
                 set.manifest.node(host).is_some_and(|archive| {
                     let is_worker = if **host == old.node {
-                        !template.is_plane
+                        !template.is_control_plane
                     } else {
                         !is_template_control_plane
                     };
@@ -157,7 +157,7 @@ fn select_own_files(
         MACHINE_SETTINGS
             .iter()
             .any(|known| Path::new(path).starts_with(known))
-            && !is_of_plane(path)
+            && !belongs_to_control_plane(path)
             && usual.all(|other| {
                 compare_contents([file.bytes.expose(), other.bytes.expose()], names).is_some()
             })

@@ -2,7 +2,7 @@
 
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
-use crate::facts::template::template_node::PLANE;
+use crate::facts::template::template_node::CONTROL_PLANE_SERVICES;
 use crate::steps::maintenance_cordon::is_joining;
 use crate::steps::{drain, leave};
 
@@ -54,7 +54,11 @@ impl JoinContext {
             }
         }
 
-        let pods = if self.plane { PLANE } else { &[] };
+        let pods = if self.plane {
+            CONTROL_PLANE_SERVICES
+        } else {
+            &[]
+        };
         let services: Vec<&str> = ["kubelet", "kube-proxy"]
             .iter()
             .chain(pods)

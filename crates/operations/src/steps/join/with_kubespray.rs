@@ -3,7 +3,7 @@
 use super::join_context::JoinContext;
 use crate::engine::StepFailure;
 use crate::engine::groups;
-use crate::facts::api_route::endpoint_change::LeavingPlane;
+use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::node;
 use crate::steps::route;
 use crate::steps::route::move_endpoint::EndpointMove;
@@ -61,7 +61,7 @@ impl JoinContext {
         }
 
         // Connect to all hosts: kubespray's facts.yml reads them all anyway.
-        let mut others = groups::planes_and_workers(site);
+        let mut others = groups::control_planes_and_workers(site);
         others.retain(|other| !hosts.contains(other));
         let connections: Vec<_> = others.iter().map(|other| site.host(other)).collect();
         let reached = join_all(connections).await;
@@ -105,7 +105,7 @@ impl JoinContext {
         if !self.plane {
             return Ok(None);
         }
-        let leaving = LeavingPlane::with_all_addresses(host);
+        let leaving = LeavingControlPlane::with_all_addresses(host);
         let change = route::find_endpoint_change(&self.cx, leaving).await?;
         Ok(change.map(|change| {
             Arc::new(EndpointMove {

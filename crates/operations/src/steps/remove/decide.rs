@@ -7,7 +7,7 @@ use super::remove_context::list_own_units;
 use super::{RemoveContext, RemoveFacts, RemoveFindings, RemoveGoal, RemoveOptions, plan};
 use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure, groups};
-use crate::facts::api_route::endpoint_change::LeavingPlane;
+use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::machine::refuse_obstacles;
 use crate::facts::workloads::pod_label;
 use crate::facts::{concurrent_maintenance, node, urls};
@@ -285,7 +285,7 @@ impl NodeRemoval<'_> {
         if !self.identity.takes_address_away(self.options) {
             return Ok(RouteFindings::default());
         }
-        let leaving = LeavingPlane::with_all_addresses(self.host.name);
+        let leaving = LeavingControlPlane::with_all_addresses(self.host.name);
         route::decide(self.cx, Some(leaving), None, self.state)
     }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
 /// The services of a control-plane node. A worker has only the first. The others may run as static
 /// pods.
-const PLANE: &[&str] = &[
+const CONTROL_PLANE_SERVICES: &[&str] = &[
     "kubelet",
     "kube-apiserver",
     "kube-controller-manager",
@@ -80,12 +80,20 @@ impl RemoveContext {
     }
 
     fn static_pods(&self) -> &[&str] {
-        if self.plane { &PLANE[1..] } else { &[] }
+        if self.plane {
+            &CONTROL_PLANE_SERVICES[1..]
+        } else {
+            &[]
+        }
     }
 
     /// Returns the services that are stopped when the node is removed.
     pub(super) fn services(&self) -> Vec<&str> {
-        let usual = if self.plane { PLANE } else { &PLANE[..1] };
+        let usual = if self.plane {
+            CONTROL_PLANE_SERVICES
+        } else {
+            &CONTROL_PLANE_SERVICES[..1]
+        };
         let own = self.own_units.iter().map(String::as_str);
         let own = own.filter(|unit| !usual.contains(unit));
         usual.iter().copied().chain(own).collect()

@@ -5,8 +5,8 @@ use super::keepalived_peers::PeerChange;
 use super::move_endpoint::EndpointMove;
 use super::{RouteFindings, virtual_address};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{groups, RunContext, StepFailure};
-use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
+use crate::engine::{RunContext, StepFailure, groups};
+use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingControlPlane};
 use crate::facts::api_route::{AddressHolder, NodeRoute};
 use crate::facts::node;
 use crate::facts::urls::host_and_port;
@@ -19,7 +19,7 @@ use std::sync::Arc;
 pub(crate) async fn observe(
     cx: &RunContext,
     kube: &KubeClient,
-    leaving: Option<LeavingPlane<'_>>,
+    leaving: Option<LeavingControlPlane<'_>>,
     coming: Option<&str>,
 ) -> Result<RouteFindings, StepFailure> {
     let cx = &cx.with_kube(kube);
@@ -33,7 +33,7 @@ pub(crate) async fn observe(
 /// own.
 pub(crate) async fn find_endpoint_change(
     cx: &RunContext,
-    leaving: LeavingPlane<'_>,
+    leaving: LeavingControlPlane<'_>,
 ) -> Result<Option<EndpointChange>, StepFailure> {
     let reader = StateReader::new(cx);
     reader
@@ -45,7 +45,7 @@ pub(crate) async fn find_endpoint_change(
 /// Refuses if a node would lose the last address that it knows.
 pub(crate) fn decide(
     cx: &RunContext,
-    leaving: Option<LeavingPlane<'_>>,
+    leaving: Option<LeavingControlPlane<'_>>,
     coming: Option<&str>,
     state: &ClusterState,
 ) -> PlanResult<RouteFindings> {
@@ -115,7 +115,7 @@ fn list_routes(
     except: Option<&str>,
     state: &ClusterState,
 ) -> PlanResult<(Vec<NodeRoute>, Vec<String>)> {
-    let mut hosts = groups::planes_and_workers(site);
+    let mut hosts = groups::control_planes_and_workers(site);
     hosts.retain(|host| Some(host.as_str()) != except);
     let attempts = collect_all(hosts.iter().map(|host| state.host(host).try_route()))?;
 
@@ -134,7 +134,7 @@ fn list_routes(
 /// there is no such node.
 fn choose_endpoint(
     site: &ClusterSite,
-    leaving: LeavingPlane<'_>,
+    leaving: LeavingControlPlane<'_>,
     state: &ClusterState,
 ) -> PlanResult<Option<EndpointChange>> {
     for host in groups::control_plane_hosts(site) {
@@ -153,7 +153,7 @@ fn choose_endpoint(
 fn advise_on_balancers(
     site: &ClusterSite,
     routes: &[NodeRoute],
-    leaving: Option<LeavingPlane<'_>>,
+    leaving: Option<LeavingControlPlane<'_>>,
     successor: Option<&str>,
 ) -> Vec<String> {
     let old = leaving.map(|plane| plane.names(site)).unwrap_or_default();
@@ -212,7 +212,7 @@ fn foreign_balancers(
 /// Returns a refusal if a node would, or might, be left without an API server.
 fn find_cut_off_node(
     site: &ClusterSite,
-    plane: LeavingPlane<'_>,
+    plane: LeavingControlPlane<'_>,
     routes: &[NodeRoute],
     can_move: bool,
     state: &ClusterState,

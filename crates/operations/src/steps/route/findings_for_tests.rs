@@ -4,7 +4,7 @@ use super::RouteFindings;
 use super::keepalived_peers::PeerChange;
 use super::move_endpoint::EndpointMove;
 use super::virtual_address::AddressHandOver;
-use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingPlane};
+use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingControlPlane};
 use crate::test_cluster::TestCluster;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ impl RouteFindings {
     /// virtual IP.
     pub(crate) fn for_test(cluster: &TestCluster, leaving: &str) -> Self {
         let cx = &cluster.cx;
-        let plane = LeavingPlane::with_all_addresses(leaving);
+        let plane = LeavingControlPlane::with_all_addresses(leaving);
         Self {
             notes: Vec::new(),
             virtual_address: Some(Arc::new(AddressHandOver {

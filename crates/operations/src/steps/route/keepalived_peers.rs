@@ -10,7 +10,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::engine::{groups, host_files};
-use crate::facts::api_route::endpoint_change::LeavingPlane;
+use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::api_route::virtual_ip::RELOAD_DUE;
 use crate::facts::node;
 use crate::state::{ClusterState, PlanResult, collect_all};
@@ -82,7 +82,7 @@ async fn run(change: &PeerChange) -> Result<(), StepFailure> {
 impl PeerChange {
     pub(super) fn new(
         cx: &RunContext,
-        leaving: Option<LeavingPlane<'_>>,
+        leaving: Option<LeavingControlPlane<'_>>,
         coming: Option<&str>,
     ) -> Self {
         Self {

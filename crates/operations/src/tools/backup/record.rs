@@ -109,7 +109,7 @@ pub(crate) async fn collect_files(
     };
 
     let mut files = AddedFiles::new();
-    let nodes = groups::planes_and_workers(site);
+    let nodes = groups::control_planes_and_workers(site);
     let remotes: Vec<_> = remotes
         .iter()
         .filter(|remote| nodes.contains(&remote.name))

@@ -24,7 +24,7 @@ const PEERS: usize = 3;
 
 struct ImagePeer {
     remote: RemoteHost,
-    is_plane: bool,
+    is_control_plane: bool,
     digests: BTreeMap<ImageName, String>,
 }
 
@@ -105,7 +105,7 @@ impl PeerImages<'_> {
         let peer = peers
             .iter()
             .rev()
-            .filter(|peer| peer.is_plane)
+            .filter(|peer| peer.is_control_plane)
             .max_by_key(|peer| offer(peer).len())?;
         let images = Some(offer(peer)).filter(|images| !images.is_empty())?;
 
@@ -140,25 +140,29 @@ impl PeerImages<'_> {
             host != new_host && info.is_some_and(|info| info.architecture == self.architecture)
         };
         let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
-        let mut usable = groups::planes_and_workers(&self.cx.site);
+        let mut usable = groups::control_planes_and_workers(&self.cx.site);
         usable.retain(is_usable);
 
         let mut read = Vec::new();
-        for is_plane in [true, false] {
+        for is_control_plane in [true, false] {
             let hosts = usable
                 .iter()
-                .filter(|host| control_plane_hosts.contains(host) == is_plane);
-            read.extend(hosts.take(PEERS).map(|host| self.read_peer(host, is_plane)));
+                .filter(|host| control_plane_hosts.contains(host) == is_control_plane);
+            read.extend(
+                hosts
+                    .take(PEERS)
+                    .map(|host| self.read_peer(host, is_control_plane)),
+            );
         }
         join_all(read).await.into_iter().flatten().collect()
     }
 
-    async fn read_peer(&self, host: &str, is_plane: bool) -> Option<ImagePeer> {
+    async fn read_peer(&self, host: &str, is_control_plane: bool) -> Option<ImagePeer> {
         let remote = self.cx.site.host(host).await.ok()?;
         let digests = self.store_of(&remote).list_images().await.ok()?;
         Some(ImagePeer {
             remote,
-            is_plane,
+            is_control_plane,
             digests,
         })
     }
@@ -173,7 +177,7 @@ impl PeerImages<'_> {
         let digest_of = |peer: &'p ImagePeer| peer.digests.get(image).map(String::as_str);
         let offers: Vec<_> = peers
             .iter()
-            .map(|peer| (peer.is_plane, digest_of(peer)))
+            .map(|peer| (peer.is_control_plane, digest_of(peer)))
             .collect();
         let (index, digest) = choose_source(&offers).map_err(StepFailure::new)?;
         let peer = &peers[index];
@@ -187,7 +191,7 @@ impl PeerImages<'_> {
                 .await?;
         }
 
-        if !peer.is_plane && !holds_only(&file, image, digest).unwrap_or(false) {
+        if !peer.is_control_plane && !holds_only(&file, image, digest).unwrap_or(false) {
             fs::remove_file(&file).ok();
             let peer = &peer.remote.name;
             return Err(StepFailure::new(format!(
@@ -210,7 +214,10 @@ fn choose_source<'a>(offers: &[(bool, Option<&'a str>)]) -> Result<(usize, &'a s
             .enumerate()
             .filter_map(|(index, offer)| Some((index, offer.1?)))
     };
-    let workers = offers.iter().filter(|(is_plane, _)| !is_plane).count();
+    let workers = offers
+        .iter()
+        .filter(|(is_control_plane, _)| !is_control_plane)
+        .count();
     let is_confirmed = |(_, digest): &(usize, &str)| {
         holders().filter(|(_, other)| other == digest).count() >= workers.min(2)
     };

@@ -35,7 +35,7 @@ pub(crate) enum BundleVersion<'a> {
 /// A host and its bundle, which is unpacked and verified.
 pub(crate) struct HostBundle {
     remote: RemoteHost,
-    is_plane: bool,
+    is_control_plane: bool,
     archive: BundleArchive,
     unpacked: PathBuf,
 }
@@ -175,7 +175,7 @@ impl HostBundle {
         for file in &self.archive.manifest.files {
             if let Some(image) = &file.image
                 && !present.contains_key(image)
-                && (self.is_plane || !image.is_of_control_plane())
+                && (self.is_control_plane || !image.is_of_control_plane())
             {
                 store
                     .import_archive(image, &self.unpacked.entry(&file.name))
@@ -202,7 +202,7 @@ async fn find_bundle(
     let name = format!("bundle{}", archive.path.display());
     Ok(Some(HostBundle {
         unpacked: copy_binary::binary_cache_dir(&cx.run).entry(name),
-        is_plane: groups::control_plane_hosts(&cx.site).contains(host),
+        is_control_plane: groups::control_plane_hosts(&cx.site).contains(host),
         archive,
         remote,
     }))

@@ -90,7 +90,7 @@ impl RebuildContext {
     /// Connects to the API server of the first control-plane host. The endpoint and `--kubeconfig`
     /// are never used, because they may lead to another cluster.
     async fn kube(&self) -> Result<KubeClient, StepFailure> {
-        api::plane(&self.cx.site, &self.init_host).await
+        api::connect_control_plane(&self.cx.site, &self.init_host).await
     }
 
     /// Changes one object, if it exists and `change` makes a difference.

@@ -24,7 +24,7 @@ const MARK: &str = "kopsrun-rebuild";
 const PAUSE: Duration = Duration::from_secs(1);
 /// The time limit for the mirror pod of etcd. A kubelet retries about once a minute.
 const MIRROR_POD_LIMIT: Duration = Duration::from_secs(600);
-const PLANE_TAINT: &str = "node-role.kubernetes.io/control-plane";
+const CONTROL_PLANE_TAINT: &str = "node-role.kubernetes.io/control-plane";
 
 pub(super) fn step() -> StepDefinition<RebuildContext> {
     StepDefinition::new("forget-old-machines", check, run)
@@ -130,9 +130,11 @@ enum NodeFate {
 fn decide_fate(spec: &ClusterSpec, node: &Node) -> NodeFate {
     let mut hosts = spec.hosts().into_iter();
     match hosts.find(|host| host.to_lowercase() == node::name(node)) {
-        Some(host) if spec.is_plane(&host) || !node::is_plane(node) => NodeFate::Keep {
-            takes_pods: spec.workers.contains(&host),
-        },
+        Some(host) if spec.is_control_plane(&host) || !node::is_control_plane(node) => {
+            NodeFate::Keep {
+                takes_pods: spec.workers.contains(&host),
+            }
+        }
         _ => NodeFate::Delete,
     }
 }
@@ -154,7 +156,7 @@ async fn reset_nodes(
         let path = format!("/api/v1/nodes/{name}");
         let untaint = |node: &mut Json| {
             if let Some(Json::Array(taints)) = node.pointer_mut("/spec/taints") {
-                taints.retain(|taint| !takes_pods || taint["key"] != PLANE_TAINT);
+                taints.retain(|taint| !takes_pods || taint["key"] != CONTROL_PLANE_TAINT);
             }
         };
         rebuild_context.update_object(kube, &path, &untaint).await?;
@@ -311,15 +313,15 @@ mod tests {
             decide_fate(&spec, &serde_json::from_value(node).expect("a node"))
         };
         assert_eq!(
-            fate("cp1", PLANE_TAINT),
+            fate("cp1", CONTROL_PLANE_TAINT),
             NodeFate::Keep { takes_pods: false }
         );
         assert_eq!(
-            fate("cp2", PLANE_TAINT),
+            fate("cp2", CONTROL_PLANE_TAINT),
             NodeFate::Keep { takes_pods: true }
         );
         assert_eq!(fate("w1", "zone"), NodeFate::Keep { takes_pods: true });
-        assert_eq!(fate("w1", PLANE_TAINT), NodeFate::Delete);
+        assert_eq!(fate("w1", CONTROL_PLANE_TAINT), NodeFate::Delete);
         assert_eq!(fate("w2", "zone"), NodeFate::Delete);
     }
 

@@ -30,7 +30,7 @@ pub(super) fn step(restore: &RestoreContext) -> StepDefinition<RestoreContext> {
 /// Restarts the kubelets, which still watch from a revision of the old cluster and don't notice
 /// that it is gone. Without a restart, all nodes would be Ready, but new pods would wait forever.
 async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
-    let mut names = groups::planes_and_workers(&restore.cx.site);
+    let mut names = groups::control_planes_and_workers(&restore.cx.site);
     names.extend(restore.hosts.iter().map(|host| host.remote.name.clone()));
 
     let restart = names.iter().map(async |name| {

@@ -3,7 +3,7 @@
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::etcd::member_host;
-use crate::facts::etcd::separate_planes;
+use crate::facts::etcd::separate_control_planes;
 use crate::ops::start_etcd::StartEtcdContext;
 use crate::steps::supervise;
 use futures::future::try_join_all;
@@ -28,7 +28,7 @@ async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
     startup.parts("control-plane").await?;
-    separate_planes::run_part(
+    separate_control_planes::run_part(
         startup.step_file(),
         &startup.control_plane_hosts,
         "control-plane",

@@ -83,18 +83,18 @@ async fn join_all_nodes(creation: &CreateContext) -> Result<(), StepFailure> {
     let workers = creation
         .nodes
         .iter()
-        .filter(|node| !node.registration.is_plane);
+        .filter(|node| !node.registration.is_control_plane);
     let workers: Vec<_> = workers.map(|node| joins.join_node(node)).collect();
     let workers = stream::iter(workers).buffer_unordered(WORKERS_AT_ONCE);
     let (control_plane_hosts, workers) =
-        tokio::join!(joins.join_planes(), workers.collect::<Vec<_>>());
+        tokio::join!(joins.join_control_planes(), workers.collect::<Vec<_>>());
     control_plane_hosts.and(workers.into_iter().collect())
 }
 
 impl NodeJoins<'_> {
     /// Joins the control-plane nodes one at a time. etcd accepts only one learner, so the learner
     /// of an earlier attempt is finished first, or removed if its host has left the inventory.
-    async fn join_planes(&self) -> Result<(), StepFailure> {
+    async fn join_control_planes(&self) -> Result<(), StepFailure> {
         let mut control_plane_hosts: Vec<&PlannedNode> =
             self.creation.control_plane_hosts().collect();
         let etcd =
@@ -179,7 +179,7 @@ impl NodeJoins<'_> {
     async fn run_join(&self, node: &PlannedNode) -> Result<(), StepFailure> {
         let creation = self.creation;
         let registration = &node.registration;
-        if registration.is_plane {
+        if registration.is_control_plane {
             node.remote
                 .make_directories(&[KUBEADM_ETCD_PKI], "755")
                 .await?;
@@ -221,7 +221,7 @@ impl NodeJoins<'_> {
     async fn switch_to_endpoint(&self, node: &PlannedNode) -> Result<(), StepFailure> {
         let creation = self.creation;
         let endpoint = creation.endpoint_url();
-        if !node.registration.is_plane
+        if !node.registration.is_control_plane
             && let Some((host, port)) = host_and_port(&endpoint)
         {
             let probe = async || {

@@ -84,7 +84,7 @@ async fn run(creation: &CreateContext) -> Result<String, StepFailure> {
             write_file(node, &file.path, file.content.expose()).await?;
         }
         match keys.as_ref() {
-            Some(keys) if node.registration.is_plane => {
+            Some(keys) if node.registration.is_control_plane => {
                 write_file(node, OWN_FILE, keys.expose()).await
             }
             _ => Ok(()),

@@ -118,7 +118,7 @@ async fn wait_for_node(
     let ready = readiness::wait(kube, name, &wanted, creation.patience, creation.cx.wait()).await;
     ready.map_err(|why| why.hint("check that the network add-on uses the range of `kube_pods_subnet`, and that its images can be pulled"))?;
 
-    if node.registration.is_plane {
+    if node.registration.is_control_plane {
         api::wait_for_apiserver(
             &creation.cx.site,
             node.host(),
