@@ -147,12 +147,18 @@ pub(crate) async fn prove_deployments(
             .then_some(())
             .ok_or_else(String::new))
     };
-    let late = |_| {
+    let on_timeout = |_| {
         StepFailure::new(format!("a test Deployment got no pod within {} s, so no pod would be replaced", limit.as_secs()))
             .hint("check the flag `controllers` of kube-controller-manager: a list without `*` turns all others off")
     };
     let proof = wait
-        .until("the pod of a test Deployment", PAUSE, limit, probe, late)
+        .until(
+            "the pod of a test Deployment",
+            PAUSE,
+            limit,
+            probe,
+            on_timeout,
+        )
         .await;
     delete().await?;
     proof

@@ -100,14 +100,14 @@ pub(crate) async fn wait_until_free(
         })
     };
     let what = format!("the package manager of {}", remote.name);
-    let late = |why| {
+    let on_timeout = |why| {
         StepFailure::new(format!(
             "{what} is still busy after {} s: {why}",
             PATIENCE.as_secs()
         ))
         .hint("let that process finish, then run this command again")
     };
-    wait.until(&what, PAUSE, PATIENCE, probe, late).await
+    wait.until(&what, PAUSE, PATIENCE, probe, on_timeout).await
 }
 
 /// Returns `kube_package_repository` without a trailing slash. An empty string means that the

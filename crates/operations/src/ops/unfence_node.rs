@@ -162,12 +162,12 @@ async fn return_to_service(FencedNode { cx, name }: &FencedNode) -> Result<(), S
     // A node stays Ready for most of a minute after its machine has stopped. Only a new heartbeat
     // shows that it is back.
     let before = kube.heartbeat(name).await?;
-    let look = async || {
+    let probe = async || {
         let is_back = kube.heartbeat(name).await.is_ok_and(|now| now != before)
             && kube.node(name).await?.as_ref().is_some_and(is_ready);
         Ok(is_back.then_some(()).ok_or_else(String::new))
     };
-    let late = |_| {
+    let on_timeout = |_| {
         StepFailure::new(format!("{name} is not Ready, so it keeps its taint"))
             .hint("look at the machine's console and its network")
     };
@@ -176,8 +176,8 @@ async fn return_to_service(FencedNode { cx, name }: &FencedNode) -> Result<(), S
             &format!("the kubelet of {name}"),
             PAUSE,
             BOOT_LIMIT,
-            look,
-            late,
+            probe,
+            on_timeout,
         )
         .await?;
     set_out_of_service(kube, name, false).await

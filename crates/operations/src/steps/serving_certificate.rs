@@ -24,7 +24,7 @@ pub(crate) async fn approve(
     let addresses = cx.site.addresses(host);
     let known: Vec<String> = addresses.all().chain([name]).map(str::to_owned).collect();
 
-    let look = async || {
+    let probe = async || {
         // Keep trying after a refusal: the request may be from an earlier machine, and this
         // kubelet's request may follow.
         let approved = kube.approve_serving_certificate(name, &known);
@@ -36,6 +36,6 @@ pub(crate) async fn approve(
     };
     let what = format!("the serving certificate of {host}");
     cx.wait()
-        .until(&what, PAUSE, WAIT_LIMIT, look, StepFailure::new)
+        .until(&what, PAUSE, WAIT_LIMIT, probe, StepFailure::new)
         .await
 }

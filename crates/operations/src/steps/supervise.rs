@@ -112,8 +112,8 @@ pub(crate) async fn start_and_wait(
 ) -> Result<(), StepFailure> {
     start_units(remote).await?;
 
-    let look = async || Ok(why_not_serving(remote).await?.map_or(Ok(()), Err));
-    let late = |why| {
+    let probe = async || Ok(why_not_serving(remote).await?.map_or(Ok(()), Err));
+    let on_timeout = |why| {
         StepFailure::new(format!(
             "{}: {why} (waited {} s)",
             remote.name,
@@ -125,8 +125,8 @@ pub(crate) async fn start_and_wait(
         &format!("the control plane of {}", remote.name),
         PAUSE,
         limit,
-        look,
-        late,
+        probe,
+        on_timeout,
     )
     .await
 }

@@ -288,7 +288,7 @@ impl UpdateApiServers {
         remote: &RemoteHost,
         members: &EtcdServers,
     ) -> Result<(), StepFailure> {
-        let look = async || {
+        let probe = async || {
             let running = list_arguments(&read_machine(remote).await?);
             if running.trim().is_empty() || is_behind(&running, members) {
                 return Ok(Err("it doesn't run with the new --etcd-servers".to_owned()));
@@ -296,7 +296,7 @@ impl UpdateApiServers {
             Ok(api::readiness(&self.cx.site, &remote.name).await)
         };
 
-        let late = |why| {
+        let on_timeout = |why| {
             StepFailure::new(format!(
                 "the API server on {} isn't back after {} s: {why}",
                 remote.name,
@@ -310,8 +310,8 @@ impl UpdateApiServers {
                 &format!("the API server on {} to restart", remote.name),
                 PAUSE,
                 SERVES,
-                look,
-                late,
+                probe,
+                on_timeout,
             )
             .await
     }

@@ -56,7 +56,7 @@ pub(crate) async fn wait_for_apiserver(
     wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
     let probe = async || Ok(readiness(site, host).await);
-    let late = |why| {
+    let on_timeout = |why| {
         StepFailure::new(format!(
             "the API server on {host} isn't ready after {} s: {why}",
             limit.as_secs()
@@ -68,7 +68,7 @@ pub(crate) async fn wait_for_apiserver(
         PAUSE,
         limit,
         probe,
-        late,
+        on_timeout,
     )
     .await
 }

@@ -59,7 +59,7 @@ impl EndpointContext {
             .send("restart kube-proxy", Method::PATCH, KUBE_PROXY, &patch)
             .await?;
 
-        let look = async || {
+        let probe = async || {
             let set = self.kube.object(KUBE_PROXY).await?.unwrap_or_default();
             let count = |name: &str| set["status"][name].as_u64().unwrap_or_default();
             let done = count("updatedNumberScheduled").min(count("numberAvailable"));
@@ -70,14 +70,20 @@ impl EndpointContext {
                 .then(String::new)
                 .ok_or(format!("{done} of {all} pods are new and ready")))
         };
-        let late = |why| {
+        let on_timeout = |why| {
             StepFailure::new(format!("kube-proxy has not restarted: {why}"))
                 .hint("check its pods: kubectl -n kube-system describe daemonset kube-proxy")
         };
         let limit = Duration::from_secs(300 + 30 * self.nodes.len() as u64);
         self.cx
             .wait()
-            .until("kube-proxy", Duration::from_secs(1), limit, look, late)
+            .until(
+                "kube-proxy",
+                Duration::from_secs(1),
+                limit,
+                probe,
+                on_timeout,
+            )
             .await
     }
 

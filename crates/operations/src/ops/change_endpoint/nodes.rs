@@ -292,12 +292,12 @@ impl EndpointContext {
             }
         }
 
-        let look = async || {
+        let probe = async || {
             Ok((self.check_names().await? != StepCheck::Needed)
                 .then_some(())
                 .ok_or_else(String::new))
         };
-        let late = |_| {
+        let on_timeout = |_| {
             StepFailure::new("an API server has not loaded its new certificate")
                 .hint("see which, and restart it: kopsrun certs list")
         };
@@ -307,8 +307,8 @@ impl EndpointContext {
                 "the new certificates",
                 Duration::from_secs(1),
                 Duration::from_secs(120),
-                look,
-                late,
+                probe,
+                on_timeout,
             )
             .await
     }
@@ -323,13 +323,13 @@ impl EndpointContext {
             local_balancer::write_files(remote, image, &self.list_backends()?).await?;
         }
 
-        let look = async || {
+        let probe = async || {
             Ok(is_ready(remote, &self.new.0, self.new.1)
                 .await
                 .then_some(())
                 .ok_or_else(String::new))
         };
-        let late = |_| {
+        let on_timeout = |_| {
             let hint = self
                 .find_balancer_image(name)
                 .map(|image| format!("check that the node can pull {image}"));
@@ -344,8 +344,8 @@ impl EndpointContext {
                 &format!("{new} to answer on {name}"),
                 Duration::from_secs(1),
                 START_LIMIT,
-                look,
-                late,
+                probe,
+                on_timeout,
             )
             .await?;
 

@@ -213,8 +213,8 @@ async fn wait<F: Future<Output = Result<(), StepFailure>>>(
     is_back: impl Fn() -> F,
 ) -> Result<(), StepFailure> {
     let limit = rollout.options.ready_timeout.0;
-    let look = || async { Ok(is_back().await.map_err(|why| why.message)) };
-    let late = |why| {
+    let probe = || async { Ok(is_back().await.map_err(|why| why.message)) };
+    let on_timeout = |why| {
         StepFailure::new(format!(
             "{host} isn't back after {} s: {why}",
             limit.as_secs()
@@ -225,7 +225,13 @@ async fn wait<F: Future<Output = Result<(), StepFailure>>>(
         .cx
         .wait()
         .uninterruptible()
-        .until(&format!("{host} to come back"), PAUSE, limit, look, late)
+        .until(
+            &format!("{host} to come back"),
+            PAUSE,
+            limit,
+            probe,
+            on_timeout,
+        )
         .await
 }
 

@@ -76,7 +76,7 @@ impl DisasterFacts<'_> {
                     .filter(is_ready)
                     .ok_or(String::new()))
             };
-            let late =
+            let on_timeout =
                 |_| StepFailure::new(format!("{host} is not Ready; see why: kopsrun doctor"));
             WaitControl {
                 sink: &kopsrun_journal::NullSink,
@@ -87,7 +87,7 @@ impl DisasterFacts<'_> {
                 PAUSE,
                 READY_LIMIT,
                 read_ready_node,
-                late,
+                on_timeout,
             )
             .await
             .map_err(|why| why.message)?;

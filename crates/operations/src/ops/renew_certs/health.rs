@@ -117,14 +117,14 @@ impl HealthBefore {
             Self::Known { unwell, .. } => unwell,
         };
 
-        let look = || async {
+        let probe = || async {
             let view = match connect_etcd(&cx.site).await {
                 Ok((_, view)) => view,
                 Err(why) => return Ok(Err(why.message)),
             };
             Ok(find_regression(&view, before).map_or(Ok(view.voters()), Err))
         };
-        let late = |why| {
+        let on_timeout = |why| {
             let waited = SETTLE.as_secs();
             StepFailure::new(format!("etcd is still unhealthy after {waited} s: {why}"))
                 .hint("check the members: kopsrun etcd status")
@@ -133,7 +133,7 @@ impl HealthBefore {
         let voters = cx
             .wait()
             .uninterruptible()
-            .until("etcd to be healthy", PAUSE, SETTLE, look, late)
+            .until("etcd to be healthy", PAUSE, SETTLE, probe, on_timeout)
             .await?;
         Ok(format!(
             "{} of {} voters are healthy",

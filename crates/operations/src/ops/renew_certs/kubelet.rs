@@ -61,7 +61,7 @@ impl RenewContext {
             return Ok(());
         };
 
-        let look = || async {
+        let probe = || async {
             let node = async {
                 let kube = crate::facts::node::open(&self.cx.site).await?;
                 Ok::<_, StepFailure>(kube.node(name).await?)
@@ -72,7 +72,7 @@ impl RenewContext {
                 Err(why) => Err(why.message),
             })
         };
-        let late = |why| {
+        let on_timeout = |why| {
             StepFailure::new(format!(
                 "the kubelet on {host} has had a new certificate for {} s, but {why}",
                 READY.as_secs()
@@ -84,7 +84,13 @@ impl RenewContext {
 
         self.cx
             .wait()
-            .until(&format!("the kubelet on {host}"), PAUSE, READY, look, late)
+            .until(
+                &format!("the kubelet on {host}"),
+                PAUSE,
+                READY,
+                probe,
+                on_timeout,
+            )
             .await
     }
 }

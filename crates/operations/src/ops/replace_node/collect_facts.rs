@@ -266,7 +266,7 @@ async fn wait_until_unreachable(
 ) -> Result<(), StepFailure> {
     cx.inform(None, format!("the old kubelet of {node} reported recently: waiting until Kubernetes marks it unreachable"));
 
-    let look = async || {
+    let probe = async || {
         let now = kube.node(node).await?;
         Ok(if now.as_ref().is_none_or(is_unreachable) {
             Ok(())
@@ -276,7 +276,7 @@ async fn wait_until_unreachable(
             ))
         })
     };
-    let late = |why| {
+    let on_timeout = |why| {
         StepFailure::new(why)
             .hint("the old machine is running at another address: power it off first")
     };
@@ -286,8 +286,8 @@ async fn wait_until_unreachable(
             "the old node to become unreachable",
             PAUSE,
             SILENCE,
-            look,
-            late,
+            probe,
+            on_timeout,
         )
         .await
 }

@@ -214,14 +214,14 @@ async fn wait_for_deletions(
         let path = object
             .resource
             .object_path(object.key.namespace.as_deref(), &object.key.name);
-        let look = async || {
+        let probe = async || {
             let live = kube.object(&path).await?;
             Ok(live
                 .as_ref()
                 .and_then(describe_deletion)
                 .map_or(Ok(live), Err))
         };
-        let late = |why| {
+        let on_timeout = |why| {
             StepFailure::new(format!("{} is still being deleted: {why}", object.key))
                 .hint("kopsrun removes no finalizer: make its controller finish, or remove it yourself if that controller is gone")
                 .hint(format!("to restore the rest without it, add: --skip {}/{}", object.key.resource, object.key.name))
@@ -232,8 +232,8 @@ async fn wait_for_deletions(
                 &format!("the deletion of {} to end", object.key),
                 Duration::from_millis(500),
                 DELETION_LIMIT,
-                look,
-                late,
+                probe,
+                on_timeout,
             )
             .await
     };

@@ -178,12 +178,12 @@ async fn write_stage(
 /// Waits until the controller has counted the usage of a new quota. Before that, it limits nothing.
 async fn wait_for_quota(restore: &ObjectRestore, quota: &PlannedObject) -> Result<(), StepFailure> {
     let key = &quota.stored.key;
-    let look = async || {
+    let probe = async || {
         let live = restore.read_live(quota).await?;
         let is_counted = live["status"]["hard"] == live["spec"]["hard"];
         Ok(is_counted.then_some(()).ok_or_else(String::new))
     };
-    let late = |_| {
+    let on_timeout = |_| {
         StepFailure::new(format!("Kubernetes has not counted the usage of {key}"))
             .hint("check kube-controller-manager: kopsrun status")
     };
@@ -194,8 +194,8 @@ async fn wait_for_quota(restore: &ObjectRestore, quota: &PlannedObject) -> Resul
             &format!("{key} to be counted"),
             PAUSE,
             WAIT_LIMIT,
-            look,
-            late,
+            probe,
+            on_timeout,
         )
         .await
 }
@@ -415,18 +415,24 @@ async fn verify_objects(restore: &ObjectRestore) -> Result<String, StepFailure> 
         .filter(|object| decisions.bound_claims.contains(&object.stored.key))
     {
         let key = &claim.stored.key;
-        let look = async || {
+        let probe = async || {
             let phase = to_text(&restore.read_live(claim).await?["status"]["phase"]);
             Ok((phase == "Bound").then_some(()).ok_or(phase))
         };
-        let late = |phase| {
+        let on_timeout = |phase| {
             StepFailure::new(format!("{key} is {phase}, and not bound to its volume"))
                 .hint(format!("see why: kubectl describe {key}"))
         };
         restore
             .cx
             .wait()
-            .until(&format!("{key} to be bound"), PAUSE, WAIT_LIMIT, look, late)
+            .until(
+                &format!("{key} to be bound"),
+                PAUSE,
+                WAIT_LIMIT,
+                probe,
+                on_timeout,
+            )
             .await?;
     }
 

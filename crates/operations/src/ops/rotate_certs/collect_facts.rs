@@ -241,19 +241,19 @@ pub(super) async fn read_context(
     let is_cluster_down = has_expired && read().await.is_err();
     let mut nodes = BTreeMap::new();
     if !is_cluster_down {
-        let look = async || match read().await {
+        let probe = async || match read().await {
             Err(why) if !begun.is_empty() => Ok(Err(why.message)),
             read => read.map(Ok),
         };
-        let late = |why| StepFailure::new(why).hint("find the cause: kopsrun doctor");
+        let on_timeout = |why| StepFailure::new(why).hint("find the cause: kopsrun doctor");
         let all = cx
             .wait()
             .until(
                 "the restart of an earlier run",
                 Duration::from_secs(1),
                 RESTART,
-                look,
-                late,
+                probe,
+                on_timeout,
             )
             .await?;
         nodes = node::map_all_hosts(site, &all)?;

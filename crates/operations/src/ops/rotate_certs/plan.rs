@@ -49,7 +49,7 @@ async fn publish_authorities(context: &AfterPhase) -> Result<String, StepFailure
         return Ok(String::new());
     };
     let kube = node::open(&rotation.cx.site).await?;
-    let look = async || {
+    let probe = async || {
         let late = list_late_namespaces(&kube, change, *phase).await?;
         let awaited: Vec<&String> = late
             .iter()
@@ -68,7 +68,7 @@ async fn publish_authorities(context: &AfterPhase) -> Result<String, StepFailure
             "kube-root-ca.crt in all namespaces",
             PAUSE,
             supervise::START_LIMIT,
-            look,
+            probe,
             StepFailure::new,
         )
         .await;
@@ -137,7 +137,7 @@ async fn prove_ports(context: &AfterPhase) -> Result<String, StepFailure> {
 
 impl RotateContext {
     async fn wait_for_cluster(&self) -> Result<String, StepFailure> {
-        let look = async || {
+        let probe = async || {
             let view = status::etcd(&self.cx.site)
                 .await
                 .map(|etcd| etcd.view)
@@ -150,13 +150,13 @@ impl RotateContext {
                     .ok_or("a member is unhealthy".to_owned())
             }))
         };
-        let late = |why| {
+        let on_timeout = |why| {
             StepFailure::new(format!("etcd is not back: {why}"))
                 .hint("the files are in place; see what else is wrong: kopsrun doctor")
         };
         self.cx
             .wait()
-            .until("etcd", PAUSE, supervise::START_LIMIT, look, late)
+            .until("etcd", PAUSE, supervise::START_LIMIT, probe, on_timeout)
             .await?;
 
         let remotes: Vec<_> = self

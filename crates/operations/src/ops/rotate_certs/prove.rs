@@ -324,14 +324,20 @@ impl RotateContext {
                 .enumerate()
                 .filter(|(_, probe)| probe.is_for_port(&port, is_control_plane))
             {
-                let look = async || Ok(probe.ask_port(&remote, &port, phase).await);
-                let late = |why| {
+                let probe = async || Ok(probe.ask_port(&remote, &port, phase).await);
+                let on_timeout = |why| {
                     StepFailure::new(why).hint("look for a file with CAs in that component's settings that was not changed")
                 };
                 let verdict = self
                     .cx
                     .wait()
-                    .until("the ports", Duration::from_secs(1), LIMIT, look, late)
+                    .until(
+                        "the ports",
+                        Duration::from_secs(1),
+                        LIMIT,
+                        probe,
+                        on_timeout,
+                    )
                     .await?;
                 match verdict {
                     PortVerdict::Proves => proven.push(index),

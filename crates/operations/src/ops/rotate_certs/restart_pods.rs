@@ -64,21 +64,27 @@ impl NodeChange for PodRestart {
                     .await?;
             }
 
-            let look = async || {
+            let probe = async || {
                 Ok(self
                     .is_applied(rollout, target)
                     .await?
                     .then_some(())
                     .ok_or_else(String::new))
             };
-            let late =
+            let on_timeout =
                 |_| StepFailure::new(format!("pods of DaemonSets on {} don't end", target.name));
             let pause = Duration::from_secs(1);
             let limit = rollout.options.ready_timeout.0;
             rollout
                 .cx
                 .wait()
-                .until("the pods of DaemonSets to end", pause, limit, look, late)
+                .until(
+                    "the pods of DaemonSets to end",
+                    pause,
+                    limit,
+                    probe,
+                    on_timeout,
+                )
                 .await
         })
     }

@@ -256,14 +256,14 @@ impl RotateContext {
         };
         change_in_waves(&hosts, async || self.cx.check_cancelled(), restart).await?;
 
-        let look = async || {
+        let probe = async || {
             let left = self.find_old_tokens(&hosts).await?;
             Ok(left
                 .is_empty()
                 .then_some(())
                 .ok_or_else(|| describe_pods(&left)))
         };
-        let late = |pods| {
+        let on_timeout = |pods| {
             StepFailure::new(format!(
                 "these pods have no new token {} s after the kubelet's restart: {pods}",
                 REFRESH.as_secs()
@@ -279,8 +279,8 @@ impl RotateContext {
                 "new tokens in the pods",
                 Duration::from_secs(2),
                 REFRESH,
-                look,
-                late,
+                probe,
+                on_timeout,
             )
             .await
     }

@@ -58,7 +58,7 @@ pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Resul
                 .then_some(())
                 .ok_or_else(String::new))
         };
-        let late = |_| {
+        let on_timeout = |_| {
             StepFailure::new(format!("a change of the settings of {host} has not ended")).hint(
                 format!(
                     "if no other kopsrun is at work, read on {host}: journalctl -u kopsrun-revert"
@@ -67,7 +67,7 @@ pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Resul
         };
         let what = format!("{host} to put back the files of an interrupted change");
         cx.wait()
-            .until(&what, PAUSE, REVERTS_WITHIN, probe, late)
+            .until(&what, PAUSE, REVERTS_WITHIN, probe, on_timeout)
             .await?;
 
         if groups::control_plane_hosts(&cx.site).contains(host) {

@@ -281,7 +281,7 @@ impl SettingsChange {
         }
 
         for (watch, _) in watches.iter().filter(|(_, worked)| *worked) {
-            let late = |second| {
+            let on_timeout = |second| {
                 why.clone().hint(format!(
                     "{} has its old files back, but doesn't work yet: {second}",
                     watch.describe()
@@ -296,7 +296,7 @@ impl SettingsChange {
             };
             cx.wait()
                 .uninterruptible()
-                .until(&what, PAUSE, LONGEST_START, probe, late)
+                .until(&what, PAUSE, LONGEST_START, probe, on_timeout)
                 .await?;
         }
 

@@ -211,11 +211,12 @@ impl<'a> ComponentWatch<'a> {
                     .ok_or("the old process still runs".to_owned())
             }))
         };
-        let late = |why| self.fail(&format!("doesn't work after {} s: {why}", limit.as_secs()));
+        let on_timeout =
+            |why| self.fail(&format!("doesn't work after {} s: {why}", limit.as_secs()));
 
         let wait = self.node.cx.wait();
         let mut waited = wait
-            .until(&self.describe(), PAUSE, limit, probe, late)
+            .until(&self.describe(), PAUSE, limit, probe, on_timeout)
             .await;
         // On a slow machine the limit is reached before the last start. Read the log now, because
         // the kubelet removes it after the rollback.

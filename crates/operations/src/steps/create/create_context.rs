@@ -269,7 +269,7 @@ impl CreateContext {
     where
         F: Future<Output = Result<Result<T, String>, StepFailure>>,
     {
-        let late = |why| {
+        let on_timeout = |why| {
             StepFailure::new(format!(
                 "{what} isn't ready after {} s: {why}",
                 self.patience.as_secs()
@@ -278,7 +278,7 @@ impl CreateContext {
         };
         self.cx
             .wait()
-            .until(what, PAUSE, self.patience, probe, late)
+            .until(what, PAUSE, self.patience, probe, on_timeout)
             .await
     }
 }

@@ -137,7 +137,7 @@ pub(crate) async fn prove_scheduler(
             current.is_some_and(|pod| pod.status.iter().any(|status| status.conditions.is_some()));
         Ok(is_seen.then_some(()).ok_or(String::new()))
     };
-    let late = |_| {
+    let on_timeout = |_| {
         StepFailure::new(format!(
             "no scheduler has looked at a test pod within {} s",
             SETTLE.as_secs()
@@ -145,7 +145,7 @@ pub(crate) async fn prove_scheduler(
         .hint(controllers::advise_start("kube-scheduler"))
     };
     let proof = wait
-        .until("the scheduler", PAUSE, SETTLE, probe, late)
+        .until("the scheduler", PAUSE, SETTLE, probe, on_timeout)
         .await;
 
     kube.forget(&pod).await?;

@@ -180,7 +180,7 @@ pub(crate) async fn switch_power(
 
     let host = &power.host;
     let device = power.device_name();
-    let look = async || {
+    let probe = async || {
         Ok(match power.read_state().await {
             Ok(state) if state == wanted => Ok(true),
             Ok(state) => Err(format!(
@@ -190,7 +190,7 @@ pub(crate) async fn switch_power(
             Err(why) => Err(why.message),
         })
     };
-    let late = |why| {
+    let on_timeout = |why| {
         refusal.unwrap_or_else(|| {
             StepFailure::new(format!(
                 "{why}, {} s after the request",
@@ -203,8 +203,8 @@ pub(crate) async fn switch_power(
             &format!("{host} to be {}", describe_state(&wanted)),
             PAUSE,
             SWITCH_LIMIT,
-            look,
-            late,
+            probe,
+            on_timeout,
         )
         .await
 }

@@ -81,20 +81,20 @@ async fn run(FencedNode { cx, name }: &FencedNode) -> Result<String, StepFailure
     try_join_all(leaving.iter().map(|pod| kube.forget(pod))).await?;
 
     // If some pods stay, don't wait: it is unknown which of the attached volumes are theirs.
-    let look = async || {
+    let probe = async || {
         let left = kube.attached_volumes(name).await?;
         Ok((left.is_empty() || !staying.is_empty())
             .then_some(())
             .ok_or_else(|| list_some(left)))
     };
-    let late = |left| {
+    let on_timeout = |left| {
         StepFailure::new(format!(
             "{name} is off and tainted, but these volumes are still attached: {left}"
         ))
         .hint("check the log of the CSI attacher, and: kubectl describe volumeattachment")
     };
     cx.wait()
-        .until("volumes to detach", PAUSE, DETACH_LIMIT, look, late)
+        .until("volumes to detach", PAUSE, DETACH_LIMIT, probe, on_timeout)
         .await?;
     if !staying.is_empty() {
         cx.warn(

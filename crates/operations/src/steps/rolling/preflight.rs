@@ -38,7 +38,7 @@ impl RollingContext {
     ) -> Result<BTreeSet<String>, StepFailure> {
         let mut next = Vec::new();
         if waiting.len() + running.len() > 1 {
-            let look = async || {
+            let probe = async || {
                 Ok(self
                     .read_budget(waiting, running)
                     .await
@@ -46,7 +46,7 @@ impl RollingContext {
             };
             let wait = self.cx.wait();
             let members = wait
-                .until(NEXT_STEP, PAUSE, SETTLE, look, StepFailure::new)
+                .until(NEXT_STEP, PAUSE, SETTLE, probe, StepFailure::new)
                 .await?;
             next = self.options.budget.wave(&members);
             // Nodes that are already out of service cost no budget, but a cordoned one has pods.
@@ -213,23 +213,23 @@ impl RollingContext {
 
         let any_version = readiness::ReadinessConditions::default();
         let wait = self.cx.wait();
-        let look = || async {
+        let probe = || async {
             let unmet = readiness::unmet_condition(&self.kube, name, &any_version).await;
             Ok(unmet
                 .unwrap_or_else(|error| Some(error.message))
                 .map_or(Ok(()), Err))
         };
         let mut proof = wait
-            .until(name, PAUSE, SETTLE, look, StepFailure::new)
+            .until(name, PAUSE, SETTLE, probe, StepFailure::new)
             .await;
 
         if proof.is_ok() && target.plane {
             let remote = self.cx.site.host(host).await?;
-            let look = async || {
+            let probe = async || {
                 Ok(control_plane::find_stopped(&read_machine(&remote).await?).map_or(Ok(()), Err))
             };
             proof = wait
-                .until(name, PAUSE, RESTART, look, |why| {
+                .until(name, PAUSE, RESTART, probe, |why| {
                     StepFailure::new(format!("{host}: {why}"))
                 })
                 .await;
@@ -285,7 +285,7 @@ impl RollingContext {
                 .hint("run the same command in the next window to continue"));
         }
 
-        let look = async || {
+        let probe = async || {
             if let Some((url, query)) = &self.options.gate
                 && !is_begun
                 && let Err(why) = kopsrun_health::prometheus::gate(url, query).await
@@ -298,10 +298,10 @@ impl RollingContext {
                 Err(error) => Err(error.message),
             })
         };
-        let late = |why| StepFailure::new(why).hint("check the cluster: kopsrun status");
+        let on_timeout = |why| StepFailure::new(why).hint("check the cluster: kopsrun status");
         self.cx
             .wait()
-            .until(NEXT_STEP, PAUSE, SETTLE, look, late)
+            .until(NEXT_STEP, PAUSE, SETTLE, probe, on_timeout)
             .await
     }
 

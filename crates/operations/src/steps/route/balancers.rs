@@ -333,14 +333,14 @@ impl OutdatedFile {
         self.put(cx, self.text.as_bytes()).await?;
 
         let host = &self.route.host;
-        let look = async || {
+        let probe = async || {
             Ok(if !worked || self.route.answers(&cx.site).await {
                 Ok(())
             } else {
                 Err(String::new())
             })
         };
-        let late = |_| {
+        let on_timeout = |_| {
             StepFailure::new(format!(
                 "{host}: the kubelet can't reach an API server with the new {}, so the old file was restored",
                 self.path
@@ -351,7 +351,7 @@ impl OutdatedFile {
         let answered = cx
             .wait()
             .uninterruptible()
-            .until(&what, PAUSE, ANSWERS, look, late)
+            .until(&what, PAUSE, ANSWERS, probe, on_timeout)
             .await;
 
         if answered.is_err() {

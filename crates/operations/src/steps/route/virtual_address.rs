@@ -86,7 +86,7 @@ pub(super) async fn stop(cx: &RunContext, host: &str) -> Result<(), StepFailure>
 
 async fn run(handover: &AddressHandOver) -> Result<(), StepFailure> {
     stop(&handover.cx, &handover.leaving).await?;
-    let late = |why| {
+    let on_timeout = |why| {
         StepFailure::new(format!(
             "no node took over the virtual IP from {}: {why}",
             handover.leaving
@@ -102,7 +102,7 @@ async fn run(handover: &AddressHandOver) -> Result<(), StepFailure> {
             PAUSE,
             FAILOVER_LIMIT,
             || is_moved(handover),
-            late,
+            on_timeout,
         )
         .await
 }

@@ -254,7 +254,7 @@ async fn wait_for_etcd_pod(
             .then_some(())
             .ok_or_else(String::new))
     };
-    let late = |_| {
+    let on_timeout = |_| {
         StepFailure::new(format!(
             "the kubelet on {} has not registered the etcd pod",
             rebuild_context.init_host
@@ -270,7 +270,7 @@ async fn wait_for_etcd_pod(
             PAUSE,
             MIRROR_POD_LIMIT,
             probe,
-            late,
+            on_timeout,
         )
         .await
 }

@@ -110,8 +110,8 @@ async fn wait_for_etcd_ports(
     remote: &RemoteHost,
 ) -> Result<(), StepFailure> {
     let host = &remote.name;
-    let look = || async { Ok(renewal.stale_endpoint(remote).await?.map_or(Ok(()), Err)) };
-    let late = |url| {
+    let probe = || async { Ok(renewal.stale_endpoint(remote).await?.map_or(Ok(()), Err)) };
+    let on_timeout = |url| {
         StepFailure::new(format!(
             "{host}: {url} still serves the old certificate {} s after the new one was installed",
             SHOWN.as_secs()
@@ -123,7 +123,13 @@ async fn wait_for_etcd_ports(
         .cx
         .wait()
         .uninterruptible()
-        .until("the new certificate to be served", PAUSE, SHOWN, look, late)
+        .until(
+            "the new certificate to be served",
+            PAUSE,
+            SHOWN,
+            probe,
+            on_timeout,
+        )
         .await
 }
 

@@ -22,12 +22,12 @@ pub(in crate::ops::renew_certs) fn step(renewal: &Arc<RenewContext>) -> SharedSt
 
 async fn run(renewal: &RenewContext) -> Result<String, StepFailure> {
     for host in &renewal.hosts {
-        let look = || async { Ok(renewal.unfinished_on(host).await?.map_or(Ok(()), Err)) };
-        let late = |why| StepFailure::new(format!("{host}: {why}"));
+        let probe = || async { Ok(renewal.unfinished_on(host).await?.map_or(Ok(()), Err)) };
+        let on_timeout = |why| StepFailure::new(format!("{host}: {why}"));
         renewal
             .cx
             .wait()
-            .until(host, PAUSE, SETTLE, look, late)
+            .until(host, PAUSE, SETTLE, probe, on_timeout)
             .await?;
     }
 

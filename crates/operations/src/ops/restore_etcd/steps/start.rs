@@ -40,7 +40,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     // Start all members at once: none of them becomes ready before there is a quorum.
     restore.parts_on(restore.members(), "start").await?;
 
-    let look = async || {
+    let probe = async || {
         let Err(why) = restore.view_if_formed().await else {
             return Ok(Ok(()));
         };
@@ -48,7 +48,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     };
     let snapshot = restore.set.manifest.snapshot.as_ref();
     let limit = FORMING + time_for_database(snapshot.map_or(0, |snapshot| snapshot.size));
-    let late = |why| {
+    let on_timeout = |why| {
         StepFailure::new(format!(
             "the etcd cluster didn't form within {} s: {why}",
             limit.as_secs()
@@ -58,6 +58,6 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     restore
         .cx
         .wait()
-        .until("etcd to form a cluster", PAUSE, limit, look, late)
+        .until("etcd to form a cluster", PAUSE, limit, probe, on_timeout)
         .await
 }

@@ -39,14 +39,14 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     restore.run_part_everywhere("stop").await?;
 
     let remotes = restore.all_remotes();
-    let look = async || {
+    let probe = async || {
         try_join_all(remotes.iter().map(|remote| async move {
             supervise::stop_disabled_pods(remote, &read_machine(remote).await?).await
         }))
         .await?;
         Ok(restore.still_running().await?.map_or(Ok(()), Err))
     };
-    let late = |who| {
+    let on_timeout = |who| {
         StepFailure::new(format!("{who} {} s after it was stopped", ENDING.as_secs()))
             .hint("stop it manually: two clusters at the same address destroy each other's data")
             .hint(restore.advice())
@@ -58,8 +58,8 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
             "etcd and the control plane to stop",
             PAUSE,
             ENDING,
-            look,
-            late,
+            probe,
+            on_timeout,
         )
         .await
 }

@@ -68,13 +68,13 @@ async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
 
 async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
     startup.parts("start").await?;
-    let look = async || {
+    let probe = async || {
         let Some(why) = why_not_formed(startup).await else {
             return Ok(Ok(()));
         };
         Ok(Err(why))
     };
-    let late = |why| {
+    let on_timeout = |why| {
         StepFailure::new(format!(
                 "the etcd cluster didn't form within {} s: {why}",
                 FORMING.as_secs()
@@ -85,6 +85,6 @@ async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
     startup
         .cx
         .wait()
-        .until("etcd to form a cluster", PAUSE, FORMING, look, late)
+        .until("etcd to form a cluster", PAUSE, FORMING, probe, on_timeout)
         .await
 }

@@ -135,7 +135,7 @@ impl ReleaseStep {
                 .map(drop)
                 .ok_or_else(String::new))
         };
-        let late = |_| {
+        let on_timeout = |_| {
             StepFailure::new(format!(
                 "the etcd member on {} isn't healthy {} s after the version change",
                 host.remote.name,
@@ -153,7 +153,7 @@ impl ReleaseStep {
                 PAUSE,
                 limit,
                 probe,
-                late,
+                on_timeout,
             )
             .await
         else {

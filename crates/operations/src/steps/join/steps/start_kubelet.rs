@@ -169,8 +169,8 @@ impl JoinContext {
     async fn wait_for_registration(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let name = &new_node.who.name;
         let limit = APPEAR.min(self.patience);
-        let look = async || Ok(self.node_of(new_node).await?.map(drop).ok_or(String::new()));
-        let late = |_| {
+        let probe = async || Ok(self.node_of(new_node).await?.map(drop).ok_or(String::new()));
+        let on_timeout = |_| {
             StepFailure::new(format!(
                 "the kubelet on {name} was started, but has not registered after {} s",
                 limit.as_secs()
@@ -183,14 +183,21 @@ impl JoinContext {
         let waited = self
             .cx
             .wait()
-            .until(&format!("{name} to register"), PAUSE, limit, look, late)
+            .until(
+                &format!("{name} to register"),
+                PAUSE,
+                limit,
+                probe,
+                on_timeout,
+            )
             .await;
 
         if waited.is_err()
             && !self.cx.stop.is_cancelled()
             && let Some(complaint) = read_last_error(&new_node.remote).await
         {
-            return waited.map_err(|late| late.hint(format!("last kubelet error: {complaint}")));
+            return waited
+                .map_err(|on_timeout| on_timeout.hint(format!("last kubelet error: {complaint}")));
         }
         waited
     }

@@ -47,17 +47,17 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
 
     removal.cx.kube().await?.delete_node(&removal.node).await?;
 
-    let look = async || {
+    let probe = async || {
         Ok(removal
             .node()
             .await?
             .map_or(Ok(()), |node| Err(finalizers(&node))))
     };
-    let late = |left: String| finalizer_failure(&removal.node, &left);
+    let on_timeout = |left: String| finalizer_failure(&removal.node, &left);
     let limit = Duration::from_secs(removal.drain.timeout);
     removal
         .cx
         .wait()
-        .until("finalizers", PAUSE, limit, look, late)
+        .until("finalizers", PAUSE, limit, probe, on_timeout)
         .await
 }

@@ -42,7 +42,7 @@ async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
 }
 
 async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
-    let look = async || {
+    let probe = async || {
         let attached = removal
             .cx
             .kube()
@@ -55,7 +55,7 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
             Err(attached.join(", "))
         })
     };
-    let late = |volumes| {
+    let on_timeout = |volumes| {
         StepFailure::new(format!(
             "volumes are still attached to {}: {volumes}",
             removal.node
@@ -67,6 +67,6 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     removal
         .cx
         .wait()
-        .until("volumes to detach", PAUSE, limit, look, late)
+        .until("volumes to detach", PAUSE, limit, probe, on_timeout)
         .await
 }

@@ -240,20 +240,21 @@ impl NodeWave {
         if self.targets.len() == 1 {
             return Ok(());
         }
-        let look = async || {
+        let probe = async || {
             Ok(match self.is_done(target).await {
                 Ok(true) => Ok(()),
                 Ok(false) => Err("it is not done".to_owned()),
                 Err(why) => Err(why.message),
             })
         };
-        let late = |why| {
+        let on_timeout = |why| {
             StepFailure::new(format!(
                 "{name} was changed without an error, but the check afterwards says: {why}"
             ))
         };
         let wait = cx.wait().uninterruptible();
-        wait.until(name, PAUSE, PAUSE * LOOKS, look, late).await?;
+        wait.until(name, PAUSE, PAUSE * LOOKS, probe, on_timeout)
+            .await?;
 
         let mut progress = self.lock_progress();
         progress.insert(target.host.clone(), NodeProgress::Done);

@@ -34,21 +34,22 @@ impl<'a> SnapshotObjectReader<'a> {
         wait: WaitControl<'_>,
     ) -> Result<Self, StepFailure> {
         // The API server answers before it knows all of its API groups.
-        let look = async || {
+        let probe = async || {
             let all = list_resources(&kube).await?;
             let is_whole = [DEFINITIONS, "deployments", "storageclasses"]
                 .iter()
                 .all(|name| all.iter().any(|resource| resource.is_stored_as(name)));
             Ok(is_whole.then_some(all).ok_or_else(String::new))
         };
-        let late = |_| StepFailure::new("the temporary API server doesn't list its resources");
+        let on_timeout =
+            |_| StepFailure::new("the temporary API server doesn't list its resources");
         let resources = wait
             .until(
                 "the temporary API server",
                 Duration::from_millis(300),
                 Duration::from_secs(180),
-                look,
-                late,
+                probe,
+                on_timeout,
             )
             .await?;
 

@@ -279,12 +279,12 @@ impl TrialStart {
             .run_script(": >kube-controller-manager.go; : >kube-scheduler.go")
             .await?;
 
-        let look = async || Ok(self.try_requests(&trial, &credentials).await);
+        let probe = async || Ok(self.try_requests(&trial, &credentials).await);
         wait.until(
             "requests to the trial start",
             PAUSE,
             SETTLE,
-            look,
+            probe,
             StepFailure::new,
         )
         .await?;
@@ -399,7 +399,7 @@ impl TrialStart {
             remote: self.remote.clone(),
             socket,
         });
-        let look = async || {
+        let probe = async || {
             self.require_running(directory).await?;
             Ok(match KubeClient::open(vec![access.clone()]).await {
                 Ok(kube) => api::readiness_of(&kube).await.map(|()| kube),
@@ -411,7 +411,7 @@ impl TrialStart {
                 Err(_) => Err("it doesn't answer yet".to_owned()),
             })
         };
-        let late = |why| {
+        let on_timeout = |why| {
             StepFailure::new(format!(
                 "the API server isn't ready after {} s: {why}",
                 limit.as_secs()
@@ -421,8 +421,8 @@ impl TrialStart {
             "the API server of the trial start",
             PAUSE,
             limit,
-            look,
-            late,
+            probe,
+            on_timeout,
         )
         .await
     }
