@@ -143,9 +143,11 @@ pub(crate) async fn prove_deployments(
 
     let probe = async || {
         let status = kube.object(&path).await?.unwrap_or_default()["status"].take();
-        Ok(has_been_acted_on(&status)
-            .then_some(())
-            .ok_or_else(String::new))
+        Ok(if has_been_acted_on(&status) {
+            Ok(())
+        } else {
+            Err(String::new())
+        })
     };
     let on_timeout = |_| {
         StepFailure::new(format!("a test Deployment got no pod within {} s, so no pod would be replaced", limit.as_secs()))

@@ -165,7 +165,7 @@ async fn return_to_service(FencedNode { cx, name }: &FencedNode) -> Result<(), S
     let probe = async || {
         let is_back = kube.heartbeat(name).await.is_ok_and(|now| now != before)
             && kube.node(name).await?.as_ref().is_some_and(is_ready);
-        Ok(is_back.then_some(()).ok_or_else(String::new))
+        Ok(if is_back { Ok(()) } else { Err(String::new()) })
     };
     let on_timeout = |_| {
         StepFailure::new(format!("{name} is not Ready, so it keeps its taint"))

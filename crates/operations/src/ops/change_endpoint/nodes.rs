@@ -293,9 +293,11 @@ impl EndpointContext {
         }
 
         let probe = async || {
-            Ok((self.check_names().await? != StepCheck::Needed)
-                .then_some(())
-                .ok_or_else(String::new))
+            Ok(if self.check_names().await? != StepCheck::Needed {
+                Ok(())
+            } else {
+                Err(String::new())
+            })
         };
         let on_timeout = |_| {
             StepFailure::new("an API server has not loaded its new certificate")
@@ -324,10 +326,8 @@ impl EndpointContext {
         }
 
         let probe = async || {
-            Ok(is_ready(remote, &self.new.0, self.new.1)
-                .await
-                .then_some(())
-                .ok_or_else(String::new))
+            let is_done = is_ready(remote, &self.new.0, self.new.1).await;
+            Ok(if is_done { Ok(()) } else { Err(String::new()) })
         };
         let on_timeout = |_| {
             let hint = self

@@ -181,7 +181,11 @@ async fn wait_for_quota(restore: &ObjectRestore, quota: &PlannedObject) -> Resul
     let probe = async || {
         let live = restore.read_live(quota).await?;
         let is_counted = live["status"]["hard"] == live["spec"]["hard"];
-        Ok(is_counted.then_some(()).ok_or_else(String::new))
+        Ok(if is_counted {
+            Ok(())
+        } else {
+            Err(String::new())
+        })
     };
     let on_timeout = |_| {
         StepFailure::new(format!("Kubernetes has not counted the usage of {key}"))

@@ -65,11 +65,8 @@ impl NodeChange for PodRestart {
             }
 
             let probe = async || {
-                Ok(self
-                    .is_applied(rollout, target)
-                    .await?
-                    .then_some(())
-                    .ok_or_else(String::new))
+                let is_done = self.is_applied(rollout, target).await?;
+                Ok(if is_done { Ok(()) } else { Err(String::new()) })
             };
             let on_timeout =
                 |_| StepFailure::new(format!("pods of DaemonSets on {} don't end", target.name));

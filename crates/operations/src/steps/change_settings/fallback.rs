@@ -54,9 +54,11 @@ pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Resul
         }
 
         let probe = async || {
-            Ok((!is_pending(&remote).await?)
-                .then_some(())
-                .ok_or_else(String::new))
+            Ok(if !is_pending(&remote).await? {
+                Ok(())
+            } else {
+                Err(String::new())
+            })
         };
         let on_timeout = |_| {
             StepFailure::new(format!("a change of the settings of {host} has not ended")).hint(

@@ -135,7 +135,7 @@ pub(crate) async fn prove_scheduler(
             .find(|other| other.metadata.name == pod.metadata.name);
         let is_seen =
             current.is_some_and(|pod| pod.status.iter().any(|status| status.conditions.is_some()));
-        Ok(is_seen.then_some(()).ok_or(String::new()))
+        Ok(if is_seen { Ok(()) } else { Err(String::new()) })
     };
     let on_timeout = |_| {
         StepFailure::new(format!(

@@ -85,9 +85,11 @@ impl Reconfigure<'_> {
     async fn wait_for_heartbeat(&self, kube: &KubeClient, node: &str) -> Result<(), StepFailure> {
         let before = kube.heartbeat(node).await?;
         let probe = async || {
-            Ok((kube.heartbeat(node).await? != before)
-                .then_some(())
-                .ok_or(String::new()))
+            Ok(if kube.heartbeat(node).await? != before {
+                Ok(())
+            } else {
+                Err(String::new())
+            })
         };
         let on_timeout = |_| {
             StepFailure::new(format!(

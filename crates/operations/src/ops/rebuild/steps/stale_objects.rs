@@ -249,10 +249,8 @@ async fn wait_for_etcd_pod(
         let pod = kube.object(&path).await?.unwrap_or_default();
         let urls =
             &pod["metadata"]["annotations"]["kubeadm.kubernetes.io/etcd.advertise-client-urls"];
-        Ok(text(urls)
-            .contains(&url)
-            .then_some(())
-            .ok_or_else(String::new))
+        let is_done = text(urls).contains(&url);
+        Ok(if is_done { Ok(()) } else { Err(String::new()) })
     };
     let on_timeout = |_| {
         StepFailure::new(format!(
