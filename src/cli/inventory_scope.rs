@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// The maximum depth of `hostvars` lookups. It stops variables that refer to each other in a cycle.
-const DEEPEST: usize = 8;
+const MAX_DEPTH: usize = 8;
 
 /// The value of the variable `hostvars`.
 #[derive(Clone)]
@@ -45,7 +45,7 @@ impl DynamicObject for InventoryHostVars {
     fn get(&self, key: &Value) -> Option<Value> {
         let host = key
             .as_str()
-            .filter(|host| self.depth < DEEPEST && self.inventory.has_host(host))?;
+            .filter(|host| self.depth < MAX_DEPTH && self.inventory.has_host(host))?;
         Some(Value::object(OtherHost(host.to_owned(), self.clone())))
     }
 

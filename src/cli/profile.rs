@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 const TRACE: &str = "trace.json";
 
 /// The number of slowest tasks and of busiest hosts that are listed.
-const LISTED: usize = 10;
+const MAX_LISTED: usize = 10;
 
 /// The output that `--profile` requests.
 #[derive(Debug, Clone, Default)]
@@ -120,7 +120,7 @@ fn tasks(sums: &ProfileSums) -> String {
         "HOSTS",
         "LAST HOST",
     ]);
-    for task in slowest.iter().take(LISTED) {
+    for task in slowest.iter().take(MAX_LISTED) {
         table.row([
             task.name.clone(),
             clock(task.wall),
@@ -134,7 +134,7 @@ fn tasks(sums: &ProfileSums) -> String {
 
 fn hosts(sums: &ProfileSums) -> String {
     let mut table = TextTable::new(["BUSIEST HOSTS", "BUSY", "CONNECT", "AGENT", "MODULES"]);
-    for host in sums.hosts.iter().take(LISTED) {
+    for host in sums.hosts.iter().take(MAX_LISTED) {
         table.row([
             host.name.clone(),
             clock(host.busy),

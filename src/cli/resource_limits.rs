@@ -3,7 +3,7 @@
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The number of hosts per processor. It is high because most of the time is spent waiting.
-const PER_PROCESSOR: usize = 64;
+const HOSTS_PER_PROCESSOR: usize = 64;
 const SOCKETS_PER_LOGIN: usize = 32;
 
 /// Returns the default number of hosts to work on in parallel. It grows with the number of
@@ -30,7 +30,7 @@ fn count_files() -> usize {
 
 fn max_forks(processors: usize, files: usize) -> usize {
     let most = (files / 2).clamp(1, 1000);
-    (processors * PER_PROCESSOR).min(most)
+    (processors * HOSTS_PER_PROCESSOR).min(most)
 }
 
 /// Raises the soft limit of open files to the hard limit. Each connection is a file that stays open

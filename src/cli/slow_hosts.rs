@@ -11,7 +11,7 @@ use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 /// The delay before the notice. With the program's startup, it still appears within a second.
-const PATIENCE: Duration = Duration::from_millis(500);
+const NOTICE_DELAY: Duration = Duration::from_millis(500);
 
 /// Awaits `future`, which must not change any host. If it is slow, prints the hosts it waits for.
 ///
@@ -27,7 +27,7 @@ pub(crate) async fn with_notice<T>(
         if !context.quiet && !is_for_program {
             // The delay does not expire while the operator is checking host keys.
             let never = std::future::pending::<()>();
-            site.pool.limit_time(PATIENCE, never).await;
+            site.pool.limit_time(NOTICE_DELAY, never).await;
             let text = site.pending.describe(Duration::ZERO);
             let text = text.as_deref().unwrap_or("checking the cluster…");
             let _closed = writeln!(io::stderr(), "{}", escape_control(text));

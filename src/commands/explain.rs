@@ -39,13 +39,13 @@ pub(super) fn run(args: &ExplainArgs, context: &CommandContext) -> Result<u8, Cl
         )
         .hint("list all topics: kopsrun explain"));
     };
-    let text = paragraphs(section.text, context.columns().min(WIDEST));
+    let text = paragraphs(section.text, context.columns().min(MAX_COLUMNS));
     context.print(&format!("{}\n\n{text}\n", section.names))?;
     Ok(0)
 }
 
 /// Lines longer than this are hard to read, however wide the terminal is.
-const WIDEST: usize = 100;
+const MAX_COLUMNS: usize = 100;
 
 /// Wraps a section's text to `width`, each paragraph and list item separately. Leaves out the
 /// quoted lines, which are the messages that [`find`] matches.

@@ -28,7 +28,7 @@ use std::time::Duration;
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 /// The number of nodes that are shown without `--all`. With ten problems and ten hints, the
 /// overview then fits into 60 lines.
-const MOST_NODES: usize = 20;
+const MAX_NODES: usize = 20;
 
 /// Show an overview of the cluster
 ///
@@ -206,7 +206,7 @@ fn draw(
 
 fn draw_nodes(report: &mut ReportText, kubernetes: &KubernetesOverview, all: bool) {
     let mut nodes: Vec<_> = kubernetes.nodes.iter().collect();
-    if all || nodes.len() <= MOST_NODES {
+    if all || nodes.len() <= MAX_NODES {
         draw_table(report, &nodes);
         report.gap();
         draw_counts(report, kubernetes);
@@ -228,8 +228,8 @@ fn draw_nodes(report: &mut ReportText, kubernetes: &KubernetesOverview, all: boo
 
     draw_counts(report, kubernetes);
     report.gap();
-    draw_table(report, &nodes[..MOST_NODES]);
-    let more = nodes.len() - MOST_NODES;
+    draw_table(report, &nodes[..MAX_NODES]);
+    let more = nodes.len() - MAX_NODES;
     report.line(
         LineTone::Dim,
         &format!("and {more} more; to show every node: --all"),

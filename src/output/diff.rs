@@ -8,7 +8,7 @@ use crate::language::template::eval::lines;
 use serde_json::Value;
 
 /// The number of unchanged lines that are shown around a change.
-const CONTEXT: usize = 3;
+const CONTEXT_LINES: usize = 3;
 
 /// Returns a diff, or a list of diffs, as text with an empty line after each. A diff whose sides
 /// are equal gives no text.
@@ -69,7 +69,7 @@ fn sides(
         &side(after),
         &header("before_header", "before"),
         &header("after_header", "after"),
-        CONTEXT,
+        CONTEXT_LINES,
     );
     if lines.is_empty() {
         return String::new();

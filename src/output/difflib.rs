@@ -6,7 +6,7 @@ use std::ops::Range;
 
 /// If the new text has at least this many lines, a line that makes up more than 1% of it cannot
 /// start a match. This is the `autojunk` rule of `difflib`.
-const MANY: usize = 200;
+const MIN_AUTOJUNK_LINES: usize = 200;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OpcodeKind {
@@ -152,7 +152,7 @@ fn blocks(a: &[String], b: &[String]) -> Vec<(usize, usize, usize)> {
     for (at, line) in b.iter().enumerate() {
         anchors.entry(line).or_default().push(at);
     }
-    if b.len() >= MANY {
+    if b.len() >= MIN_AUTOJUNK_LINES {
         let most = b.len() / 100 + 1;
         anchors.retain(|_, places| places.len() <= most);
     }

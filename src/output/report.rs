@@ -12,7 +12,7 @@ use jiff::Timestamp;
 pub type TextSpan = (LineTone, String);
 
 /// The width of the labels in front of values, as in `kopsrun status`.
-const LABEL: usize = 14;
+const LABEL_COLUMNS: usize = 14;
 
 #[derive(Debug)]
 pub struct ReportText {
@@ -52,7 +52,7 @@ impl ReportText {
 
     /// Adds a value after its label.
     pub fn field(&mut self, name: &str, tone: LineTone, text: &str) {
-        self.paragraph(vec![(tone, format!("{name:<LABEL$}"))], tone, text);
+        self.paragraph(vec![(tone, format!("{name:<LABEL_COLUMNS$}"))], tone, text);
     }
 
     /// Adds `text` after `lead`. Wrapped lines are indented by the width of `lead`.

@@ -6,7 +6,7 @@ use annotate_snippets::{AnnotationKind, Group, Level, Renderer, Snippet};
 use std::ops::Range;
 
 /// The number of lines that are shown before and after the marked line.
-const CONTEXT: usize = 2;
+const CONTEXT_LINES: usize = 2;
 
 /// Formats a diagnostic as an error. The text ends with a line break.
 ///
@@ -68,8 +68,8 @@ fn render_diagnostic(fault: &Diagnostic, level: Level<'static>, color: bool) -> 
 fn excerpt(text: &str, line: usize, column: usize) -> (String, usize, Range<usize>) {
     let lines: Vec<&str> = text.lines().collect();
     let line = line.clamp(1, lines.len().max(1));
-    let first = line.saturating_sub(CONTEXT).max(1);
-    let last = (line + CONTEXT).min(lines.len());
+    let first = line.saturating_sub(CONTEXT_LINES).max(1);
+    let last = (line + CONTEXT_LINES).min(lines.len());
 
     let mut excerpt = String::new();
     let mut span = 0..0;

@@ -21,9 +21,9 @@ pub(super) fn room() -> usize {
     ROOM.get().copied().unwrap_or(usize::MAX)
 }
 
-const GAP: usize = 2;
+const GAP_COLUMNS: usize = 2;
 /// The minimum width of a wrapped column. A narrower one would have one word in each line.
-const NARROWEST: usize = 16;
+const MIN_WRAPPED_COLUMNS: usize = 16;
 
 /// Rows under a line of headings. Cells are single lines; a short row is filled with empty cells.
 #[derive(Debug, Default)]
@@ -100,12 +100,14 @@ impl TextTable {
             for (at, (_, cell)) in row.iter().enumerate() {
                 let word = cell.split(' ').map(width).max().unwrap_or(0);
                 widths[at] = widths[at].max(width(cell));
-                least[at] = least[at].max(word).max(width(cell).min(NARROWEST));
+                least[at] = least[at]
+                    .max(word)
+                    .max(width(cell).min(MIN_WRAPPED_COLUMNS));
             }
         }
 
-        let total = |widths: &[usize]| widths.iter().map(|w| w + GAP).sum::<usize>();
-        let room = room.saturating_add(GAP);
+        let total = |widths: &[usize]| widths.iter().map(|w| w + GAP_COLUMNS).sum::<usize>();
+        let room = room.saturating_add(GAP_COLUMNS);
         while least.len() > 1 && total(&least) > room {
             least.pop();
         }
@@ -137,7 +139,7 @@ fn lay_out_row(row: &[TextSpan], widths: &[usize]) -> Vec<Vec<TextSpan>> {
                 lines[at].extend([(LineTone::Plain, padding), (*tone, part)]);
             }
         }
-        start += columns + GAP;
+        start += columns + GAP_COLUMNS;
     }
     lines
 }

@@ -18,7 +18,7 @@ use kopsrun_safe_types::secret::Secret;
 use std::collections::BTreeSet;
 
 /// The limit on named files. An API server with every option set names about 40.
-const MOST_FILES: usize = 100;
+const MAX_FILES: usize = 100;
 /// The number of files that are read concurrently. Each read is a process on the host.
 const AT_ONCE: usize = 8;
 
@@ -148,9 +148,9 @@ impl ApiServerFiles {
         while !pending.is_empty() {
             let mut batch: Vec<_> = pending.drain(..pending.len().min(AT_ONCE)).collect();
             batch.retain(|named| seen.insert(named.clone()));
-            if seen.len() > MOST_FILES {
+            if seen.len() > MAX_FILES {
                 let problem = format!(
-                    "the API server names more than {MOST_FILES} files: the rest is not in the backup set"
+                    "the API server names more than {MAX_FILES} files: the rest is not in the backup set"
                 );
                 return self.problems.push(problem);
             }
@@ -165,7 +165,7 @@ impl ApiServerFiles {
                         let directory =
                             path.rsplit_once('/').map_or("", |(directory, _)| directory);
                         let inner = paths_in_file(flag, file.content.expose());
-                        let inner = inner.iter().take(MOST_FILES + 1);
+                        let inner = inner.iter().take(MAX_FILES + 1);
                         pending.extend(inner.map(|inner| (flag, resolve(directory, inner))));
                         self.files.push(file);
                     }

@@ -22,7 +22,7 @@ const FILE_KEYS: [&str; 8] = [
     "clientKey",
 ];
 /// Limits the YAML nodes that are visited, because aliases expand a short text into a huge tree.
-const MOST_NODES: usize = 20_000;
+const MAX_NODES: usize = 20_000;
 
 /// Returns the file paths in the value of a flag. Empty if the flag names no file.
 pub fn paths_of_flag<'a>(name: &str, value: &'a str) -> Vec<&'a str> {
@@ -54,7 +54,7 @@ pub(crate) fn paths_in_file(flag: &str, content: &[u8]) -> Vec<String> {
     let mut pending: Vec<&YamlNode> = vec![&document];
     let mut paths = Vec::new();
     let mut next = 0;
-    while pending.len() < MOST_NODES
+    while pending.len() < MAX_NODES
         && let Some(node) = pending.get(next).copied()
     {
         next += 1;
@@ -63,7 +63,7 @@ pub(crate) fn paths_in_file(flag: &str, content: &[u8]) -> Vec<String> {
             let key = key.as_str().unwrap_or_default();
             let names_file = FILE_KEYS.contains(&key) || key == "path" && flag == ADMISSION;
             match value.as_str() {
-                Some(path) if names_file && (1..=LONGEST_PATH).contains(&path.len()) => {
+                Some(path) if names_file && (1..=MAX_PATH_BYTES).contains(&path.len()) => {
                     paths.push(path.to_owned());
                 }
                 _ => pending.push(value),
@@ -73,7 +73,7 @@ pub(crate) fn paths_in_file(flag: &str, content: &[u8]) -> Vec<String> {
     paths
 }
 
-const LONGEST_PATH: usize = 1024;
+const MAX_PATH_BYTES: usize = 1024;
 
 /// Returns an absolute path without `.` and `..`, like Go's `filepath.Join`. Returns `None` for a path that modules would expand, and for
 /// /proc, /sys and /dev.
@@ -89,6 +89,6 @@ pub fn clean_path(directory: &str, path: &str) -> Option<String> {
     }
     let path = format!("/{}", parts.join("/"));
     let is_plain =
-        path.len() <= LONGEST_PATH && !path.contains(|c: char| c == '$' || c.is_control());
+        path.len() <= MAX_PATH_BYTES && !path.contains(|c: char| c == '$' || c.is_control());
     (is_plain && !["proc", "sys", "dev"].contains(parts.first()?)).then_some(path)
 }

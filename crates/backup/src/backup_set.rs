@@ -419,14 +419,14 @@ pub(super) fn read_signed(
 }
 
 /// The largest size of a manifest, in bytes.
-pub(super) const LONGEST: u64 = 256 << 20;
+pub(super) const MAX_MANIFEST_BYTES: u64 = 256 << 20;
 
-/// Reads at most [`LONGEST`] bytes of a regular file. Returns `None` if it doesn't exist.
+/// Reads at most [`MAX_MANIFEST_BYTES`] bytes of a regular file. Returns `None` if it doesn't exist.
 pub(super) fn read_small(path: &Path) -> Result<Option<Vec<u8>>, BackupError> {
     let mut text = Vec::new();
-    match open_regular(path)
-        .and_then(|file| io::Read::read_to_end(&mut io::Read::take(file, LONGEST), &mut text))
-    {
+    match open_regular(path).and_then(|file| {
+        io::Read::read_to_end(&mut io::Read::take(file, MAX_MANIFEST_BYTES), &mut text)
+    }) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => read.map(|_| Some(text)).map_err(BackupError::io(path)),
     }

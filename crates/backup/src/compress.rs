@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 /// zstd's default level. It compresses almost as well as higher levels, at the speed of a disk.
-const LEVEL: i32 = 3;
+const ZSTD_LEVEL: i32 = 3;
 
 /// The hash and length of a stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,7 +76,7 @@ pub(super) fn pack(
 }
 
 fn compress<W: Write>(plain: impl Read, into: W) -> io::Result<W> {
-    let mut encoder = zstd::Encoder::new(into, LEVEL)?;
+    let mut encoder = zstd::Encoder::new(into, ZSTD_LEVEL)?;
     encoder.include_checksum(true)?;
     copy_in_blocks(plain, &mut encoder)?;
     encoder.finish()

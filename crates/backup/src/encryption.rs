@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// The file in a set that holds its own key, encrypted with a passphrase.
 pub const KEY_FILE: &str = "key.age";
 /// The highest scrypt work factor that is accepted, because a set may come from an attacker. 2^22 takes about 16 s and 4 GiB.
-const MOST_WORK: u8 = 22;
+const MAX_WORK: u8 = 22;
 
 /// A public key of age.
 #[expect(
@@ -249,7 +249,7 @@ impl DecryptionKeys {
         }
 
         let mut key = scrypt::Identity::new(SecretString::from(passphrase.expose().clone()));
-        key.set_max_work_factor(MOST_WORK);
+        key.set_max_work_factor(MAX_WORK);
         let decryptor = Decryptor::new(&sealed[..]).map_err(decrypt_error)?;
         let mut reader = decryptor
             .decrypt(std::iter::once(&key as &dyn Identity))

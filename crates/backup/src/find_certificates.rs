@@ -15,7 +15,7 @@ use tar::{Archive, EntryType};
 use x509_parser::pem::Pem;
 
 /// The size limit in bytes. A larger file is not a certificate, a key or a kubeconfig.
-const LONGEST: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The result of the search for a certificate's private key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -81,7 +81,7 @@ pub fn files(tar: &[u8]) -> io::Result<BTreeMap<String, HostFile>> {
     for entry in Archive::new(tar).entries()? {
         let mut entry = entry?;
         let header = entry.header().clone();
-        if header.entry_type() != EntryType::Regular || header.size()? > LONGEST {
+        if header.entry_type() != EntryType::Regular || header.size()? > MAX_FILE_BYTES {
             continue;
         }
         let path = format!("/{}", entry.path()?.display());

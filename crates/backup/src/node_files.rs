@@ -14,7 +14,7 @@ use std::io;
 use std::path::Path;
 
 /// The size limit in bytes. Settings and certificate bundles are far smaller.
-pub(crate) const LARGEST_FILE: u64 = 2 << 20;
+pub(crate) const MAX_FILE_BYTES: u64 = 2 << 20;
 
 /// The source from which a node's files are read.
 pub(crate) enum NodeFiles<'a> {
@@ -53,7 +53,7 @@ impl NodeFiles<'_> {
                     .filter(|file| file.kind == EntryKind::File)
                 {
                     None => Ok(None),
-                    Some(file) if file.size > LARGEST_FILE => Err(too_large()),
+                    Some(file) if file.size > MAX_FILE_BYTES => Err(too_large()),
                     Some(_) => {
                         let content =
                             archive::content(tar, &path).map_err(|why| why.to_string())?;
@@ -107,7 +107,7 @@ impl HostAccess for ArchivedApiServer<'_> {
 }
 
 fn too_large() -> String {
-    format!("it is larger than {} MiB", LARGEST_FILE >> 20)
+    format!("it is larger than {} MiB", MAX_FILE_BYTES >> 20)
 }
 
 /// Reads a file from the node. Returns `None` if it doesn't exist. Links are resolved first,
@@ -123,14 +123,14 @@ async fn read_live(remote: &RemoteHost, path: &HostPath) -> Result<Option<Resolv
     }
 
     let (size, target) = answer.split_once(' ').ok_or("it is not a regular file")?;
-    if size.parse::<u64>().map_err(|_| "its size is unknown")? > LARGEST_FILE {
+    if size.parse::<u64>().map_err(|_| "its size is unknown")? > MAX_FILE_BYTES {
         return Err(too_large());
     }
 
     let path = clean_path("/", target).and_then(|target| HostPath::new(&target));
     let path = path.ok_or("it is a link to a path that is not valid in a backup")?;
     match remote.read(&path).await.map_err(|why| why.to_string())? {
-        Some(content) if content.expose().len() as u64 > LARGEST_FILE => Err(too_large()),
+        Some(content) if content.expose().len() as u64 > MAX_FILE_BYTES => Err(too_large()),
         content => Ok(content.map(|content| ResolvedFile { path, content })),
     }
 }

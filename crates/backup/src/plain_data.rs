@@ -16,7 +16,7 @@ use std::process::{Child, Command, Stdio};
 const SHARED_MEMORY: &str = "/dev/shm";
 const PREFIX: &str = ".kopsrun-etcd-";
 /// The extra bytes for etcd's write-ahead log, and for what an API server writes when it starts.
-const LOG: u64 = 512 << 20;
+const LOG_RESERVE_BYTES: u64 = 512 << 20;
 
 /// A script that waits until its input is closed, which happens however this process ends. It then
 /// kills the processes whose working directory is `$1`, and removes that directory. It is a shell
@@ -154,7 +154,7 @@ fn create_in_memory(size: u64) -> Option<UnpackDirectory> {
     // would be written to disk.
     let _best_effort = remove_unlocked(root, PREFIX);
 
-    let needed = size.saturating_mul(2).saturating_add(LOG);
+    let needed = size.saturating_mul(2).saturating_add(LOG_RESERVE_BYTES);
     let space = rustix::fs::statvfs(root).ok()?;
     let free = space.f_bavail.saturating_mul(space.f_frsize);
     // The daemon's sandbox hides /proc/meminfo.

@@ -1,7 +1,7 @@
 //! Checks that a set has the keys with which the API servers encrypted the objects in its snapshot.
 
 use super::manifest::SetGap;
-use super::node_files::LARGEST_FILE;
+use super::node_files::MAX_FILE_BYTES;
 use kopsrun_cluster::machine::config::{items, parse_yaml, text};
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +30,7 @@ pub(crate) fn keys_in_archive(tar: &Path) -> io::Result<BTreeSet<ProviderKey>> {
     let mut keys = BTreeSet::new();
     for entry in tar::Archive::new(File::open(tar)?).entries()? {
         let mut entry = entry?;
-        if entry.size() <= LARGEST_FILE {
+        if entry.size() <= MAX_FILE_BYTES {
             let mut bytes = Vec::new();
             entry.read_to_end(&mut bytes)?;
             let bytes = Secret::new(bytes);

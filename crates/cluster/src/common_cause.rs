@@ -4,8 +4,8 @@ use indexmap::{IndexMap, IndexSet};
 use std::fmt;
 
 /// The most hosts that are listed by name. A longer list shows a count and a few samples.
-pub const NAMED: usize = 10;
-const SAMPLES: usize = 3;
+pub const MAX_NAMED_HOSTS: usize = 10;
+const SAMPLE_COUNT: usize = 3;
 
 /// Hosts that fail for the same reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,16 +18,16 @@ impl fmt::Display for CommonCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let hosts = &self.hosts;
         let reason = &self.reason;
-        if hosts.len() <= NAMED {
+        if hosts.len() <= MAX_NAMED_HOSTS {
             return write!(f, "{}: {reason}", hosts.join(", "));
         }
 
         let all = hosts.len();
-        let first = hosts[..SAMPLES].join(", ");
+        let first = hosts[..SAMPLE_COUNT].join(", ");
         write!(
             f,
             "{all} hosts: {reason}: {first} and {} more",
-            all - SAMPLES
+            all - SAMPLE_COUNT
         )
     }
 }
@@ -65,8 +65,8 @@ pub fn describe_causes(failures: &[(String, impl AsRef<str>)]) -> Vec<String> {
 
 /// Returns the first ten lines, then a line such as `and 7 more` if any were left out.
 pub fn shorten_list(mut lines: Vec<String>) -> impl Iterator<Item = String> {
-    let more = lines.len().saturating_sub(NAMED);
-    lines.truncate(NAMED);
+    let more = lines.len().saturating_sub(MAX_NAMED_HOSTS);
+    lines.truncate(MAX_NAMED_HOSTS);
     lines
         .into_iter()
         .chain((more > 0).then(|| format!("and {more} more")))

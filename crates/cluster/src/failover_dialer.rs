@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
-const CONNECT: Duration = Duration::from_secs(4);
+const CONNECT_LIMIT: Duration = Duration::from_secs(4);
 /// The timeout for reading where a host's API server listens. A whole request may take 15 s.
-const READ: Duration = Duration::from_secs(8);
+const READ_LIMIT: Duration = Duration::from_secs(8);
 
 type ListenAddress = (String, u16);
 
@@ -58,7 +58,7 @@ impl FailoverDialer {
     async fn find_target(&self, index: usize) -> (&str, u16) {
         if let Some(cell) = self.api_servers.get(index)
             && let read = cell.get_or_try_init(|| self.accesses[index].api_server_address())
-            && let Ok(Ok(Some((address, port)))) = timeout(READ, read).await
+            && let Ok(Ok(Some((address, port)))) = timeout(READ_LIMIT, read).await
         {
             return (address, *port);
         }
@@ -96,7 +96,7 @@ impl FailoverDialer {
         for index in first..first + self.len() {
             let host_access = &self.accesses[index % self.len()];
             let (address, port) = self.find_target(index % self.len()).await;
-            match timeout(CONNECT, host_access.connect_port(address, port)).await {
+            match timeout(CONNECT_LIMIT, host_access.connect_port(address, port)).await {
                 Ok(Ok(stream)) => {
                     self.now.store(index, Ordering::Relaxed);
                     return Ok(stream);

@@ -26,7 +26,7 @@ mod remote_host;
 pub use error::EtcdError;
 pub use etcd::cluster_lock::{ClusterLock, KEY as LOCK_KEY, LeaseError, holder};
 pub use etcd::compare_data::DataComparison;
-pub use etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH, time_for_database};
+pub use etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH_LIMIT, time_for_database};
 pub use etcd::etcd_endpoint::EtcdEndpoint;
 pub use etcd::leader_key::{CampaignResult, LeaderKey};
 pub use etcd::member::{ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember};

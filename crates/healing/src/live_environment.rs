@@ -27,9 +27,9 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// Time limit for reading the state of etcd in one reconcile pass.
-const ETCD: Duration = Duration::from_secs(15);
+const ETCD_LIMIT: Duration = Duration::from_secs(15);
 /// Time to wait for each further etcd host after the first one has answered.
-const STRAGGLERS: Duration = Duration::from_secs(2);
+const NEXT_HOST_LIMIT: Duration = Duration::from_secs(2);
 /// Pause between two searches for the addresses of hosts that match no Node. Each search costs a
 /// lookup and a login attempt for every dead host.
 const SEARCH_PAUSE: Duration = Duration::from_secs(300);
@@ -113,12 +113,12 @@ impl LiveEnvironment {
             .map(|host| enter_live_host(site.clone(), host))
             .collect();
         let read_view = async {
-            let hosts = collect_answers(questions, STRAGGLERS).await;
+            let hosts = collect_answers(questions, NEXT_HOST_LIMIT).await;
             let etcd = EtcdCluster::open(hosts).await.ok()?;
             let view = etcd.cluster_view().await.ok()?;
             Some((etcd, view))
         };
-        timeout(ETCD, read_view).await.ok()?
+        timeout(ETCD_LIMIT, read_view).await.ok()?
     }
 
     /// Describes the holder of the cluster lock. Returns `None` if the lock is free.
@@ -165,7 +165,7 @@ impl LiveEnvironment {
     ) -> Result<(), String> {
         let (etcd, view) = etcd.ok_or("cannot read the cluster ID from etcd")?;
         let identity = timeout(
-            ETCD,
+            ETCD_LIMIT,
             cluster_identity::of_live(self.prober.site(), etcd, view),
         )
         .await;
@@ -187,8 +187,11 @@ impl LiveEnvironment {
 /// The command is needed because the connection to a frozen host looks open. Such a host would use
 /// up the time limit for etcd, and no node is healed while the cluster lock can't be read.
 async fn enter_live_host(site: ClusterSite, host: String) -> Option<Arc<dyn HostAccess>> {
-    let remote = site.host_within(&host, ETCD).await?.ok()?;
-    timeout(ETCD, remote.script("true")).await.ok()?.ok()?;
+    let remote = site.host_within(&host, ETCD_LIMIT).await?.ok()?;
+    timeout(ETCD_LIMIT, remote.script("true"))
+        .await
+        .ok()?
+        .ok()?;
     Some(Arc::new(remote))
 }
 

@@ -17,9 +17,9 @@ use kopsrun_operations::facts::node::{self, api};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
-const EVERY: Duration = Duration::from_secs(5);
+const CHECK_PAUSE: Duration = Duration::from_secs(5);
 /// Time limit for an answer from a host or from the API server.
-const ANSWER: Duration = Duration::from_secs(8);
+const ANSWER_LIMIT: Duration = Duration::from_secs(8);
 
 /// A script that prints the container runtimes that are enabled but not running. It also prints
 /// `rests` if any daemon has restarted a service on the host in the last ten minutes.
@@ -64,13 +64,13 @@ pub async fn restart_api_servers(site: &ClusterSite, settings: &HealSettings) {
                 last_outcome = outcome;
             }
         }
-        sleep(EVERY).await;
+        sleep(CHECK_PAUSE).await;
     }
 }
 
 async fn answers(site: &ClusterSite) -> bool {
     let ask = async { node::open(site).await.ok()?.readyz().await.ok() };
-    timeout(ANSWER, ask)
+    timeout(ANSWER_LIMIT, ask)
         .await
         .is_ok_and(|outcome| outcome.is_some())
 }
@@ -111,7 +111,7 @@ async fn start_one(site: &ClusterSite) -> Result<String, String> {
         quote(&unit)
     );
     let unit = unit.trim_end_matches(".service");
-    match timeout(ANSWER * 4, remote.script(&script)).await {
+    match timeout(ANSWER_LIMIT * 4, remote.script(&script)).await {
         Ok(Ok(_)) => Ok(format!("restarted {unit} on {}", remote.name)),
         Ok(Err(error)) => Err(error.message),
         Err(_) => Err(format!(
@@ -152,14 +152,14 @@ async fn find_stopped_parts(site: &ClusterSite, host: &str) -> Option<ControlPla
             remote,
         })
     };
-    timeout(ANSWER, read_services).await.ok()?
+    timeout(ANSWER_LIMIT, read_services).await.ok()?
 }
 
 /// Refuses while the cluster lock is held, because a restore stops the API servers on purpose. Also
 /// refuses while etcd has no leader, because they couldn't serve anyway.
 async fn check_no_operation(site: &ClusterSite) -> Result<(), String> {
     let ask = async {
-        let (etcd, _) = status::open_within(site, ANSWER / 2)
+        let (etcd, _) = status::open_within(site, ANSWER_LIMIT / 2)
             .await
             .map_err(|why| why.message)?;
         let view = etcd
@@ -175,7 +175,7 @@ async fn check_no_operation(site: &ClusterSite) -> Result<(), String> {
         }
     };
     let late = |_| Err("etcd is unreachable; see kopsrun etcd status".to_owned());
-    timeout(ANSWER * 2, ask).await.unwrap_or_else(late)
+    timeout(ANSWER_LIMIT * 2, ask).await.unwrap_or_else(late)
 }
 
 /// Returns the host and the unit of an API server that is running but doesn't answer, if any.
@@ -188,7 +188,7 @@ async fn find_hung_apiserver(
     } in hosts
     {
         if let Some(unit) = api_server
-            && !timeout(ANSWER, api::answers(site, &remote.name))
+            && !timeout(ANSWER_LIMIT, api::answers(site, &remote.name))
                 .await
                 .unwrap_or(false)
         {

@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The time after which an alert that was not repeated counts as resolved. By default, Alertmanager
 /// repeats firing alerts every four hours.
-const ALERTS: Duration = Duration::from_hours(5);
+const ALERT_LIFETIME: Duration = Duration::from_hours(5);
 
 /// The inputs of the daemon other than its settings.
 pub struct HealerDependencies {
@@ -119,7 +119,7 @@ pub async fn start(
         });
     }
 
-    let alerts = FiringAlerts::new(ALERTS);
+    let alerts = FiringAlerts::new(ALERT_LIFETIME);
     let metrics = Arc::new(HealingMetrics::new(settings.compat));
     if let Some(address) = settings.listen
         && !parts.plan_only

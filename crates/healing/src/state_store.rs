@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The prefix of the reason that kopsrun records on a node when healing cordons it.
-pub const MARK: &str = "healing";
+pub const CORDON_PREFIX: &str = "healing";
 /// The name of the ConfigMap and of the leader's lease.
 pub const NAME: &str = node::HEALING_CONFIG_MAP;
 /// The lease of the daemons with `mode: plan`. They elect their own leader, so that they never
@@ -25,7 +25,7 @@ const KEY: &str = node::HEALING_KEY;
 /// The prefix of an agent's key in the ConfigMap. The name of the agent's node follows it.
 pub(crate) const AGENT_KEY: &str = "node.";
 /// The number of attempts to update the ConfigMap. Agents and operators cause write conflicts.
-const TRIES: usize = 8;
+const MAX_ATTEMPTS: usize = 8;
 
 #[derive(Clone)]
 pub struct HealingStateStore {
@@ -137,7 +137,7 @@ impl HealingStateStore {
         &self,
         change: impl Fn(&mut FleetState) + Send + Sync,
     ) -> Result<(), String> {
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             let map = self
                 .kube
                 .config_map(&self.namespace, NAME)

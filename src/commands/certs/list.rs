@@ -38,7 +38,7 @@ The exit code is 2 if:
 
 /// The most certificates that the summary lists as needing attention. There is a limit because in a
 /// kubeadm cluster all of them expire on the same day.
-const MOST_URGENT: usize = 10;
+const MAX_URGENT: usize = 10;
 
 /// Show when the certificates of all nodes expire
 #[derive(Debug, Args)]
@@ -112,8 +112,8 @@ fn draw(listing: &CertificateListing, args: &ListCertsArgs) -> ReportText {
     if is_summary && !listing.certificates.is_empty() {
         report.table(&node_table(listing));
         report.gap();
-        hidden = shown.len().saturating_sub(MOST_URGENT);
-        shown.truncate(MOST_URGENT);
+        hidden = shown.len().saturating_sub(MAX_URGENT);
+        shown.truncate(MAX_URGENT);
     }
 
     if !shown.is_empty() {

@@ -7,7 +7,7 @@ use crate::language::inventory::UnknownNamePolicy;
 use crate::operations::engine::RunMode;
 use crate::operations::ops::renew_certs::{CertificateUse, RenewOptions};
 use crate::operations::ops::rotate_certs::{
-    KeyPurpose, RotateCertsOptions, RotationGoal, USUAL_DAYS,
+    DEFAULT_CA_DAYS, KeyPurpose, RotateCertsOptions, RotationGoal,
 };
 use clap::{Args, ValueEnum};
 
@@ -86,7 +86,7 @@ pub(super) fn run(args: &RenewCertsArgs, context: &CommandContext) -> Result<u8,
                 }
                 None => Vec::new(),
             },
-            days: args.days.unwrap_or(USUAL_DAYS),
+            days: args.days.unwrap_or(DEFAULT_CA_DAYS),
             ..RotateCertsOptions::default()
         };
         return args.operation.execute(options, mode, &site, context);

@@ -6,7 +6,7 @@ use crate::cli::node_args::{BackupAgeArgs, DrainFlags};
 use crate::cli::operation_args::OperationArgs;
 use crate::operations::engine::RunMode;
 use crate::operations::ops::rotate_certs::{
-    KeyPurpose, RotateCertsOptions, RotationGoal, USUAL_DAYS,
+    DEFAULT_CA_DAYS, KeyPurpose, RotateCertsOptions, RotationGoal,
 };
 use crate::operations::steps::rolling::RollingOptions;
 use clap::{Args, ValueEnum};
@@ -54,7 +54,7 @@ pub(super) struct RotateCertsArgs {
     #[arg(long)]
     restart_pods: bool,
     /// Validity of the new CAs
-    #[arg(long, value_name = "DAYS", default_value_t = USUAL_DAYS, value_parser = clap::value_parser!(i64).range(1..=36_500))]
+    #[arg(long, value_name = "DAYS", default_value_t = DEFAULT_CA_DAYS, value_parser = clap::value_parser!(i64).range(1..=36_500))]
     days: i64,
     /// Use this CA as the new one, such as a company's intermediate
     #[arg(long, value_name = "FILE", requires = "only", conflicts_with = "days")]

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 /// The number of most recent runs in the report.
-const RUNS: usize = 10;
+const MAX_RUNS: usize = 10;
 /// When one of these checks fails, its message quotes variables: a user, an address, options of ssh.
 const ACCESS_CHECKS: [&str; 3] = ["inventory", "ssh", "root"];
 
@@ -95,7 +95,7 @@ fn build_report(
     let runs = runs
         .iter()
         .rev()
-        .take(RUNS)
+        .take(MAX_RUNS)
         .map(|run| describe_run(site, run));
 
     json!({

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 const STATE_WIDTH: usize = "warning  ".len();
-const MOST_LINES: usize = 60;
+const MAX_LINES: usize = 60;
 
 /// Check hosts and the cluster for problems
 ///
@@ -85,11 +85,11 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
     })
 }
 
-/// Draws the findings in at most [`MOST_LINES`] lines. Hints are dropped before problems, and every
+/// Draws the findings in at most [`MAX_LINES`] lines. Hints are dropped before problems, and every
 /// check is shortened before any check is left out.
 fn draw_short(findings: &[DoctorFinding]) -> ReportText {
     let mut report = draw(findings, false);
-    if report.lines.len() <= MOST_LINES {
+    if report.lines.len() <= MAX_LINES {
         return report;
     }
 
@@ -98,7 +98,7 @@ fn draw_short(findings: &[DoctorFinding]) -> ReportText {
     head.line(LineTone::Dim, "not everything is shown; to see it: --all");
     head.gap();
 
-    let room = MOST_LINES.saturating_sub(head.lines.len());
+    let room = MAX_LINES.saturating_sub(head.lines.len());
     let problems = findings
         .iter()
         .filter(|finding| finding.state > FindingState::Fine);
@@ -213,7 +213,7 @@ mod tests {
         let clocks = (0..2000).map(|number| finding(number, "clock"));
         let findings: Vec<_> = clocks.chain([finding(7, "disk")]).collect();
         let text = draw_short(&findings).paint(AnsiPainter { on: false });
-        assert!(text.lines().count() <= MOST_LINES, "{text}");
+        assert!(text.lines().count() <= MAX_LINES, "{text}");
         assert!(
             text.starts_with("2000 hosts and the cluster: 2001 bad"),
             "{text}"

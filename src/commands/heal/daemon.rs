@@ -36,9 +36,9 @@ const TOKENS: [&str; 2] = ["DIGITALOCEAN_TOKEN", "DIGITAL_OCEAN_TOKEN"];
 const CLUSTERS: [&str; 2] = ["DIGITALOCEAN_CLUSTER_ID", "DIGITAL_OCEAN_CLUSTER_ID"];
 const PASSWORDS: [&str; 2] = ["OS_PASSWORD", "OS_APPLICATION_CREDENTIAL_SECRET"];
 /// Timeout for learning who the leader is. The lease of a dead daemon stays valid for 20 s.
-const SETTLED: Duration = Duration::from_secs(45);
+const ELECTION_LIMIT: Duration = Duration::from_secs(45);
 /// Pause between two attempts to reach the cluster when the daemon starts.
-const AGAIN: Duration = Duration::from_secs(5);
+const CONNECT_PAUSE: Duration = Duration::from_secs(5);
 
 /// Limits on what a healer may do.
 struct HealerScope {
@@ -69,7 +69,7 @@ pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, Cl
         }
 
         let mut started = open(settings, &site, &args.operation, None, false, context).await?;
-        let settled = tokio::time::timeout(SETTLED, started.wait_leader_known()).await;
+        let settled = tokio::time::timeout(ELECTION_LIMIT, started.wait_leader_known()).await;
         if settled.is_err() {
             let why = "cannot determine the leader: the API server does not answer";
             return Err(CliFailure::new(ExitKind::Failed, why));
@@ -168,7 +168,7 @@ async fn heal(
                         "cannot restart healing, will retry: {}",
                         first_fault.unwrap_or_default()
                     );
-                    let pause = tokio::time::sleep(AGAIN);
+                    let pause = tokio::time::sleep(CONNECT_PAUSE);
                     context.cancel.run_until_cancelled(pause).await;
                     continue;
                 }
@@ -243,7 +243,7 @@ async fn start_with_retries(
         }
 
         tokio::select! {
-            () = tokio::time::sleep(AGAIN) => {}
+            () = tokio::time::sleep(CONNECT_PAUSE) => {}
             () = context.cancel.cancelled() => return Ok(None),
         }
     }

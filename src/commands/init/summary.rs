@@ -7,7 +7,7 @@ use crate::operations::engine::variables;
 use crate::operations::wording::count_of;
 
 /// The most host names that one line lists. Further hosts are only counted.
-const NAMES: usize = 6;
+const MAX_NAMED_HOSTS: usize = 6;
 
 /// Builds the summary. `site` is loaded from the written `file`, so the summary shows what the file
 /// really contains. `from` describes the source of the hosts.
@@ -56,10 +56,14 @@ pub(super) fn text(
 }
 
 fn list_names(names: &[impl AsRef<str>]) -> String {
-    let shown: Vec<&str> = names.iter().take(NAMES).map(AsRef::as_ref).collect();
+    let shown: Vec<&str> = names
+        .iter()
+        .take(MAX_NAMED_HOSTS)
+        .map(AsRef::as_ref)
+        .collect();
     match names.len() {
         0 => "none".to_owned(),
-        1..=NAMES => shown.join(", "),
-        count => format!("{} and {} more", shown.join(", "), count - NAMES),
+        1..=MAX_NAMED_HOSTS => shown.join(", "),
+        count => format!("{} and {} more", shown.join(", "), count - MAX_NAMED_HOSTS),
     }
 }

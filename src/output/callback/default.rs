@@ -15,7 +15,7 @@ use serde_json::Value;
 use std::io::{self, Write};
 
 /// The number of output lines of a failed command that are shown on a terminal.
-const TAIL: usize = 20;
+const MAX_TAIL_LINES: usize = 20;
 
 /// Prints events as they come.
 #[derive(Default)]
@@ -545,9 +545,9 @@ fn tail<W: Write>(result: &Value, screen: &mut TerminalOutput<W>) -> io::Result<
             continue;
         }
         let lines: Vec<&str> = text.lines().collect();
-        let left_out = lines.len().saturating_sub(TAIL);
+        let left_out = lines.len().saturating_sub(MAX_TAIL_LINES);
         let more = if left_out > 0 {
-            format!(" (the last {TAIL} of {} lines)", lines.len())
+            format!(" (the last {MAX_TAIL_LINES} of {} lines)", lines.len())
         } else {
             String::new()
         };

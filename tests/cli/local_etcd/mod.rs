@@ -251,7 +251,7 @@ impl LocalMember {
         logs.retain(|p| p.extension().is_some_and(|e| e == "wal"));
         logs.sort();
         let mut head = fs::read(Path::new(&logs[0])).expect("read");
-        head.truncate(kopsrun::cluster::etcd::wal::ENOUGH);
+        head.truncate(kopsrun::cluster::etcd::wal::IDENTITY_BYTES);
         head
     }
 }

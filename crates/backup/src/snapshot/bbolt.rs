@@ -10,9 +10,9 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 /// The greatest depth of a valid tree: 32 levels of 4 KiB pages hold more than any disk.
-const DEEPEST: usize = 32;
+const MAX_DEPTH: usize = 32;
 /// The largest page that is read, in bytes. etcd's values have at most a few megabytes.
-const LONGEST: u64 = 256 << 20;
+const MAX_PAGE_BYTES: u64 = 256 << 20;
 
 /// The reason why a bbolt file can't be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -150,7 +150,7 @@ impl BoltFile {
         last: &mut Option<Vec<u8>>,
         show: &mut LeafCallback<'_>,
     ) -> Result<(), BoltError> {
-        if depth > DEEPEST {
+        if depth > MAX_DEPTH {
             return Err(BoltError::new(format!("the tree at page {id} is too deep")));
         }
 
@@ -192,7 +192,7 @@ impl BoltFile {
         let count = u64::from(overflow) + 1;
         self.mark_visited(id, count)?;
         let length = count * size;
-        if length > LONGEST {
+        if length > MAX_PAGE_BYTES {
             return Err(BoltError::new(format!(
                 "page {id} is too large: {length} bytes"
             )));

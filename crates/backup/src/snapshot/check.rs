@@ -10,9 +10,9 @@ use std::thread::JoinHandle;
 
 /// The size in bytes of the SHA-256 checksum that etcd appends to the database in a snapshot (etcd
 /// server/etcdserver/api/v3rpc, `Snapshot`).
-pub(super) const SEAL: u64 = 32;
+pub(super) const CHECKSUM_BYTES: u64 = 32;
 /// Page sizes are multiples of this, so the file's size shows whether a checksum follows the pages.
-const SECTOR: u64 = 512;
+const SECTOR_BYTES: u64 = 512;
 
 /// The contents of a valid snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl ChecksumPass {
         let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
         let file = File::open(path).map_err(reading)?;
         let size = file.metadata().map_err(reading)?.len();
-        if size % SECTOR != SEAL {
+        if size % SECTOR_BYTES != CHECKSUM_BYTES {
             return Err(BoltError::new(format!(
                 "its size of {size} bytes is not valid for a snapshot with a checksum: it is truncated, \
              or a copy of a member's database file"
@@ -60,8 +60,8 @@ impl ChecksumPass {
         }
 
         let mut reader = KeyspaceReader::default();
-        let walked =
-            BoltFile::open(file, size - SEAL).and_then(|mut store| store.walk(&mut reader));
+        let walked = BoltFile::open(file, size - CHECKSUM_BYTES)
+            .and_then(|mut store| store.walk(&mut reader));
         let ended = |_| Err(BoltError::new("it couldn't be read to its end"));
         // A wrong checksum is reported first, because structural damage is only its consequence.
         let sha256 = self.0.join().unwrap_or_else(ended)?;
@@ -161,7 +161,7 @@ mod tests {
         let mut file = tempfile::tempfile().expect("a file");
         file.write_all(bytes).expect("written");
         let mut reader = KeyspaceReader::default();
-        BoltFile::open(file, bytes.len() as u64 - SEAL)?.walk(&mut reader)?;
+        BoltFile::open(file, bytes.len() as u64 - CHECKSUM_BYTES)?.walk(&mut reader)?;
         reader.finish()
     }
 

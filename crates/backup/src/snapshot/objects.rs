@@ -1,7 +1,7 @@
 //! Finds single objects in a snapshot and compares snapshots, without a running etcd.
 
 use super::bbolt::{BoltError, BoltFile, BoltVisitor};
-use super::check::SEAL;
+use super::check::CHECKSUM_BYTES;
 use super::keyspace::{KEYS, KeyChange, read, resource};
 use crate::secrets_at_rest::{ProviderKey, key_of_value};
 use serde::Serialize;
@@ -11,7 +11,7 @@ use std::fs::File;
 use std::path::Path;
 
 /// The maximum number of similar keys that are suggested when a key is not found.
-const NEAR: usize = 8;
+const MAX_SUGGESTIONS: usize = 8;
 
 /// A key at the latest revision of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub fn find(path: &Path, wanted: &[Vec<u8>]) -> Result<ObjectLookup, BoltError> 
     walk(path, &mut finder)?;
     Ok(match finder.found.into_iter().flatten().next() {
         Some(entry) => ObjectLookup::Found(Box::new(entry)),
-        None => ObjectLookup::Near(finder.near.into_keys().take(NEAR).collect()),
+        None => ObjectLookup::Near(finder.near.into_keys().take(MAX_SUGGESTIONS).collect()),
     })
 }
 
@@ -56,7 +56,7 @@ pub(super) fn walk(path: &Path, visit: &mut dyn BoltVisitor) -> Result<(), BoltE
     let reading = |e: std::io::Error| BoltError::Reading(e.to_string());
     let file = File::open(path).map_err(reading)?;
     let size = file.metadata().map_err(reading)?.len();
-    BoltFile::open(file, size.saturating_sub(SEAL))?.walk(visit)
+    BoltFile::open(file, size.saturating_sub(CHECKSUM_BYTES))?.walk(visit)
 }
 
 struct ObjectFinder<'a> {

@@ -4,7 +4,7 @@ use super::copy::{CopyProgress, UploadReader, drain, put, upload_signature};
 use super::pending_transfer::{self, TransferNote};
 use super::{BackupStore, is_plain};
 use crate::backup_set::{
-    BackupSet, IncompleteSet, LONGEST, MANIFEST, SetListing, list_as, parse_manifest,
+    BackupSet, IncompleteSet, MANIFEST, MAX_MANIFEST_BYTES, SetListing, list_as, parse_manifest,
     prepare_private, private_file,
 };
 use crate::error::BackupError;
@@ -32,7 +32,10 @@ pub(super) async fn read_small_file(
 ) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     let reader = store.read(set, file).await?;
-    reader.take(LONGEST).read_to_end(&mut text).await?;
+    reader
+        .take(MAX_MANIFEST_BYTES)
+        .read_to_end(&mut text)
+        .await?;
     Ok(text)
 }
 
@@ -66,7 +69,10 @@ pub async fn list_sets(
     stream::iter(wanted)
         .map(|object| async move {
             // The files are not checked yet and may be huge, so they go to disk instead of memory.
-            let mut from = store.read(&object.set, &object.file).await?.take(LONGEST);
+            let mut from = store
+                .read(&object.set, &object.file)
+                .await?
+                .take(MAX_MANIFEST_BYTES);
             let mut into =
                 tokio::fs::File::create(scratch.entry(&object.set).entry(&object.file)).await?;
             tokio::io::copy(&mut from, &mut into).await.map(drop)
@@ -237,7 +243,10 @@ pub async fn download(
         let mut into = tokio::fs::File::from_std(private_file(&path)?);
         // Read one byte more than expected, to detect a file that is too long.
         tokio::io::copy(
-            &mut (&mut from).take(file.size().map_or(LONGEST, |size| size.saturating_add(1))),
+            &mut (&mut from).take(
+                file.size()
+                    .map_or(MAX_MANIFEST_BYTES, |size| size.saturating_add(1)),
+            ),
             &mut into,
         )
         .await

@@ -17,16 +17,16 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio_util::io::StreamReader;
 
 /// The smallest part size that S3 accepts. With small parts, a retry on a slow connection is cheap.
-const PART: u64 = 5 << 20;
+const MIN_PART_BYTES: u64 = 5 << 20;
 /// The maximum number of parts that S3 accepts for one upload.
-const PARTS: u64 = 10_000;
+const MAX_PARTS: u64 = 10_000;
 /// The number of parts that are uploaded concurrently.
 const AT_ONCE: usize = 4;
 /// The timeout for one part, and between two pieces of a response.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TRANSFER_LIMIT: Duration = Duration::from_secs(300);
 /// The number of retries for a request. Their pauses add up to about ten seconds, which outlasts a
 /// server restart but still reports a wrong address soon.
-const RETRIES: usize = 10;
+const MAX_RETRIES: usize = 10;
 
 /// The name of a bucket, and the settings for connecting to it.
 #[derive(Clone, Default)]
@@ -79,7 +79,7 @@ impl S3Store {
         begun: &TransferBegun<'_>,
     ) -> io::Result<()> {
         let (client, _) = self.client()?;
-        let part = PART.max(size.div_ceil(PARTS));
+        let part = MIN_PART_BYTES.max(size.div_ceil(MAX_PARTS));
         if size <= part {
             let mut content = Vec::new();
             from.read_to_end(&mut content).await?;
@@ -146,7 +146,7 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
     let mut client = ClientOptions::new()
         .with_timeout_disabled()
         .with_default_headers(headers)
-        .with_read_timeout(PATIENCE);
+        .with_read_timeout(TRANSFER_LIMIT);
     for authority in bucket.authorities.iter() {
         for certificate in Certificate::from_pem_bundle(authority)? {
             client = client.with_root_certificate(certificate);
@@ -158,8 +158,8 @@ fn build(bucket: &BucketSettings) -> object_store::Result<AmazonS3> {
     client = client.with_allow_http(bucket.settings.iter().any(plain));
 
     let retry = RetryConfig {
-        max_retries: RETRIES,
-        retry_timeout: PATIENCE * 4,
+        max_retries: MAX_RETRIES,
+        retry_timeout: TRANSFER_LIMIT * 4,
         ..RetryConfig::default()
     };
     let mut builder = AmazonS3Builder::new()

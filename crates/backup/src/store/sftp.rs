@@ -15,9 +15,9 @@ use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::sync::OnceCell;
 
 /// The timeout for one response, in seconds. Syncing a gigabyte to a slow disk takes minutes.
-const PATIENCE: u64 = 600;
+const RESPONSE_LIMIT_SECONDS: u64 = 600;
 /// The number of folders that are listed concurrently.
-const FOLDERS: usize = 16;
+const FOLDERS_AT_ONCE: usize = 16;
 
 pub struct SftpStore {
     name: String,
@@ -48,7 +48,7 @@ impl SftpStore {
             let config = Config {
                 max_concurrent_reads: 64,
                 max_concurrent_writes: 64,
-                request_timeout_secs: PATIENCE,
+                request_timeout_secs: RESPONSE_LIMIT_SECONDS,
                 ..Config::default()
             };
             SftpSession::new_with_config(stream, config)
@@ -179,7 +179,7 @@ impl BackupStore for SftpStore {
             let sets = self.sets().await?;
             let folders: Vec<_> = sets.iter().map(|set| self.files(set)).collect();
             let all: Vec<Vec<StoredObject>> = stream::iter(folders)
-                .buffered(FOLDERS)
+                .buffered(FOLDERS_AT_ONCE)
                 .try_collect()
                 .await?;
             Ok(all.into_iter().flatten().collect())

@@ -4,7 +4,7 @@
 //! as its lease is renewed, so a dead controller blocks nobody for longer than [`TTL`].
 
 use crate::error::EtcdError;
-use crate::etcd::etcd_client::{CALL, EtcdCluster};
+use crate::etcd::etcd_client::{CALL_LIMIT, EtcdCluster};
 use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +101,7 @@ pub async fn holder(etcd: &EtcdCluster) -> Result<Option<String>, EtcdError> {
 
 pub(crate) async fn grant(etcd: &EtcdCluster, ttl: Duration) -> Result<i64, EtcdError> {
     let ttl = ttl.as_secs().cast_signed();
-    etcd.call_any_member("get a lease", CALL, |mut client| async move {
+    etcd.call_any_member("get a lease", CALL_LIMIT, |mut client| async move {
         client.lease_grant(ttl, None).await
     })
     .await
@@ -110,7 +110,7 @@ pub(crate) async fn grant(etcd: &EtcdCluster, ttl: Duration) -> Result<i64, Etcd
 
 /// Revokes a lease. Ignores a failure, because the lease expires by itself.
 pub(crate) async fn revoke(etcd: &EtcdCluster, lease: i64) {
-    etcd.call_any_member("revoke the lease", CALL, |mut client| async move {
+    etcd.call_any_member("revoke the lease", CALL_LIMIT, |mut client| async move {
         client.lease_revoke(lease).await
     })
     .await
@@ -128,14 +128,18 @@ async fn write(
     let mut expected = 0;
     loop {
         let response = etcd
-            .call_any_member("take the cluster lock", CALL, |mut client| async move {
-                let put = PutOptions::new().with_lease(lease);
-                let txn = Txn::new()
-                    .when([Compare::mod_revision(KEY, CompareOp::Equal, expected)])
-                    .and_then([TxnOp::put(KEY, value, Some(put))])
-                    .or_else([TxnOp::get(KEY, None::<GetOptions>)]);
-                client.txn(txn).await
-            })
+            .call_any_member(
+                "take the cluster lock",
+                CALL_LIMIT,
+                |mut client| async move {
+                    let put = PutOptions::new().with_lease(lease);
+                    let txn = Txn::new()
+                        .when([Compare::mod_revision(KEY, CompareOp::Equal, expected)])
+                        .and_then([TxnOp::put(KEY, value, Some(put))])
+                        .or_else([TxnOp::get(KEY, None::<GetOptions>)]);
+                    client.txn(txn).await
+                },
+            )
             .await?;
         if response.succeeded() {
             return Ok(());
@@ -163,7 +167,7 @@ async fn write(
 async fn renew(etcd: Arc<EtcdCluster>, lease: i64) {
     loop {
         tokio::time::sleep(TTL / 6).await;
-        etcd.call_any_member("renew the lease", CALL / 4, |mut client| async move {
+        etcd.call_any_member("renew the lease", CALL_LIMIT / 4, |mut client| async move {
             // Opening the stream renews the lease once. The stream isn't kept open, because the
             // member that serves it may be the one that is stopped or removed.
             client.lease_keep_alive(lease).await

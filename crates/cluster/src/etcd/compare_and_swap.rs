@@ -2,7 +2,7 @@
 //! previous value.
 
 use crate::error::EtcdError;
-use crate::etcd::etcd_client::{CALL, EtcdCluster};
+use crate::etcd::etcd_client::{CALL_LIMIT, EtcdCluster};
 use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp, TxnOpResponse};
 
 impl EtcdCluster {
@@ -13,7 +13,7 @@ impl EtcdCluster {
     pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<(String, String)>, EtcdError> {
         let read = self.call_any_member(
             "read the shared state from etcd",
-            CALL,
+            CALL_LIMIT,
             |mut client| async move {
                 let all = GetOptions::new().with_prefix();
                 client.get(prefix, Some(all)).await
@@ -42,7 +42,7 @@ impl EtcdCluster {
     ) -> Result<bool, EtcdError> {
         let changed = self.call_any_member(
             "update the shared state in etcd",
-            CALL,
+            CALL_LIMIT,
             |mut client| async move {
                 let unchanged = match before {
                     Some(before) => Compare::value(key, CompareOp::Equal, before),

@@ -3,7 +3,7 @@
 //! (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
 
 use crate::error::EtcdError;
-use crate::etcd::etcd_client::{CALL, EtcdCluster};
+use crate::etcd::etcd_client::{CALL_LIMIT, EtcdCluster};
 use crate::etcd::member::{ClusterView, EtcdMember};
 use etcd_client::GetOptions;
 use futures::future::{join_all, try_join_all};
@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 
 /// The limit of comparisons. A compaction during one can make equal members look different, so a
 /// difference counts only when it is seen twice in a row.
-const ROUNDS: usize = 6;
+const MAX_ROUNDS: usize = 6;
 const PAUSE: Duration = Duration::from_millis(250);
 /// The most keys in one response.
 const PAGE_KEYS: i64 = 300;
@@ -26,10 +26,10 @@ const PAGE_BYTES: usize = 512 << 20;
 const SMALL_DATABASE: i64 = 64 << 20;
 /// The memory limit for the keys of one member, in bytes. It is enough for three million keys of
 /// Kubernetes.
-const MOST_KEY_BYTES: usize = 640 << 20;
+const MAX_KEY_BYTES: usize = 640 << 20;
 /// The bytes of memory that a key needs in addition to its name.
 const KEY_OVERHEAD: usize = 128;
-const MOST_SHOWN: usize = 10;
+const MAX_SHOWN: usize = 10;
 
 /// The members, grouped by equal data.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl EtcdCluster {
         voters: &[EtcdMember],
     ) -> Result<DataComparison, EtcdError> {
         let mut earlier: Option<Result<DataComparison, EtcdError>> = None;
-        for _ in 0..ROUNDS {
+        for _ in 0..MAX_ROUNDS {
             match (self.compare_once(voters).await, &earlier) {
                 (Ok(now), _) if now.is_equal() => return Ok(now),
                 (Ok(now), Some(Ok(earlier))) if now.groups == earlier.groups => return Ok(now),
@@ -272,11 +272,11 @@ impl EtcdCluster {
             let page = self.read_range(member, &from, options.clone()).await?;
             for pair in page.kvs() {
                 bytes += pair.key().len() + KEY_OVERHEAD;
-                if bytes > MOST_KEY_BYTES {
+                if bytes > MAX_KEY_BYTES {
                     return Err(EtcdError::Refused(format!(
                         "{} has too many keys to compare: their list takes more than {} MiB",
                         member.label(),
-                        MOST_KEY_BYTES >> 20
+                        MAX_KEY_BYTES >> 20
                     )));
                 }
 
@@ -310,9 +310,9 @@ impl EtcdCluster {
         let client = self.client(member).await?;
         let mut client = client.kv_client().max_decoding_message_size(PAGE_BYTES);
         let what = format!("read from {}", member.label());
-        timeout(CALL, client.get(key, Some(options)))
+        timeout(CALL_LIMIT, client.get(key, Some(options)))
             .await
-            .map_err(|_| EtcdError::timeout(&what, CALL))?
+            .map_err(|_| EtcdError::timeout(&what, CALL_LIMIT))?
             .map_err(|error| EtcdError::call(&what, error))
     }
 }
@@ -356,15 +356,15 @@ fn describe_differing_keys(members: &[KeyHashes]) -> Option<String> {
 
     let shown: Vec<_> = keys
         .iter()
-        .take(MOST_SHOWN)
+        .take(MAX_SHOWN)
         .map(|key| format!("{:.200}", key.escape_ascii().to_string()))
         .collect();
     let shown = shown.join(", ");
     match keys.len() {
         0 => None,
         1 => Some(format!("the key {shown}")),
-        2..=MOST_SHOWN => Some(format!("the keys {shown}")),
-        count => Some(format!("the keys {shown} and {} more", count - MOST_SHOWN)),
+        2..=MAX_SHOWN => Some(format!("the keys {shown}")),
+        count => Some(format!("the keys {shown} and {} more", count - MAX_SHOWN)),
     }
 }
 

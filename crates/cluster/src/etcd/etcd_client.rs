@@ -22,18 +22,18 @@ use tokio::time::timeout;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity, Uri};
 
 /// The timeout for connecting to a member.
-const CONNECT: Duration = Duration::from_secs(4);
+const CONNECT_LIMIT: Duration = Duration::from_secs(4);
 /// A member's own host gets this head start before other hosts try to connect to the member.
 const HEAD_START: Duration = Duration::from_millis(400);
 /// The timeout for reading a host's settings and certificates.
-const READ: Duration = Duration::from_secs(20);
+const READ_LIMIT: Duration = Duration::from_secs(20);
 /// A member is unhealthy if a read takes longer. A healthy member answers in milliseconds. With
 /// kubespray's timings, an election takes 5 to 10 s.
-pub const HEALTH: Duration = Duration::from_secs(3);
+pub const HEALTH_LIMIT: Duration = Duration::from_secs(3);
 /// The timeout of a write. etcd itself gives up after 7 s, or 15 s with kubespray's timings.
-pub(crate) const CALL: Duration = Duration::from_secs(20);
+pub(crate) const CALL_LIMIT: Duration = Duration::from_secs(20);
 /// The timeout for a member to hash a small database.
-const HASH: Duration = Duration::from_secs(120);
+const HASH_LIMIT: Duration = Duration::from_secs(120);
 /// The slowest accepted rate for a database, in bytes a second: less than half of 100 Mbit/s.
 const SLOWEST_TRANSFER: u64 = 5 << 20;
 
@@ -117,11 +117,11 @@ impl EtcdCluster {
     pub async fn open(accesses: Vec<Arc<dyn HostAccess>>) -> Result<Self, EtcdError> {
         let read = join_all(accesses.into_iter().map(|host_access| async move {
             let name = host_access.host().to_owned();
-            match timeout(READ, gate(host_access)).await {
+            match timeout(READ_LIMIT, gate(host_access)).await {
                 Ok(Ok(gate)) => Ok(Arc::new(gate)),
                 Ok(Err(reason)) => Err((name, reason)),
                 Err(_) => {
-                    let reason = format!("no answer within {} s", READ.as_secs());
+                    let reason = format!("no answer within {} s", READ_LIMIT.as_secs());
                     Err((name, RemoteHostError::new(reason)))
                 }
             }
@@ -265,18 +265,24 @@ impl EtcdCluster {
     }
 
     async fn members_and_cluster(&self) -> Result<(u64, Vec<EtcdMember>), EtcdError> {
-        self.call_any_member("read the member list", HEALTH, |mut client| async move {
-            client.get("health", None).await?;
-            list(&mut client).await
-        })
+        self.call_any_member(
+            "read the member list",
+            HEALTH_LIMIT,
+            |mut client| async move {
+                client.get("health", None).await?;
+                list(&mut client).await
+            },
+        )
         .await
     }
 
     /// Returns the member list of any member that answers, for a cluster that has lost its quorum.
     pub(crate) async fn members_unconfirmed(&self) -> Result<(u64, Vec<EtcdMember>), EtcdError> {
-        self.call_any_member("read the member list", HEALTH, |mut client| async move {
-            list(&mut client).await
-        })
+        self.call_any_member(
+            "read the member list",
+            HEALTH_LIMIT,
+            |mut client| async move { list(&mut client).await },
+        )
         .await
     }
 
@@ -349,7 +355,7 @@ impl EtcdCluster {
                 MemberHealth::Sick {
                     reason: format!(
                         "etcd is running but did not answer a linearizable read within {} s",
-                        HEALTH.as_secs()
+                        HEALTH_LIMIT.as_secs()
                     ),
                 },
                 Some(status),
@@ -379,7 +385,7 @@ impl EtcdCluster {
             if member.learner {
                 return None;
             }
-            match timeout(HEALTH, reader.get("health", None)).await {
+            match timeout(HEALTH_LIMIT, reader.get("health", None)).await {
                 // A refusal by etcd's access control also proves a quorum.
                 Ok(Err(e)) => EtcdError::call("read", e)
                     .is_denied()
@@ -388,10 +394,10 @@ impl EtcdCluster {
                 _ => None,
             }
         };
-        let (took, status) = tokio::join!(read, timeout(HEALTH, asker.status()));
+        let (took, status) = tokio::join!(read, timeout(HEALTH_LIMIT, asker.status()));
 
         let status = status
-            .map_err(|_| EtcdError::timeout("read the member status", HEALTH))?
+            .map_err(|_| EtcdError::timeout("read the member status", HEALTH_LIMIT))?
             .map_err(|e| EtcdError::call("read the member status", e))?;
         let answering = status.header().map(etcd_client::ResponseHeader::member_id);
         if answering.is_some_and(|id| id != member.id) {
@@ -408,7 +414,7 @@ impl EtcdCluster {
     async fn alarms(&self, members: &[ObservedMember]) -> Result<Vec<String>, EtcdError> {
         use etcd_client::{AlarmAction, AlarmType};
         let response = self
-            .call_any_member("read the alarms", HEALTH, |mut client| async move {
+            .call_any_member("read the alarms", HEALTH_LIMIT, |mut client| async move {
                 client.alarm(AlarmAction::Get, AlarmType::None, None).await
             })
             .await?;
@@ -439,7 +445,7 @@ impl EtcdCluster {
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn get(&self, key: &str) -> Result<Option<Vec<u8>>, EtcdError> {
         let response = self
-            .call_any_member("read a key", HEALTH, |mut client| async move {
+            .call_any_member("read a key", HEALTH_LIMIT, |mut client| async move {
                 client.get(key, None).await
             })
             .await?;
@@ -451,7 +457,7 @@ impl EtcdCluster {
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn put(&self, key: &str, value: &[u8]) -> Result<(), EtcdError> {
-        self.call_any_member("write a key", CALL, |mut client| async move {
+        self.call_any_member("write a key", CALL_LIMIT, |mut client| async move {
             client.put(key, value, None).await
         })
         .await
@@ -463,7 +469,7 @@ impl EtcdCluster {
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn delete_prefix(&self, prefix: &str) -> Result<(), EtcdError> {
-        self.call_any_member("delete a key", CALL, |mut client| async move {
+        self.call_any_member("delete a key", CALL_LIMIT, |mut client| async move {
             client
                 .delete(
                     prefix,
@@ -496,7 +502,7 @@ impl EtcdCluster {
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn revision(&self) -> Result<i64, EtcdError> {
         let response = self
-            .call_any_member("read the revision", HEALTH, |mut client| async move {
+            .call_any_member("read the revision", HEALTH_LIMIT, |mut client| async move {
                 client.get("health", None).await
             })
             .await?;
@@ -519,14 +525,14 @@ impl EtcdCluster {
         let mut client = self.client(member).await?;
         let mut asker = client.clone();
         let limit = async {
-            tokio::time::sleep(HASH).await;
-            let status = timeout(CALL, asker.status())
+            tokio::time::sleep(HASH_LIMIT).await;
+            let status = timeout(CALL_LIMIT, asker.status())
                 .await
                 .ok()
                 .and_then(Result::ok);
             let more = time_for_database(status.map_or(0, |s| s.db_size().unsigned_abs()));
             tokio::time::sleep(more).await;
-            HASH + more
+            HASH_LIMIT + more
         };
         let response = tokio::select! {
             response = client.hash_kv(revision) => response.map_err(|e| EtcdError::call("hash the keys", e))?,
@@ -633,9 +639,14 @@ pub(crate) async fn connect(gate: &Arc<EtcdHost>, url: &str) -> Result<Client, E
         }
     });
 
-    let channel = timeout(CONNECT, endpoint.connect_with_connector(connector))
+    let channel = timeout(CONNECT_LIMIT, endpoint.connect_with_connector(connector))
         .await
-        .map_err(|_| fail(format!("no connection within {} s", CONNECT.as_secs())))?
+        .map_err(|_| {
+            fail(format!(
+                "no connection within {} s",
+                CONNECT_LIMIT.as_secs()
+            ))
+        })?
         .map_err(|e| match e.source().map(EtcdError::chain) {
             // The tunnel's error already names the address.
             Some(reason) if reason.contains(&address) => EtcdError::Unreachable(reason),

@@ -2,7 +2,7 @@
 //! inventory.
 
 use crate::error::EtcdError;
-use crate::etcd::etcd_client::CALL;
+use crate::etcd::etcd_client::CALL_LIMIT;
 use etcd_client::{Client, ConnectOptions, TlsOptions};
 use kopsrun_safe_types::secret::Secret;
 use std::time::{Duration, Instant};
@@ -22,8 +22,8 @@ pub struct EtcdEndpoint {
 impl EtcdEndpoint {
     pub(crate) async fn connect(&self) -> Result<Client, EtcdError> {
         let mut options = ConnectOptions::new()
-            .with_connect_timeout(CALL / 4)
-            .with_keep_alive(CALL / 4, CALL / 4);
+            .with_connect_timeout(CALL_LIMIT / 4)
+            .with_keep_alive(CALL_LIMIT / 4, CALL_LIMIT / 4);
         if self.endpoints.iter().any(|url| url.starts_with("https://")) {
             let mut tls = TlsOptions::new();
             if let Some(authority) = &self.authority {
@@ -49,12 +49,12 @@ where
 {
     let begin = Instant::now();
     loop {
-        let answer = match timeout(CALL, ask()).await {
+        let answer = match timeout(CALL_LIMIT, ask()).await {
             Ok(answer) => answer.map_err(|error| EtcdError::call(what, error)),
-            Err(_) => Err(EtcdError::timeout(what, CALL)),
+            Err(_) => Err(EtcdError::timeout(what, CALL_LIMIT)),
         };
         match answer {
-            Err(error) if !error.is_final() && begin.elapsed() < CALL => {
+            Err(error) if !error.is_final() && begin.elapsed() < CALL_LIMIT => {
                 sleep(Duration::from_millis(300)).await;
             }
             answer => return answer,

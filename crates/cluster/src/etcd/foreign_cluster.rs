@@ -4,7 +4,7 @@
 //! configured that way. Its answers say nothing about the real cluster, so it is not asked.
 
 use crate::etcd::client_route::ClientRoute;
-use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH, connect, list};
+use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH_LIMIT, connect, list};
 use crate::etcd::member::EtcdMember;
 use futures::future::join_all;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ impl EtcdCluster {
         self.foreign_hosts
             .get_or_init(|| async {
                 let asked = self.gates.iter().map(|gate| async {
-                    let members = timeout(HEALTH, self.of_gate(gate)).await.ok()??;
+                    let members = timeout(HEALTH_LIMIT, self.of_gate(gate)).await.ok()??;
                     let known = self.gates.iter().filter(|gate| gate.is_in(&members.1));
                     Some((known.count(), members.0))
                 });

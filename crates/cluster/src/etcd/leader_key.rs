@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The timeout of a call to one member. After it, the next member is asked.
-const PATIENCE: Duration = Duration::from_secs(4);
+const CALL_LIMIT: Duration = Duration::from_secs(4);
 
 /// The leader's key, which this process holds for as long as it renews it.
 pub struct LeaderKey {
@@ -48,7 +48,7 @@ impl LeaderKey {
         let lease = grant(etcd, ttl).await?;
         let made = etcd.call_any_member(
             "create the leader election key",
-            PATIENCE,
+            CALL_LIMIT,
             |mut client| async move {
                 let put = PutOptions::new().with_lease(lease);
                 let txn = Txn::new()
@@ -92,7 +92,7 @@ impl LeaderKey {
         let key = self.key.as_str();
         let renewed =
             self.etcd
-                .call_any_member("renew the lease", PATIENCE, |mut client| async move {
+                .call_any_member("renew the lease", CALL_LIMIT, |mut client| async move {
                     // Opening the stream renews the lease once. The stream isn't kept open, because
                     // the member that serves it may be the one that is stopped or removed.
                     drop(client.lease_keep_alive(lease).await?);

@@ -1,7 +1,7 @@
 //! etcd maintenance: compaction, defragmentation, alarms, and raising the revision after a restore.
 
 use crate::error::EtcdError;
-use crate::etcd::etcd_client::{CALL, EtcdCluster};
+use crate::etcd::etcd_client::{CALL_LIMIT, EtcdCluster};
 use crate::etcd::member::EtcdMember;
 use etcd_client::{AlarmAction, AlarmType, CompactionOptions, GetOptions};
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// The timeout for a member to rewrite its database. The member serves no requests meanwhile.
-const DEFRAGMENT: Duration = Duration::from_secs(600);
+const DEFRAGMENT_LIMIT: Duration = Duration::from_secs(600);
 /// The number of concurrent writes while the revision is raised.
-const WRITERS: usize = 64;
+const WRITES_AT_ONCE: usize = 64;
 /// A key that is written only to raise the revision or to test writes.
 const FILLER: &str = "/kopsrun/revision";
 
@@ -28,14 +28,16 @@ impl EtcdCluster {
         mut visit: impl FnMut(&[u8], &[u8]),
     ) -> Result<(), EtcdError> {
         // A value has at most 1.5 MiB.
-        const PAGE: i64 = 100;
+        const PAGE_SIZE: i64 = 100;
 
         let end = &format!("{}0", prefix.trim_end_matches('/'));
         let mut next = prefix.as_bytes().to_vec();
         loop {
             let from = &next;
-            let page = self.call_any_member("read keys", CALL, |client| async move {
-                let options = GetOptions::new().with_range(end.as_str()).with_limit(PAGE);
+            let page = self.call_any_member("read keys", CALL_LIMIT, |client| async move {
+                let options = GetOptions::new()
+                    .with_range(end.as_str())
+                    .with_limit(PAGE_SIZE);
                 let mut client = client.kv_client().max_decoding_message_size(256 << 20);
                 client.get(from.as_slice(), Some(options)).await
             });
@@ -59,7 +61,7 @@ impl EtcdCluster {
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn count(&self) -> Result<(i64, u64), EtcdError> {
         let found = self
-            .call_any_member("count the keys", CALL, |mut client| async move {
+            .call_any_member("count the keys", CALL_LIMIT, |mut client| async move {
                 let options = GetOptions::new().with_all_keys().with_count_only();
                 client.get("", Some(options)).await
             })
@@ -77,7 +79,7 @@ impl EtcdCluster {
     /// compacted is no error.
     pub async fn compact(&self, revision: i64) -> Result<(), EtcdError> {
         let done = self
-            .call_any_member("compact the history", CALL, |mut client| async move {
+            .call_any_member("compact the history", CALL_LIMIT, |mut client| async move {
                 let options = CompactionOptions::new().with_physical();
                 client.compact(revision, Some(options)).await
             })
@@ -94,10 +96,14 @@ impl EtcdCluster {
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn is_compacted(&self, revision: i64) -> Result<bool, EtcdError> {
         let read = self
-            .call_any_member("read an old revision", CALL, |mut client| async move {
-                let options = GetOptions::new().with_revision(revision);
-                client.get("health", Some(options)).await
-            })
+            .call_any_member(
+                "read an old revision",
+                CALL_LIMIT,
+                |mut client| async move {
+                    let options = GetOptions::new().with_revision(revision);
+                    client.get("health", Some(options)).await
+                },
+            )
             .await;
         match read {
             Ok(_) => Ok(false),
@@ -121,7 +127,7 @@ impl EtcdCluster {
         let mut all = BTreeMap::<Vec<u8>, i64>::new();
         loop {
             let from = &[all.keys().next_back().map_or(&[][..], Vec::as_slice), &[0]].concat();
-            let read = self.call_any_member("list the keys", CALL, |mut client| async move {
+            let read = self.call_any_member("list the keys", CALL_LIMIT, |mut client| async move {
                 client.get(from.clone(), Some(options.clone())).await
             });
             let page = read.await?;
@@ -154,7 +160,7 @@ impl EtcdCluster {
         let mut done = 0;
         let mut writing = stream::iter(0..writes)
             .map(|number| async move { self.put(FILLER, &number.to_be_bytes()).await })
-            .buffer_unordered(WRITERS);
+            .buffer_unordered(WRITES_AT_ONCE);
         while writing.try_next().await?.is_some() {
             done += 1;
             progress(done, writes);
@@ -190,7 +196,7 @@ impl EtcdCluster {
     }
 
     async fn remove_filler(&self) -> Result<(), EtcdError> {
-        self.call_any_member("remove a key", CALL, |mut client| async move {
+        self.call_any_member("remove a key", CALL_LIMIT, |mut client| async move {
             client.delete(FILLER, None).await
         })
         .await
@@ -203,9 +209,9 @@ impl EtcdCluster {
     /// The member is unreachable, refuses the request, or doesn't answer in time.
     pub async fn defragment(&self, member: &EtcdMember) -> Result<(), EtcdError> {
         let mut client = self.client(member).await?;
-        timeout(DEFRAGMENT, client.defragment())
+        timeout(DEFRAGMENT_LIMIT, client.defragment())
             .await
-            .map_err(|_| EtcdError::timeout("defragment", DEFRAGMENT))?
+            .map_err(|_| EtcdError::timeout("defragment", DEFRAGMENT_LIMIT))?
             .map_err(|e| EtcdError::call("defragment", e))
             .map(drop)
     }
@@ -218,7 +224,7 @@ impl EtcdCluster {
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn alarmed_members(&self, corrupt: bool) -> Result<Vec<u64>, EtcdError> {
         let raised = self
-            .call_any_member("read the alarms", CALL, |mut client| async move {
+            .call_any_member("read the alarms", CALL_LIMIT, |mut client| async move {
                 client
                     .alarm(AlarmAction::Get, alarm_type(corrupt), None)
                     .await
@@ -236,7 +242,7 @@ impl EtcdCluster {
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn disarm(&self, member: u64, corrupt: bool) -> Result<(), EtcdError> {
-        self.call_any_member("disarm an alarm", CALL, |mut client| async move {
+        self.call_any_member("disarm an alarm", CALL_LIMIT, |mut client| async move {
             let mut options = etcd_client::AlarmOptions::new();
             options.with_member(member);
             client

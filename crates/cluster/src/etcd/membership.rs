@@ -2,7 +2,7 @@
 //! whether the change was made.
 
 use crate::error::EtcdError;
-use crate::etcd::etcd_client::{CALL, EtcdCluster};
+use crate::etcd::etcd_client::{CALL_LIMIT, EtcdCluster};
 use crate::etcd::member::EtcdMember;
 use etcd_client::MemberAddOptions;
 use std::sync::atomic::AtomicI64;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The time for which a change is retried. etcd refuses changes until the voters have been
 /// connected for 5 s (its HealthInterval), and an election can delay that.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RETRY_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
 
 impl EtcdCluster {
@@ -22,10 +22,10 @@ impl EtcdCluster {
     /// # Errors
     /// Another member has one of the URLs, etcd has no quorum, or it still refuses after a minute.
     pub async fn add_learner(&self, peer_urls: &[String]) -> Result<u64, EtcdError> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + RETRY_LIMIT;
         loop {
             let added = self
-                .call_any_member("add a learner", CALL, |mut client| async move {
+                .call_any_member("add a learner", CALL_LIMIT, |mut client| async move {
                     let options = MemberAddOptions::new().with_is_learner();
                     client.member_add(peer_urls, Some(options)).await
                 })
@@ -68,10 +68,10 @@ impl EtcdCluster {
         let revision = AtomicI64::new(0);
         wait_for_answer(|| self.check_learner_data(id, &revision)).await?;
 
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + RETRY_LIMIT;
         loop {
             let promoted = self
-                .call_any_member("promote the learner", CALL, |mut client| async move {
+                .call_any_member("promote the learner", CALL_LIMIT, |mut client| async move {
                     client.member_promote(id).await
                 })
                 .await;
@@ -102,7 +102,7 @@ impl EtcdCluster {
     /// etcd has no quorum, refuses or takes over a minute, or another member has disappeared too.
     pub async fn remove(&self, id: u64) -> Result<(), EtcdError> {
         let before = self.members().await?;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + RETRY_LIMIT;
         let mut last = None;
         loop {
             match self.members().await {
@@ -114,12 +114,12 @@ impl EtcdCluster {
             }
             if Instant::now() > until {
                 return Err(
-                    last.unwrap_or_else(|| EtcdError::timeout("remove the member", PATIENCE))
+                    last.unwrap_or_else(|| EtcdError::timeout("remove the member", RETRY_LIMIT))
                 );
             }
 
             let removed = self
-                .call_any_member("remove the member", CALL, |mut client| async move {
+                .call_any_member("remove the member", CALL_LIMIT, |mut client| async move {
                     client.member_remove(id).await
                 })
                 .await;
@@ -139,7 +139,7 @@ impl EtcdCluster {
     /// # Errors
     /// etcd is unreachable, has no quorum, or refuses the request.
     pub async fn store_again(&self, member: &EtcdMember) -> Result<(), EtcdError> {
-        self.call_any_member("update the member", CALL, |mut client| async move {
+        self.call_any_member("update the member", CALL_LIMIT, |mut client| async move {
             client
                 .member_update(member.id, member.peer_urls.clone())
                 .await
@@ -154,7 +154,7 @@ impl EtcdCluster {
     /// # Errors
     /// The members don't agree on `target` as their leader within a minute.
     pub async fn move_leader(&self, target: u64) -> Result<(), EtcdError> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + RETRY_LIMIT;
         loop {
             let view = self.cluster_view().await?;
             let leader = view.leader.and_then(|id| view.by_id(id));
@@ -162,10 +162,10 @@ impl EtcdCluster {
                 Some(seen) if seen.member.id == target => return Ok(()),
                 Some(seen) => {
                     let mut client = self.client(&seen.member).await?;
-                    match timeout(CALL, client.move_leader(target)).await {
-                        Ok(Ok(_)) => EtcdError::timeout("agree on the new leader", PATIENCE),
+                    match timeout(CALL_LIMIT, client.move_leader(target)).await {
+                        Ok(Ok(_)) => EtcdError::timeout("agree on the new leader", RETRY_LIMIT),
                         Ok(Err(e)) => EtcdError::call("move the leader", e),
-                        Err(_) => EtcdError::timeout("move the leader", CALL),
+                        Err(_) => EtcdError::timeout("move the leader", CALL_LIMIT),
                     }
                 }
                 None => EtcdError::Refused("the members do not agree on a leader".to_owned()),
@@ -190,11 +190,11 @@ impl EtcdCluster {
     }
 }
 
-/// Repeats `ask` until it succeeds, is refused or denied, or [`PATIENCE`] has passed.
+/// Repeats `ask` until it succeeds, is refused or denied, or [`RETRY_LIMIT`] has passed.
 async fn wait_for_answer<T, F: Future<Output = Result<T, EtcdError>>>(
     ask: impl Fn() -> F,
 ) -> Result<T, EtcdError> {
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + RETRY_LIMIT;
     loop {
         match ask().await {
             Err(error)

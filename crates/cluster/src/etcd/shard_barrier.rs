@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 /// A shard's key expires after this long without renewal.
 const TTL: Duration = Duration::from_secs(15);
 /// A wait shorter than this is not reported.
-const SHORT: Duration = Duration::from_secs(10);
+const MIN_REPORTED_WAIT: Duration = Duration::from_secs(10);
 
 /// A point that all shards of a run pass, in order: the numbers of a play and of a batch in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -257,7 +257,7 @@ impl ShardBarrier {
 
             let text = self.describe_wait(&missing);
             if text != last_report
-                && (begin.elapsed() > SHORT || missing.iter().any(|(_, w)| w.is_some()))
+                && (begin.elapsed() > MIN_REPORTED_WAIT || missing.iter().any(|(_, w)| w.is_some()))
             {
                 report(text.clone());
                 last_report = text;
@@ -492,12 +492,12 @@ mod tests {
 
     #[test]
     fn missing_shards_are_named() {
-        let one = MeetingError::Missing(vec![(1, Some("n, process 2".into()))], SHORT);
+        let one = MeetingError::Missing(vec![(1, Some("n, process 2".into()))], MIN_REPORTED_WAIT);
         assert_eq!(
             one.to_string(),
             "shard 1 (n, process 2) is missing for 10 s"
         );
-        let two = MeetingError::Missing(vec![(0, None), (2, None)], SHORT);
+        let two = MeetingError::Missing(vec![(0, None), (2, None)], MIN_REPORTED_WAIT);
         assert_eq!(two.to_string(), "shards 0, 2 are missing for 10 s");
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 /// The timeout for each chunk of the stream. With a large database, only the first chunk is slow to
 /// arrive.
-const PIECE: Duration = Duration::from_secs(60);
+const CHUNK_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
@@ -36,16 +36,16 @@ impl EtcdCluster {
     ) -> Result<u64, SnapshotError> {
         let what = &format!("take a snapshot from {}", member.label());
         let mut client = self.client(member).await?;
-        let mut stream = timeout(PIECE, client.snapshot())
+        let mut stream = timeout(CHUNK_LIMIT, client.snapshot())
             .await
-            .map_err(|_| EtcdError::timeout(what, PIECE))?
+            .map_err(|_| EtcdError::timeout(what, CHUNK_LIMIT))?
             .map_err(|e| EtcdError::call(what, e))?;
 
         let mut done = 0;
         loop {
-            let piece = timeout(PIECE, stream.message())
+            let piece = timeout(CHUNK_LIMIT, stream.message())
                 .await
-                .map_err(|_| EtcdError::timeout(what, PIECE))?
+                .map_err(|_| EtcdError::timeout(what, CHUNK_LIMIT))?
                 .map_err(|e| EtcdError::call(what, e))?;
             let Some(piece) = piece else {
                 into.flush().await?;

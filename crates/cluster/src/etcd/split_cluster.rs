@@ -1,7 +1,7 @@
 //! Detects a split etcd cluster. A member that starts with `force-new-cluster` keeps the cluster's
 //! id, forgets the other members, and accepts writes alone.
 
-use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH, read_member};
+use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH_LIMIT, read_member};
 use crate::etcd::member::{ClusterView, EtcdMember};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,7 +66,7 @@ impl EtcdCluster {
         let asked: Vec<_> = self
             .gates
             .iter()
-            .map(|gate| timeout(HEALTH, self.read_member_list(gate, is_confirmed)))
+            .map(|gate| timeout(HEALTH_LIMIT, self.read_member_list(gate, is_confirmed)))
             .collect();
         let answers = join_all(asked).await;
         answers.into_iter().flatten().flatten().collect()

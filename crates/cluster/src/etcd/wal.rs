@@ -13,7 +13,7 @@ pub struct WalIdentity {
 }
 
 /// The number of bytes at the start of a log file that is enough to read its identity.
-pub const ENOUGH: usize = 512;
+pub const IDENTITY_BYTES: usize = 512;
 
 const METADATA: u64 = 1;
 const ENTRY: u64 = 2;
@@ -21,9 +21,9 @@ const STATE: u64 = 3;
 const CHECKSUM: u64 = 4;
 static CASTAGNOLI: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
 /// The size limit in bytes for the first records of a log, which name its member.
-const SHORT: usize = 1 << 16;
+const MAX_HEADER_RECORD_BYTES: usize = 1 << 16;
 /// etcd's own limit for a record (wal `frameSizeBytes` and requests of up to some MiB).
-const LONG: usize = 1 << 30;
+const MAX_RECORD_BYTES: usize = 1 << 30;
 
 /// The end of a log. Positions are ordered as in a raft election: by term, then by index.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +41,7 @@ pub fn position(files: &[&[u8]]) -> WalPosition {
     let mut last = WalPosition::default();
     for file in files {
         let mut rest = *file;
-        while let Some((body, after)) = record(rest, LONG) {
+        while let Some((body, after)) = record(rest, MAX_RECORD_BYTES) {
             rest = after;
             let Ok(record) = WalRecord::decode(body) else {
                 break;
@@ -88,7 +88,7 @@ pub fn commit_all(files: &[&[u8]]) -> Option<WalEnding> {
     let mut crc = 0;
     let mut state = RaftHardState::default();
 
-    while let Some((body, after)) = record(rest, LONG) {
+    while let Some((body, after)) = record(rest, MAX_RECORD_BYTES) {
         let is_intact = |record: &WalRecord| {
             record.kind == CHECKSUM || record.crc == extend_crc(crc, &record.data)
         };
@@ -101,7 +101,7 @@ pub fn commit_all(files: &[&[u8]]) -> Option<WalEnding> {
                 crc = intact.crc;
             }
             // A crash may leave the last record incomplete.
-            None if record(after, LONG).is_none() => break,
+            None if record(after, MAX_RECORD_BYTES).is_none() => break,
             None => return None,
         }
     }
@@ -153,7 +153,7 @@ pub fn identity(bytes: &[u8]) -> Option<WalIdentity> {
     let mut rest = bytes;
     // The metadata is the second record. Reading a few more does no harm.
     for _ in 0..4 {
-        let (body, after) = record(rest, SHORT)?;
+        let (body, after) = record(rest, MAX_HEADER_RECORD_BYTES)?;
         rest = after;
         let record = WalRecord::decode(body).ok()?;
         if record.kind == METADATA {
@@ -288,7 +288,7 @@ mod tests {
 
     #[test]
     fn other_data_has_no_identity() {
-        assert_eq!(identity(&[0; ENOUGH]), None);
+        assert_eq!(identity(&[0; IDENTITY_BYTES]), None);
         assert_eq!(identity(b"not a log at all, but text"), None);
     }
 

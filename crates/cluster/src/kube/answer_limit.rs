@@ -4,10 +4,10 @@ use http::Response;
 use http_body_util::Limited;
 
 /// The limit in bytes for one response, and for all pages of a list that is kept in memory.
-pub(super) const LONGEST: usize = 512 << 20;
+pub(super) const MAX_RESPONSE_BYTES: usize = 512 << 20;
 
 pub(super) fn limit_body<B>(answer: Response<B>) -> Response<Limited<B>> {
-    answer.map(|body| Limited::new(body, LONGEST))
+    answer.map(|body| Limited::new(body, MAX_RESPONSE_BYTES))
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use x509_parser::prelude::FromDer;
 /// <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>
 const SIGNER: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 /// The time that the controller manager may take to sign.
-const SIGNED: Duration = Duration::from_secs(60);
+const SIGNING_LIMIT: Duration = Duration::from_secs(60);
 /// The name of a token's Secret is this prefix and the token's id.
 /// <https://kubernetes.io/docs/reference/access-authn-authz/bootstrap-tokens/>
 const TOKEN: &str = "bootstrap-token-";
@@ -76,12 +76,12 @@ impl KubeClient {
             if let Some(certificate) = signed {
                 return Ok(String::from_utf8_lossy(&certificate.0).into_owned());
             }
-            if begin.elapsed() > SIGNED {
+            if begin.elapsed() > SIGNING_LIMIT {
                 return Err(KubeError::Timeout {
                     what: format!(
                         "get the certificate for {node} (the controller manager signs it)"
                     ),
-                    limit: SIGNED,
+                    limit: SIGNING_LIMIT,
                 });
             }
             tokio::time::sleep(PAUSE).await;

@@ -12,7 +12,7 @@ use std::sync::{Mutex, PoisonError};
 /// The namespace for events about objects that have no namespace.
 const NAMESPACE: &str = "default";
 /// An event that repeats within this time raises the count of the first one.
-const SAME: SignedDuration = SignedDuration::from_mins(10);
+const REPEAT_WINDOW: SignedDuration = SignedDuration::from_mins(10);
 
 /// Something that has happened to a node.
 #[derive(Debug, Clone)]
@@ -80,7 +80,7 @@ impl EventRecorder {
     /// Returns the recent event with this key, if any. Forgets all events that are no longer recent.
     fn recent(&self, key: &(String, String), now: Timestamp) -> Option<EventSeries> {
         let mut recorded = self.lock_recorded();
-        recorded.retain(|_, series| now.duration_since(series.last) < SAME);
+        recorded.retain(|_, series| now.duration_since(series.last) < REPEAT_WINDOW);
         recorded.get(key).cloned()
     }
 

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 /// The timeout of one request. It is short, because a leader has only a few seconds to renew its
 /// lease.
-const QUICK: Duration = Duration::from_secs(3);
+const REQUEST_LIMIT: Duration = Duration::from_secs(3);
 
 impl KubeClient {
     /// Returns when the holder last renewed the lease, or `None` if it was never renewed or doesn't
@@ -76,12 +76,12 @@ impl KubeClient {
         what: &str,
         request: impl Future<Output = Result<T, kube::Error>>,
     ) -> Result<T, KubeError> {
-        let error = match timeout(QUICK, request).await {
+        let error = match timeout(REQUEST_LIMIT, request).await {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(error)) => KubeError::from_kube(what, error),
             Err(_) => KubeError::Timeout {
                 what: what.to_owned(),
-                limit: QUICK,
+                limit: REQUEST_LIMIT,
             },
         };
 

@@ -1,7 +1,7 @@
 //! Lists in pages, so that no response grows with the cluster
 //! (<https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>).
 
-use super::answer_limit::LONGEST;
+use super::answer_limit::MAX_RESPONSE_BYTES;
 use super::{KubeClient, KubeError, Node, Pod, cordoned_by};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::api::ListParams;
@@ -10,11 +10,11 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 /// The number of objects in a page, the same as kubectl asks for.
-const PAGE: u32 = 500;
+const PAGE_SIZE: u32 = 500;
 /// The minimum number of bytes that a page counts as, so that endless empty pages reach the limit.
-const LEAST: usize = 64 << 10;
+const MIN_PAGE_BYTES: usize = 64 << 10;
 /// The limit in bytes for a list that isn't kept in memory: 150,000 pods of 25 KiB.
-pub(super) const LONGEST_STREAM: usize = 4000 << 20;
+pub(super) const MAX_STREAM_BYTES: usize = 4000 << 20;
 
 /// An object in a list.
 pub(super) trait ListItem: DeserializeOwned {
@@ -76,7 +76,7 @@ impl KubeClient {
         path: &str,
     ) -> Result<Vec<T>, KubeError> {
         let mut all = Vec::new();
-        self.visit_list(what, path, LONGEST, |item| all.push(item))
+        self.visit_list(what, path, MAX_RESPONSE_BYTES, |item| all.push(item))
             .await?;
         Ok(all)
     }
@@ -90,11 +90,11 @@ impl KubeClient {
         longest: usize,
         mut visit: impl FnMut(T),
     ) -> Result<(), KubeError> {
-        let mut params = ListParams::default().limit(PAGE);
+        let mut params = ListParams::default().limit(PAGE_SIZE);
         let mut length = 0;
         while length < longest {
             let (page, bytes) = self.call(what, || self.read_page(path, &params)).await?;
-            length += bytes.max(LEAST);
+            length += bytes.max(MIN_PAGE_BYTES);
             for TrimmedItem(item) in page.items.into_iter().flatten() {
                 visit(item);
             }

@@ -58,10 +58,10 @@ const NAME: &str = "kubernetes";
 /// The port on which API servers listen unless their flags say otherwise.
 pub const PORT: u16 = 6443;
 /// The timeout of one request. The API server itself gives up after a minute.
-const CALL: Duration = Duration::from_secs(15);
+const CALL_LIMIT: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(200);
 /// The timeout for reading a host's kubeconfig.
-const READ: Duration = Duration::from_secs(20);
+const READ_LIMIT: Duration = Duration::from_secs(20);
 
 /// A client for the API servers of one cluster.
 #[derive(Clone)]
@@ -237,7 +237,7 @@ impl KubeClient {
         let visit = |object| visit(WrittenBy::new(object));
         let what = describe_read(path);
         ignore_missing(
-            self.visit_list(&what, path, list::LONGEST_STREAM, visit)
+            self.visit_list(&what, path, list::MAX_STREAM_BYTES, visit)
                 .await,
         )
     }
@@ -266,19 +266,19 @@ impl KubeClient {
         let begin = Instant::now();
 
         while tries > 0 {
-            let error = match timeout(CALL, request()).await {
+            let error = match timeout(CALL_LIMIT, request()).await {
                 Ok(Ok(value)) => return Ok(value),
                 Ok(Err(error)) => KubeError::from_kube(what, error),
                 Err(_) => KubeError::Timeout {
                     what: what.to_owned(),
-                    limit: CALL,
+                    limit: CALL_LIMIT,
                 },
             };
             if error.is_final() {
                 return Err(error);
             }
 
-            if error.asked_a_learner() && begin.elapsed() < CALL {
+            if error.asked_a_learner() && begin.elapsed() < CALL_LIMIT {
                 tokio::time::sleep(PAUSE).await;
             } else {
                 tries -= 1;
@@ -324,11 +324,15 @@ fn ignore_missing<T>(deleted: Result<T, KubeError>) -> Result<(), KubeError> {
 pub async fn first_admin(accesses: &[Arc<dyn HostAccess>]) -> Result<AdminCredentials, KubeError> {
     let mut closed = Vec::new();
     for host_access in accesses {
-        let why = match timeout(READ, AdminCredentials::read_from_host(host_access.as_ref())).await
+        let why = match timeout(
+            READ_LIMIT,
+            AdminCredentials::read_from_host(host_access.as_ref()),
+        )
+        .await
         {
             Ok(Ok(administrator)) => return Ok(administrator),
             Ok(Err(why)) => why,
-            Err(_) => RemoteHostError::new(format!("no answer within {} s", READ.as_secs())),
+            Err(_) => RemoteHostError::new(format!("no answer within {} s", READ_LIMIT.as_secs())),
         };
         closed.push((host_access.host().to_owned(), why));
     }

@@ -1,6 +1,6 @@
 //! Lists and evicts pods, and reads their PodDisruptionBudgets (PDBs).
 
-use super::list::{LONGEST_STREAM, ListItem};
+use super::list::{ListItem, MAX_STREAM_BYTES};
 use super::{KubeClient, KubeError, Redact, Tenant, WrittenBy, ignore_missing, none_if_missing};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
@@ -91,7 +91,7 @@ impl KubeClient {
         let visit = |pod| visit(WrittenBy::new(pod));
         let scope = namespace.map(|name| format!("namespaces/{name}/"));
         let path = format!("/api/v1/{}pods", scope.unwrap_or_default());
-        self.visit_list("list pods", &path, LONGEST_STREAM, visit)
+        self.visit_list("list pods", &path, MAX_STREAM_BYTES, visit)
             .await
     }
 

@@ -13,7 +13,7 @@ use rand::RngExt;
 const NAMESPACE: &str = "kube-system";
 /// The label on all objects of temporary accounts.
 const LABEL: &str = "kopsrun.io/visitor";
-const LASTS: SignedDuration = SignedDuration::from_hours(1);
+const ACCOUNT_LIFETIME: SignedDuration = SignedDuration::from_hours(1);
 
 /// A temporary ServiceAccount and its token.
 pub struct TemporaryAccount {
@@ -75,7 +75,7 @@ impl KubeClient {
 
         let request = TokenRequest {
             spec: TokenRequestSpec {
-                expiration_seconds: Some(LASTS.as_secs()),
+                expiration_seconds: Some(ACCOUNT_LIFETIME.as_secs()),
                 ..TokenRequestSpec::default()
             },
             ..TokenRequest::default()
@@ -109,8 +109,8 @@ impl KubeClient {
 
         for account in list.await?.items {
             let created = account.metadata.creation_timestamp.map(|time| time.0);
-            let is_expired =
-                created.is_none_or(|created| Timestamp::now().duration_since(created) > LASTS);
+            let is_expired = created
+                .is_none_or(|created| Timestamp::now().duration_since(created) > ACCOUNT_LIFETIME);
             if is_expired && let Some(name) = account.metadata.name {
                 self.forget_account(&name).await?;
             }

@@ -245,7 +245,7 @@ pub(super) fn expand_command(
             }
             None => words.push(expand(&word, "${", '}', lookup)),
         }
-        if words.iter().map(String::len).sum::<usize>() > LONGEST_COMMAND {
+        if words.iter().map(String::len).sum::<usize>() > MAX_COMMAND_BYTES {
             return None;
         }
     }
@@ -253,7 +253,7 @@ pub(super) fn expand_command(
 }
 
 /// Limits an expanded command, in bytes, because variables could multiply a host's text.
-const LONGEST_COMMAND: usize = 64 << 10;
+const MAX_COMMAND_BYTES: usize = 64 << 10;
 
 /// Returns the first YAML document, or `None` if there is no valid one. The error is dropped,
 /// because it would quote a file with keys.
@@ -290,7 +290,7 @@ fn expand<'a>(
     for part in parts {
         let known = part.split_once(close);
         match known.and_then(|(name, rest)| Some((lookup(name)?, rest))) {
-            Some((value, rest)) if whole.len() < LONGEST_COMMAND => whole.extend([value, rest]),
+            Some((value, rest)) if whole.len() < MAX_COMMAND_BYTES => whole.extend([value, rest]),
             _ => whole.extend([open, part]),
         }
     }

@@ -14,8 +14,8 @@ use std::io;
 
 /// The limit on rounds of reading files. A unit may name a script, which names an environment file,
 /// which names a configuration file. Each takes one round.
-const MOST_ROUNDS: usize = 4;
-const MOST_ENTRIES: usize = 512;
+const MAX_ROUNDS: usize = 4;
+const MAX_ENTRIES: usize = 512;
 
 impl MachineModel {
     /// Reads the model, usually in one round trip. Scripts, stopped components and an unusual `staticPodPath` need more.
@@ -77,7 +77,7 @@ async fn read_model(
             None => inspect_files(host_access).await?,
         };
 
-    for _ in 0..MOST_ROUNDS {
+    for _ in 0..MAX_ROUNDS {
         let (model, unread) = recognise(inspection);
         if unread.is_empty() {
             return Ok(model);
@@ -119,7 +119,7 @@ async fn inspect_host(
         inspection.files.len(),
     ];
     let mut texts = inspection.files.values().flatten();
-    if counts.iter().any(|count| *count > MOST_ENTRIES)
+    if counts.iter().any(|count| *count > MAX_ENTRIES)
         || texts.any(|text| text.len() > LARGEST_FILE)
     {
         return Err(io::Error::other("its list of services is too long"));

@@ -6,7 +6,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The limit on signature checks in one search, because chains come from hosts, and CAs may sign
 /// each other in cycles. Go's verifier has the same limit.
-const MOST_SIGNATURES: usize = 100;
+const MAX_SIGNATURES: usize = 100;
 
 /// Returns the CAs above the first certificate of `presented`: its issuer first, and one of
 /// `trusted` last. Returns `None` if no TLS peer would accept the certificate.
@@ -27,7 +27,7 @@ pub fn build_chain<'a>(
             intermediates,
             trusted,
             valid_at,
-            signatures_left: MOST_SIGNATURES,
+            signatures_left: MAX_SIGNATURES,
             chain: Vec::new(),
         };
         search.extend_from(leaf).then_some(search.chain)

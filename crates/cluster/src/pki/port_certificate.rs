@@ -19,7 +19,7 @@ use tokio_rustls::rustls::pki_types::{
 };
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
-const HANDSHAKE: Duration = Duration::from_secs(10);
+const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 
 /// Returns the certificate (DER) that is presented at `address:port`, as the host sees that
 /// address. Returns `None` if no TLS server listens there.
@@ -78,7 +78,7 @@ pub async fn status_for(
     let headers = &identity.headers;
     let request =
         format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{headers}Connection: close\r\n\r\n");
-    let answer = timeout(HANDSHAKE, async {
+    let answer = timeout(HANDSHAKE_LIMIT, async {
         stream.write_all(request.as_bytes()).await.ok()?;
         let mut line = Vec::new();
         // Reads only the start of the status line, such as `HTTP/1.1 200`.
@@ -105,7 +105,7 @@ async fn tls_handshake(
     probe: &Arc<CertificateProbe>,
     certificate: Option<&[u8]>,
 ) -> Option<TlsStream<HostTunnel>> {
-    let stream = timeout(HANDSHAKE, host_access.connect_port(address, port))
+    let stream = timeout(HANDSHAKE_LIMIT, host_access.connect_port(address, port))
         .await
         .ok()?
         .ok()?;
@@ -127,7 +127,7 @@ async fn tls_handshake(
 
     let name = ServerName::try_from("localhost").ok()?;
     let connector = TlsConnector::from(Arc::new(config));
-    timeout(HANDSHAKE, connector.connect(name, stream))
+    timeout(HANDSHAKE_LIMIT, connector.connect(name, stream))
         .await
         .ok()?
         .ok()

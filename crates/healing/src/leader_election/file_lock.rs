@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// The duration of the leadership. It is practically endless, because a file lock doesn't expire.
-const ALWAYS: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+const ENDLESS_TERM: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 pub(super) struct FileLockCandidate {
     pub status_sender: LeaderStatusSender,
@@ -25,7 +25,7 @@ impl FileLockCandidate {
             match FileLock::take(&self.dir, &self.name, &self.holder) {
                 Ok(lock) => {
                     self.status_sender
-                        .lead(self.status_sender.now() + ALWAYS, 0);
+                        .lead(self.status_sender.now() + ENDLESS_TERM, 0);
                     cancel.cancelled().await;
                     self.status_sender.follow(None);
                     drop(lock);
@@ -40,7 +40,7 @@ impl FileLockCandidate {
             }
             tokio::select! {
                 () = cancel.cancelled() => {}
-                () = sleep(RETRY) => {}
+                () = sleep(RETRY_PAUSE) => {}
             }
         }
     }
@@ -95,7 +95,9 @@ mod tests {
                 sleep(Duration::from_millis(20)).await;
             }
         };
-        timeout(RETRY * 3, takes_over).await.expect("it leads");
+        timeout(RETRY_PAUSE * 3, takes_over)
+            .await
+            .expect("it leads");
         waiting.abort();
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 /// The longest pause between two checks of the deadline, so that a suspend of the machine is
 /// noticed.
-const LOOK: Duration = Duration::from_secs(1);
+const MAX_CHECK_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct LeaderState {
@@ -155,7 +155,7 @@ impl LeaderStatus {
         {
             tokio::select! {
                 _ = standing.changed() => {}
-                () = sleep(left.min(LOOK)) => {}
+                () = sleep(left.min(MAX_CHECK_PAUSE)) => {}
             }
         }
     }

@@ -14,13 +14,13 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-const REPEAT: Duration = Duration::from_secs(60);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// An alert expires if it is not repeated within this time, for example after the daemon died.
-const LASTS: SignedDuration = SignedDuration::from_mins(4);
-/// The pause after the first failure. It doubles with each further failure, up to [`REPEAT`].
+const ALERT_LIFETIME: SignedDuration = SignedDuration::from_mins(4);
+/// The pause after the first failure. It doubles with each further failure, up to [`REPEAT_INTERVAL`].
 const PAUSE: Duration = Duration::from_secs(1);
 /// Maximum number of alerts, which is more than any cluster should produce.
-const MOST: usize = 5000;
+const MAX_ALERTS: usize = 5000;
 
 type NodeAlertLabels = BTreeMap<String, String>;
 
@@ -65,7 +65,7 @@ struct PostedAlert<'a> {
 impl AlertmanagerClient {
     /// Creates a client. The target is Alertmanager's base URL, including any path prefix.
     pub fn new(target: &HttpTarget) -> Result<Self, TargetError> {
-        Self::with_repeat_interval(target, REPEAT)
+        Self::with_repeat_interval(target, REPEAT_INTERVAL)
     }
 
     fn with_repeat_interval(target: &HttpTarget, repeat: Duration) -> Result<Self, TargetError> {
@@ -81,8 +81,8 @@ impl AlertmanagerClient {
     /// Starts or updates an alert. It is sent in the background.
     pub fn fire_alert(&self, alert: NodeAlert) {
         let mut known = self.lock_alerts();
-        if known.len() >= MOST && !known.contains_key(&alert.labels) {
-            self.set_last_error(Some(format!("more than {MOST} alerts")));
+        if known.len() >= MAX_ALERTS && !known.contains_key(&alert.labels) {
+            self.set_last_error(Some(format!("more than {MAX_ALERTS} alerts")));
             return;
         }
 
@@ -178,7 +178,7 @@ impl AlertmanagerClient {
 }
 
 fn alerts_to_post(known: &BTreeMap<NodeAlertLabels, KnownAlert>) -> Vec<PostedAlert<'_>> {
-    let later = Timestamp::now() + LASTS;
+    let later = Timestamp::now() + ALERT_LIFETIME;
     let alerts = known.iter().map(|(labels, known)| PostedAlert {
         labels,
         annotations: &known.annotations,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// Labels that name a node, in order of preference. `instance` usually includes a port.
 const NAMES: [&str; 2] = ["node", "instance"];
 /// Maximum number of stored alerts, which is more than any cluster should produce.
-const MOST: usize = 10_000;
+const MAX_ALERTS: usize = 10_000;
 
 type AlertLabels = BTreeMap<String, String>;
 
@@ -100,7 +100,7 @@ impl FiringAlerts {
             let Some(node) = node(&alert.labels) else {
                 continue;
             };
-            if known.len() >= MOST && !known.contains_key(&alert.labels) {
+            if known.len() >= MAX_ALERTS && !known.contains_key(&alert.labels) {
                 return Err(AlertRejection::TooMany);
             }
 

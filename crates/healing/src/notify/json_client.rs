@@ -7,10 +7,10 @@ use serde::Serialize;
 use std::error::Error;
 use std::time::Duration;
 
-const CONNECT: Duration = Duration::from_secs(5);
-const ANSWER: Duration = Duration::from_secs(15);
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 /// The longest pause that a receiver may request with `Retry-After`, in seconds.
-const PATIENCE: u64 = 600;
+const MAX_RETRY_AFTER_SECONDS: u64 = 600;
 
 /// The URL and credentials of a receiver.
 #[derive(Debug, Clone)]
@@ -76,7 +76,12 @@ impl JsonClient {
         }
 
         let client = client_builder(TrustedCas::SystemAnd(target.authorities.as_deref()))
-            .and_then(|builder| builder.connect_timeout(CONNECT).timeout(ANSWER).build())
+            .and_then(|builder| {
+                builder
+                    .connect_timeout(CONNECT_LIMIT)
+                    .timeout(ANSWER_LIMIT)
+                    .build()
+            })
             .map_err(|error| TargetError::Authorities(error_chain(&error)))?;
         Ok(Self {
             client,
@@ -120,7 +125,8 @@ impl JsonClient {
         Err(PostRefusal {
             why: format!("{} answered {status}", self.host()),
             lasting: status.is_client_error() && !temporary.contains(&status),
-            pause: pause.map(|seconds: u64| Duration::from_secs(seconds.min(PATIENCE))),
+            pause: pause
+                .map(|seconds: u64| Duration::from_secs(seconds.min(MAX_RETRY_AFTER_SECONDS))),
         })
     }
 

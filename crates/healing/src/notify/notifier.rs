@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// An outage of the API server is announced after this time. A restart takes less.
-const OUTAGE: Duration = Duration::from_secs(30);
+const OUTAGE_ALERT_DELAY: Duration = Duration::from_secs(30);
 const CLUSTER: &str = "cluster";
 
 /// A receiver and the occasions about which it is notified.
@@ -73,11 +73,11 @@ impl Notifier {
         }
     }
 
-    /// Records that no API server answers. Fires an alert after [`OUTAGE`], if that is this
+    /// Records that no API server answers. Fires an alert after [`OUTAGE_ALERT_DELAY`], if that is this
     /// daemon's duty.
     pub fn note_outage(&self) {
         let mut duty = self.outage.lock().unwrap_or_else(PoisonError::into_inner);
-        if matches!(*duty, OutageDuty::OursSince(at) if at.elapsed() > OUTAGE) {
+        if matches!(*duty, OutageDuty::OursSince(at) if at.elapsed() > OUTAGE_ALERT_DELAY) {
             *duty = OutageDuty::Announced;
         }
         if matches!(*duty, OutageDuty::Announced) {

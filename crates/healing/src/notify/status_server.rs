@@ -19,9 +19,9 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 /// Size limit of a request body, in bytes. A thousand alerts with long descriptions take 1 MB.
-const LONGEST: usize = 4 << 20;
+const MAX_BODY_BYTES: usize = 4 << 20;
 /// Time limit for receiving a request body.
-const PATIENCE: Duration = Duration::from_secs(10);
+const BODY_LIMIT: Duration = Duration::from_secs(10);
 
 /// A function that returns the reason as an error if the daemon isn't ready.
 pub type ReadinessCheck = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
@@ -93,7 +93,7 @@ async fn alerts(State(server): State<StatusServer>, request: Request) -> StatusC
     if !server.lets_in(&request) {
         return StatusCode::UNAUTHORIZED;
     }
-    match timeout(PATIENCE, read(request.into_body())).await {
+    match timeout(BODY_LIMIT, read(request.into_body())).await {
         Err(_) => StatusCode::REQUEST_TIMEOUT,
         Ok(Err(status)) => status,
         Ok(Ok(message)) => match server.alerts.take(message) {
@@ -105,7 +105,7 @@ async fn alerts(State(server): State<StatusServer>, request: Request) -> StatusC
 }
 
 async fn read(body: Body) -> Result<super::firing_alerts::AlertmanagerMessage, StatusCode> {
-    let body = to_bytes(body, LONGEST)
+    let body = to_bytes(body, MAX_BODY_BYTES)
         .await
         .map_err(|_| StatusCode::PAYLOAD_TOO_LARGE)?;
     serde_json::from_slice(&body).map_err(|_| StatusCode::BAD_REQUEST)
@@ -213,7 +213,10 @@ mod tests {
             400
         );
         assert_eq!(served.post("right", "{").await, 400);
-        assert_eq!(served.post("right", vec![b' '; LONGEST + 1]).await, 413);
+        assert_eq!(
+            served.post("right", vec![b' '; MAX_BODY_BYTES + 1]).await,
+            413
+        );
     }
 
     /// Proves docs/security.md: "Alerts from other machines need a token".

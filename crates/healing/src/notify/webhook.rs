@@ -11,12 +11,12 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 /// An identical text about the same subject is not sent twice within this time.
-const QUIET: Duration = Duration::from_secs(3600);
-/// The pause after the first failure. It doubles with each further failure, up to [`LONGEST`].
+const MIN_REPEAT_INTERVAL: Duration = Duration::from_secs(3600);
+/// The pause after the first failure. It doubles with each further failure, up to [`MAX_PAUSE`].
 const PAUSE: Duration = Duration::from_secs(1);
-const LONGEST: Duration = Duration::from_secs(300);
+const MAX_PAUSE: Duration = Duration::from_secs(300);
 /// Maximum number of queued notices. The oldest are dropped first, as the newest matter most.
-const MOST: usize = 200;
+const MAX_QUEUED_NOTICES: usize = 200;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WebhookFormat {
@@ -72,7 +72,7 @@ impl WebhookReceiver {
         let now = Instant::now();
         state
             .said
-            .retain(|_, (_, when)| now.duration_since(*when) < QUIET);
+            .retain(|_, (_, when)| now.duration_since(*when) < MIN_REPEAT_INTERVAL);
         let said = (notice.text.clone(), now);
         let before = state.said.get(&notice.about);
         if before.is_some_and(|(text, _)| *text == notice.text) {
@@ -83,7 +83,7 @@ impl WebhookReceiver {
         state
             .waiting
             .retain(|(waiting, _)| waiting.about != notice.about);
-        if state.waiting.len() >= MOST {
+        if state.waiting.len() >= MAX_QUEUED_NOTICES {
             state.waiting.pop_front();
         }
         state.waiting.push_back((notice, Timestamp::now()));
@@ -120,7 +120,7 @@ impl WebhookReceiver {
             match refusal {
                 Some(refusal) if !refusal.lasting => {
                     sleep(refusal.pause.unwrap_or(pause)).await;
-                    pause = (pause * 2).min(LONGEST);
+                    pause = (pause * 2).min(MAX_PAUSE);
                 }
                 // A permanently refused notice is dropped too, so that it doesn't block the queue.
                 _ => {

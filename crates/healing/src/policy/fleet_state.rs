@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 /// Healing attempts are forgotten after this time.
-const KEPT: SignedDuration = SignedDuration::from_hours(24 * 7);
+const MAX_ATTEMPT_AGE: SignedDuration = SignedDuration::from_hours(24 * 7);
 /// A `heal now` request expires after this time: days later, the node may be healthy.
-const NOW: SignedDuration = SignedDuration::from_mins(10);
+const MAX_REQUEST_AGE: SignedDuration = SignedDuration::from_mins(10);
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -81,7 +81,7 @@ pub struct HealRequest {
 
 impl HealRequest {
     pub fn is_valid(&self, now: Timestamp) -> bool {
-        now.duration_since(self.at).abs() < NOW
+        now.duration_since(self.at).abs() < MAX_REQUEST_AGE
     }
 }
 
@@ -215,7 +215,8 @@ impl FleetState {
         self.pauses.retain(|pause| pause.is_valid(now));
         self.requests.retain(|_, request| request.is_valid(now));
         for slot in self.slots.values_mut() {
-            slot.begun.retain(|at| now.duration_since(*at) < KEPT);
+            slot.begun
+                .retain(|at| now.duration_since(*at) < MAX_ATTEMPT_AGE);
         }
         self.slots.retain(|node, slot| {
             let is_empty = slot.begun.is_empty() && slot.ticket.is_none() && slot.record.is_none();

@@ -95,11 +95,11 @@ const ALL: [(SafetyGuard, GuardCheck); 12] = [
 ];
 /// The number of guards, from G1 on, that apply to an undo. Undoing can't make anything worse, no
 /// matter which other nodes are unhealthy.
-const FOR_UNDO: usize = 3;
+const UNDO_GUARD_COUNT: usize = 3;
 
 pub(super) fn check_guards(case: &GuardInput<'_>) -> Vec<BlockedByGuard> {
     let guards = match case.act {
-        HealingAction::Undo => &ALL[..FOR_UNDO],
+        HealingAction::Undo => &ALL[..UNDO_GUARD_COUNT],
         _ => &ALL[..],
     };
     let blocked = guards.iter().filter_map(|(guard, check)| {

@@ -5,7 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// If isolating a node still fails after this time, the incident needs manual action.
-const STUBBORN: SignedDuration = SignedDuration::from_mins(30);
+const ISOLATION_LIMIT: SignedDuration = SignedDuration::from_mins(30);
 
 /// An incident of one node. It is stored before and after each action.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,7 +161,7 @@ impl NodeIncident {
             // Stay in this phase and retry. The node may not be cordoned yet, and in a later phase
             // the missing cordon would look like an operator's veto.
             (IncidentPhase::Isolating, ActionResult::Failed(_))
-                if now.duration_since(self.since) < STUBBORN =>
+                if now.duration_since(self.since) < ISOLATION_LIMIT =>
             {
                 IncidentPhase::Isolating
             }

@@ -10,7 +10,7 @@ use super::environment::NodeReading;
 use super::notify::FiringAlerts;
 use super::policy::{ApiStatus, CheckResult, CordonStatus, NodeObservation, SshStatus};
 use super::settings::{HealSettings, HealthCheck, ProbeKind};
-use super::state_store::MARK;
+use super::state_store::CORDON_PREFIX;
 use futures::future::{join, join_all};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{
@@ -34,7 +34,7 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// Time limit for connecting to a host over SSH and getting an answer.
-const HOST: Duration = Duration::from_secs(12);
+const HOST_LIMIT: Duration = Duration::from_secs(12);
 /// Taints that show that an autoscaler or a cloud is removing or shutting down the node.
 const LEAVING: [&str; 2] = [
     "ToBeDeletedByClusterAutoscaler",
@@ -228,10 +228,10 @@ impl NodeProber {
         let remote = match &watched.host {
             None => None,
             Some(_) if silent.is_some() => silent.map(Err),
-            Some(host) => Some(match timeout(HOST, self.site.host(host)).await {
+            Some(host) => Some(match timeout(HOST_LIMIT, self.site.host(host)).await {
                 Ok(Ok(remote)) => Ok(remote),
                 Ok(Err(why)) => Err(StepFailure::from(why).message),
-                Err(_) => Err(format!("no answer within {} s", HOST.as_secs())),
+                Err(_) => Err(format!("no answer within {} s", HOST_LIMIT.as_secs())),
             }),
         };
 
@@ -381,7 +381,9 @@ impl NodeProber {
             findings: Vec::new(),
             cordon: match node.and_then(cordoned_by) {
                 None => CordonStatus::None,
-                Some(cordon) if cordon.ours && cordon.by.starts_with(MARK) => CordonStatus::Ours,
+                Some(cordon) if cordon.ours && cordon.by.starts_with(CORDON_PREFIX) => {
+                    CordonStatus::Ours
+                }
                 Some(cordon) => CordonStatus::Others(cordon.by),
             },
             elsewhere: !self.is_responsible_for(&watched.name),

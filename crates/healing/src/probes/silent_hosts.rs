@@ -1,7 +1,7 @@
 //! Tracks hosts that hang. A reconcile pass waits for such a host only once. After that it is
 //! retried in the background, so that it doesn't delay the checks of all other hosts.
 
-use super::HOST;
+use super::HOST_LIMIT;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -38,7 +38,7 @@ impl SilentHosts {
         tokio::spawn(async move {
             loop {
                 let begin = Instant::now();
-                let answer = timeout(HOST, async {
+                let answer = timeout(HOST_LIMIT, async {
                     site.host(&host).await.ok()?.script("true").await.ok()
                 })
                 .await;
@@ -57,5 +57,5 @@ impl SilentHosts {
 
 /// Returns true if an attempt that started at `begin` took long enough to count as hanging.
 pub(super) fn was_slow(begin: Instant) -> bool {
-    begin.elapsed() > HOST / 6
+    begin.elapsed() > HOST_LIMIT / 6
 }

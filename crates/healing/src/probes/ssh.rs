@@ -18,10 +18,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Time limit for the script of the quick checks, and for each other read from the host.
-const GLANCE: Duration = Duration::from_secs(10);
-const API: Duration = Duration::from_secs(4);
+const READ_LIMIT: Duration = Duration::from_secs(10);
+const API_LIMIT: Duration = Duration::from_secs(4);
 /// The number of bytes that are kept of a script's standard error.
-const WORDS: usize = 400;
+const MAX_STDERR_BYTES: usize = 400;
 
 /// The measurements of the quick checks on one host.
 #[derive(Debug, Default)]
@@ -77,11 +77,11 @@ pub(super) async fn probe_host(
         }
     };
     let (mut facts, (kernel, machine)) =
-        match timeout(GLANCE, try_join(run_checks, read_model)).await {
+        match timeout(READ_LIMIT, try_join(run_checks, read_model)).await {
             Ok(Ok(read)) => read,
             Ok(Err(error)) => return (SshStatus::Closed(error.message), HostReadings::default()),
             Err(_) => {
-                let why = format!("no answer within {} s", GLANCE.as_secs());
+                let why = format!("no answer within {} s", READ_LIMIT.as_secs());
                 return (SshStatus::Closed(why), HostReadings::default());
             }
         };
@@ -99,7 +99,7 @@ pub(super) async fn probe_host(
 /// Returns true if the container runtime is down. A kubelet may reach the API server through a
 /// local pod. Without a runtime that pod is gone, and the network is not the cause.
 async fn lacks_runtime(remote: &RemoteHost) -> bool {
-    let Ok(Ok(machine)) = timeout(GLANCE, MachineModel::read_with_runtime(remote)).await else {
+    let Ok(Ok(machine)) = timeout(READ_LIMIT, MachineModel::read_with_runtime(remote)).await else {
         return false;
     };
     let runtimes = || {
@@ -114,11 +114,11 @@ async fn lacks_runtime(remote: &RemoteHost) -> bool {
 /// Returns true if the host reaches the API server at its kubelet's address. The test uses TLS,
 /// because a local load balancer accepts every TCP connection, even without a working backend.
 async fn reaches_api(remote: &RemoteHost, machine: &MachineModel) -> bool {
-    let server = timeout(GLANCE, read_kubeconfig_value(remote, machine, "server")).await;
+    let server = timeout(READ_LIMIT, read_kubeconfig_value(remote, machine, "server")).await;
     let Some((host, port)) = server.ok().and_then(|server| host_and_port(&server.ok()?)) else {
         return false;
     };
-    timeout(API, is_ready(remote, &host, port))
+    timeout(API_LIMIT, is_ready(remote, &host, port))
         .await
         .unwrap_or(false)
 }
@@ -198,7 +198,7 @@ pub(super) async fn script(remote: Option<&RemoteHost>, check: &HealthCheck) -> 
 
     let seconds = check.timeout.as_secs_f64().max(0.1);
     let script = format!(
-        "exec 3>&1; e=$({{ timeout -k 1 {seconds} sh -c {} >/dev/null 3>&- </dev/null; echo $? >&3; }} 2>&1 | head -c {WORDS}); printf %s \"$e\"",
+        "exec 3>&1; e=$({{ timeout -k 1 {seconds} sh -c {} >/dev/null 3>&- </dev/null; echo $? >&3; }} 2>&1 | head -c {MAX_STDERR_BYTES}); printf %s \"$e\"",
         quote(run)
     );
     let task = remote.task("shell", json!({ "_raw_params": script }));

@@ -18,19 +18,19 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 /// A gap in the observations or a clock change of more than this resets the failure counters.
-const BLIND: Duration = Duration::from_secs(30);
+const MAX_OBSERVATION_GAP: Duration = Duration::from_secs(30);
 
 /// The loop ends after this time without access to the cluster, so that the caller can reconnect.
 /// The hosts and certificates of the control plane may all have changed by then.
-const LOST: Duration = Duration::from_mins(5);
+const NO_ACCESS_LIMIT: Duration = Duration::from_mins(5);
 
 /// A node whose kubelet only restarts is not Ready for less than this time.
-const MOMENT: SignedDuration = SignedDuration::from_mins(2);
+const KUBELET_RESTART_LIMIT: SignedDuration = SignedDuration::from_mins(2);
 
 /// Maximum number of passes in [`Reconciler::reconcile_until_decided`].
-const MOST_LOOKS: usize = 10;
+const MAX_PASSES: usize = 10;
 /// Minimum pause between those passes.
-const LOOK: Duration = Duration::from_secs(1);
+const MIN_PASS_PAUSE: Duration = Duration::from_secs(1);
 
 /// The failure counters of one node.
 #[derive(Default)]
@@ -85,7 +85,7 @@ impl<W: Environment> Reconciler<W> {
     /// intent is stored, so the next daemon resumes them.
     pub async fn run(&mut self, stop: &CancellationToken) {
         let begin = self.world.monotonic_now();
-        let every = Duration::try_from(self.settings.every).unwrap_or(BLIND);
+        let every = Duration::try_from(self.settings.every).unwrap_or(MAX_OBSERVATION_GAP);
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -97,7 +97,7 @@ impl<W: Environment> Reconciler<W> {
                 _ = ticks.tick() => {
                     let has_read_cluster = self.reconcile().await.is_some();
                     let last = self.seen.map_or(begin, |(_, steady)| steady);
-                    if !has_read_cluster && self.running_actions.is_empty() && self.world.monotonic_now().saturating_sub(last) > LOST {
+                    if !has_read_cluster && self.running_actions.is_empty() && self.world.monotonic_now().saturating_sub(last) > NO_ACCESS_LIMIT {
                         break;
                     }
                 }
@@ -130,7 +130,7 @@ impl<W: Environment> Reconciler<W> {
     /// `fail_after` requires. Returns the last evaluation, or `None` if the cluster can't be read.
     pub async fn reconcile_until_decided(&mut self) -> Option<Evaluation> {
         let mut round = self.reconcile().await;
-        for _ in 1..MOST_LOOKS {
+        for _ in 1..MAX_PASSES {
             let decisions = round.iter().flat_map(|round| &round.decisions);
             let mut open = decisions.filter(|d| matches!(d.verdict, Diagnosis::Suspect(_)));
             let checks = open
@@ -146,7 +146,12 @@ impl<W: Environment> Reconciler<W> {
                 break;
             };
 
-            sleep(Duration::try_from(pause).unwrap_or_default().max(LOOK)).await;
+            sleep(
+                Duration::try_from(pause)
+                    .unwrap_or_default()
+                    .max(MIN_PASS_PAUSE),
+            )
+            .await;
             round = self.reconcile().await;
         }
         round
@@ -212,8 +217,9 @@ impl<W: Environment> Reconciler<W> {
             let since_report = now.duration_since(then);
             let apart =
                 since_report - SignedDuration::try_from(passed).unwrap_or(SignedDuration::MAX);
-            let limit = Duration::try_from(self.settings.every).unwrap_or_default() * 2 + BLIND;
-            if passed > limit || apart.unsigned_abs() > BLIND {
+            let limit = Duration::try_from(self.settings.every).unwrap_or_default() * 2
+                + MAX_OBSERVATION_GAP;
+            if passed > limit || apart.unsigned_abs() > MAX_OBSERVATION_GAP {
                 for counts in self.counts.values_mut() {
                     counts.unready.reset(now);
                     counts.checks.iter_mut().for_each(|tally| tally.reset(now));
@@ -254,12 +260,12 @@ impl<W: Environment> Reconciler<W> {
         let all = all.map(|(tally, check)| tally.finding(check, now));
         observation.findings = all.collect();
 
-        // A rule's own check of the Ready condition may set a shorter time than `MOMENT`.
+        // A rule's own check of the Ready condition may set a shorter time than `KUBELET_RESTART_LIMIT`.
         let says_so = |(check, finding): (&HealthCheck, &CheckStatus)| {
             let is_ready = matches!(&check.probe, ProbeKind::Condition { condition, .. } if condition == "Ready");
             is_ready && finding.ripe
         };
-        observation.unready = counts.unready.failing_for(now) >= MOMENT
+        observation.unready = counts.unready.failing_for(now) >= KUBELET_RESTART_LIMIT
             || rule.checks.iter().zip(&observation.findings).any(says_so);
         observation
     }

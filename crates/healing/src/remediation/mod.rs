@@ -12,7 +12,7 @@ use super::settings::{
     HealDrainSettings, HealSettings, HealingRule, RemedyKind, RemedyStep, StepKind,
     WhenDrainBlocked,
 };
-use super::state_store::{HealingStateStore, MARK};
+use super::state_store::{CORDON_PREFIX, HealingStateStore};
 use futures::future::BoxFuture;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{Node, NodeCordon, NodeTaint, cordoned_by, is_ready, system_info};
@@ -40,13 +40,13 @@ pub type SpawnCommand = dyn Fn(Vec<String>) -> BoxFuture<'static, Result<(), Str
 
 const PAUSE: Duration = Duration::from_secs(2);
 /// The longest pause between two requests to a cloud.
-const CLOUD: Duration = Duration::from_secs(15);
+const MAX_CLOUD_PAUSE: Duration = Duration::from_secs(15);
 /// Time limit for a machine to go down after the reboot command.
-const DOWN: Duration = Duration::from_secs(90);
+const SHUTDOWN_LIMIT: Duration = Duration::from_secs(90);
 /// The base time limit of every action.
-const SHORT: Duration = Duration::from_mins(6);
+const BASE_ACTION_LIMIT: Duration = Duration::from_mins(6);
 /// The additional time for playbooks, kopsrun operations and replacements.
-const PROCESS: SignedDuration = SignedDuration::from_hours(3);
+const EXTRA_PROCESS_LIMIT: SignedDuration = SignedDuration::from_hours(3);
 /// The annotation that the node service checker sets on a node that it has drained.
 pub(crate) const COMPAT: &str = "node-svc-checker-drain-state";
 
@@ -180,7 +180,7 @@ impl Remediator {
         let ours = &sick_node.record.ours;
         if ours.cordon && cordoned_by(&node).is_none() {
             let note = format!(
-                "{MARK}, rule {}: {}",
+                "{CORDON_PREFIX}, rule {}: {}",
                 sick_node.rule.name, sick_node.record.why
             );
             kube.cordon(sick_node.name, &note).await?;
@@ -210,7 +210,7 @@ impl Remediator {
         };
 
         let evict = async {
-            controllers::require_leaders(kube, controllers::TAKEOVER, wait).await?;
+            controllers::require_leaders(kube, controllers::TAKEOVER_LIMIT, wait).await?;
             drain::drain(kube, sick_node.name, &settings, wait).await
         };
         let drained = tokio::select! {
@@ -266,7 +266,7 @@ impl Remediator {
             return Ok(());
         };
         self.untaint(name, ours).await?;
-        let is_ours = |cordon: &NodeCordon| cordon.ours && cordon.by.starts_with(MARK);
+        let is_ours = |cordon: &NodeCordon| cordon.ours && cordon.by.starts_with(CORDON_PREFIX);
         if cordoned_by(&node).as_ref().is_some_and(is_ours) {
             self.healing_store.kube.uncordon(name).await?;
             // After an uncordon, the node controller rewrites all taints from its cache, which can
@@ -459,7 +459,7 @@ impl Remediator {
             .await?;
 
         let begin = Instant::now();
-        while begin.elapsed() < DOWN {
+        while begin.elapsed() < SHUTDOWN_LIMIT {
             sleep(PAUSE).await;
             match timeout(PAUSE * 3, remote.read_kernel()).await {
                 Ok(Ok(now)) if now.boot_id == boot => {}
@@ -468,7 +468,7 @@ impl Remediator {
         }
         Ok(ActionResult::Failed(format!(
             "the machine did not reboot within {} s of the reboot command",
-            DOWN.as_secs()
+            SHUTDOWN_LIMIT.as_secs()
         )))
     }
 
@@ -547,9 +547,9 @@ fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
         HealingAction::Step(step) => match rule.steps.get(step) {
             Some(step) => match step.remedy {
                 // The end of a replacement may have to wait for the API server.
-                RemedyKind::Replace(_) => step.wait.saturating_add(PROCESS),
+                RemedyKind::Replace(_) => step.wait.saturating_add(EXTRA_PROCESS_LIMIT),
                 RemedyKind::Playbook(_) | RemedyKind::Fence { .. } | RemedyKind::Reprovision => {
-                    PROCESS
+                    EXTRA_PROCESS_LIMIT
                 }
                 _ => SignedDuration::ZERO,
             },
@@ -557,7 +557,7 @@ fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
         },
         HealingAction::Undo => SignedDuration::ZERO,
     };
-    SHORT.saturating_add(extra.try_into().unwrap_or_default())
+    BASE_ACTION_LIMIT.saturating_add(extra.try_into().unwrap_or_default())
 }
 
 fn host<'a>(sick_node: &RemediationTarget<'a>) -> Result<&'a str, StepFailure> {

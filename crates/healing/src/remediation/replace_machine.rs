@@ -1,7 +1,7 @@
 //! Has a cloud replace the machine of a node. That takes minutes, during which the cloud, the API
 //! server and this daemon may each be unavailable for a while.
 
-use super::{CLOUD, RemediationTarget, Remediator, describe_machine};
+use super::{MAX_CLOUD_PAUSE, RemediationTarget, Remediator, describe_machine};
 use crate::clouds::{CloudMachine, CloudProvider, PowerState, ReplacementStage};
 use crate::policy::{ActionResult, FleetState};
 use crate::settings::StepKind;
@@ -13,7 +13,7 @@ use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const SOON: Duration = Duration::from_secs(1);
+const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
 /// The state of a replacement that is ordered from a cloud.
 struct ReplacementRequest {
@@ -146,7 +146,7 @@ impl Remediator {
             // Poll often at first: some clouds are fast, and `exec` programs are even faster.
             let waited = Timestamp::now().duration_since(begin);
             let pause = Duration::try_from(waited / 4).unwrap_or_default();
-            sleep(pause.clamp(SOON, CLOUD)).await;
+            sleep(pause.clamp(SHORT_PAUSE, MAX_CLOUD_PAUSE)).await;
         }
 
         // Delete the old Node only now, when the cloud can confirm that its machine is powered off.
@@ -214,6 +214,6 @@ pub(super) async fn retry_until_stored<T, E: Display, F: Future<Output = Result<
             Ok(answer) => return answer,
             Err(error) => tracing::warn!("the replacement is waiting for the API server: {error}"),
         }
-        sleep(CLOUD).await;
+        sleep(MAX_CLOUD_PAUSE).await;
     }
 }

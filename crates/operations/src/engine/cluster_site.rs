@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 /// The time after which a host that is still connecting is named in a progress line.
-const SLOW: std::time::Duration = std::time::Duration::from_millis(1500);
+const SLOW_HOST_DELAY: std::time::Duration = std::time::Duration::from_millis(1500);
 
 /// Returns the connection settings of a host, given its name.
 pub type HostRoute = dyn Fn(&str) -> Result<ConnectionTarget, StepFailure> + Send + Sync;
@@ -279,8 +279,8 @@ impl ClusterSite {
             let text = loop {
                 // Unlike a plain sleep, this does not end while the operator checks host keys.
                 let never = std::future::pending::<()>();
-                self.pool.limit_time(SLOW / 6, never).await;
-                if let Some(text) = self.pending.describe(SLOW) {
+                self.pool.limit_time(SLOW_HOST_DELAY / 6, never).await;
+                if let Some(text) = self.pending.describe(SLOW_HOST_DELAY) {
                     break text;
                 }
             };

@@ -104,7 +104,7 @@ pub fn etcd_hosts(site: &ClusterSite) -> Vec<String> {
 /// Returns the end of a hint that shows how to exclude the hosts `left_out` with `--limit`.
 /// `selected` are the hosts of the operator's own `--limit`, which the hint must not widen.
 pub(crate) fn advise_limit(site: &ClusterSite, selected: &[String], left_out: &[&str]) -> String {
-    const MOST_NAMES: usize = 8;
+    const MAX_NAMES: usize = 8;
 
     let without = left_out.join(":!");
     let mut all = control_planes_and_workers(site)
@@ -116,7 +116,7 @@ pub(crate) fn advise_limit(site: &ClusterSite, selected: &[String], left_out: &[
     match rest.len() {
         _ if all.all(|host| selected.contains(&host)) => format!("--limit 'all:!{without}'"),
         0 => "choose other hosts for --limit".to_owned(),
-        1..=MOST_NAMES => format!("--limit {}", rest.join(",")),
+        1..=MAX_NAMES => format!("--limit {}", rest.join(",")),
         _ => format!("add ':!{without}' to the pattern of --limit"),
     }
 }

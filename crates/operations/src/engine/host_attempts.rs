@@ -34,7 +34,7 @@ impl PendingHosts {
     /// `None` if there are none.
     pub fn describe(&self, least: Duration) -> Option<String> {
         /// With more hosts than this, the line gives their number instead of their names.
-        const NAMED: usize = 4;
+        const MAX_NAMED_HOSTS: usize = 4;
 
         let all = lock(&self.0);
         let slow = all.iter().filter(|(_, since)| since.elapsed() >= least);
@@ -43,7 +43,7 @@ impl PendingHosts {
 
         match names.len() {
             0 => None,
-            1..=NAMED => Some(format!("waiting for SSH on {}…", names.join(", "))),
+            1..=MAX_NAMED_HOSTS => Some(format!("waiting for SSH on {}…", names.join(", "))),
             count => Some(format!("waiting for SSH on {count} hosts…")),
         }
     }

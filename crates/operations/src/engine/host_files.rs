@@ -73,7 +73,7 @@ pub(crate) fn requested_files(
 
 /// The most bytes that are accepted from a host into memory. The certificates and settings of a
 /// node are only a few megabytes.
-const MOST: usize = 256 << 20;
+const MAX_BYTES: usize = 256 << 20;
 
 struct LimitedBuffer<'a>(&'a mut Vec<u8>);
 
@@ -83,8 +83,11 @@ impl AsyncWrite for LimitedBuffer<'_> {
         _: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.0.len() + bytes.len() > MOST {
-            let message = format!("the host sent more than {} MiB of certificates", MOST >> 20);
+        if self.0.len() + bytes.len() > MAX_BYTES {
+            let message = format!(
+                "the host sent more than {} MiB of certificates",
+                MAX_BYTES >> 20
+            );
             return Poll::Ready(Err(io::Error::other(message)));
         }
         self.0.extend_from_slice(bytes);
@@ -133,7 +136,7 @@ mod tests {
     #[tokio::test]
     async fn certificates_without_an_end_are_refused() {
         use tokio::io::AsyncWriteExt;
-        let mut full = vec![0; MOST];
+        let mut full = vec![0; MAX_BYTES];
         assert!(LimitedBuffer(&mut full).write_all(b"x").await.is_err());
     }
 }

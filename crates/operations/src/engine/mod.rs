@@ -46,7 +46,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 /// The number of times that a step's check is repeated until it confirms the goal.
-pub(crate) const LOOKS: u32 = 30;
+pub(crate) const MAX_CHECKS: u32 = 30;
 /// The pause between those checks.
 pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 
@@ -279,7 +279,7 @@ async fn run_step(
     // The result may appear a moment later: the check may reach another server that lags behind, or
     // one that is still starting.
     let mut wait = WaitControl { sink, stop: None }.begin("the result to show");
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_CHECKS {
         if !matches!(now, Ok(StepCheck::Needed) | Err(_)) {
             break;
         }

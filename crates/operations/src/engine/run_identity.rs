@@ -21,7 +21,7 @@ use std::time::Duration;
 const FILE: &str = "cluster.json";
 const MACHINE_ID: &str = "/etc/machine-id";
 /// The time to wait for each further host after one has answered.
-const STRAGGLERS: Duration = Duration::from_millis(500);
+const NEXT_HOST_LIMIT: Duration = Duration::from_millis(500);
 
 /// The identity of a cluster. It is empty if unknown, as for new machines and for records of older
 /// versions. The inventory's path then identifies the cluster.
@@ -42,7 +42,7 @@ impl RunIdentity {
             .into_iter()
             .map(|host| Self::read_from_host(site.clone(), host))
             .collect();
-        let answers = collect_answers(questions, STRAGGLERS).await;
+        let answers = collect_answers(questions, NEXT_HOST_LIMIT).await;
         answers.into_iter().fold(Self::default(), Self::merge)
     }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 pub const LEASES: [&str; 2] = ["kube-controller-manager", "kube-scheduler"];
 /// The time to allow for a change of leader. A leader renews its Lease every two seconds, and
 /// another instance takes over after fifteen.
-pub const TAKEOVER: Duration = Duration::from_secs(20);
+pub const TAKEOVER_LIMIT: Duration = Duration::from_secs(20);
 /// The time to allow for the pod of a test Deployment. After a restart, a new leader has to be
 /// elected and to fill its caches before it creates a pod.
 pub(crate) const PROOF_LIMIT: Duration = Duration::from_secs(120);

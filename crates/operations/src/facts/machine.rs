@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// The tolerance in seconds when file and process times are compared. Each is exact to about 1 s.
-pub(crate) const TIME_BLUR: i64 = 2;
+pub(crate) const TIME_TOLERANCE_SECONDS: i64 = 2;
 
 /// A shell script that prints `swap` if a boot would turn swap on.
 pub(crate) const FIND_SWAP_AT_BOOT: &str = r#"[ "$(readlink /etc/systemd/system/swap.target)" = /dev/null ] || {
@@ -37,7 +37,8 @@ pub(crate) async fn has_changed_since_start(
     let Some(process) = component.and_then(|state| state.process.as_ref()) else {
         return Ok(false);
     };
-    let since = process.started.saturating_add(TIME_BLUR + 1)..=Timestamp::now().as_second();
+    let since =
+        process.started.saturating_add(TIME_TOLERANCE_SECONDS + 1)..=Timestamp::now().as_second();
     Ok(remote
         .stat(path)
         .await?

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The longest wait for the package manager's lock. The roles give apt and dnf the same timeout, in
 /// case another process takes the lock after this wait.
-const PATIENCE: Duration = Duration::from_secs(600);
+const LOCK_LIMIT: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_secs(2);
 /// The default of `kube_package_repository`.
 pub(crate) const REPOSITORY: &str = "https://pkgs.k8s.io/core:/stable:";
@@ -103,11 +103,12 @@ pub(crate) async fn wait_until_free(
     let on_timeout = |why| {
         StepFailure::new(format!(
             "{what} is still busy after {} s: {why}",
-            PATIENCE.as_secs()
+            LOCK_LIMIT.as_secs()
         ))
         .hint("let that process finish, then run this command again")
     };
-    wait.until(&what, PAUSE, PATIENCE, probe, on_timeout).await
+    wait.until(&what, PAUSE, LOCK_LIMIT, probe, on_timeout)
+        .await
 }
 
 /// Returns `kube_package_repository` without a trailing slash. An empty string means that the

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The default for the maximum age of the backup.
-pub const USUAL: Duration = Duration::from_hours(24);
+pub const DEFAULT_MAX_AGE: Duration = Duration::from_hours(24);
 
 /// Returns the cluster's complete backup sets that have a snapshot, the oldest first.
 ///
@@ -129,12 +129,13 @@ mod tests {
         let now: Timestamp = "2026-12-02T10:00:00Z".parse().expect("a time");
         let taken = |text: &str| Some(("etcd-1".to_owned(), text.parse().expect("a time")));
         assert_eq!(
-            check_age(taken("2026-12-01T10:00:00Z"), USUAL, now).as_deref(),
+            check_age(taken("2026-12-01T10:00:00Z"), DEFAULT_MAX_AGE, now).as_deref(),
             Ok("etcd-1")
         );
-        let old = check_age(taken("2026-12-01T09:59:59Z"), USUAL, now).expect_err("too old");
+        let old =
+            check_age(taken("2026-12-01T09:59:59Z"), DEFAULT_MAX_AGE, now).expect_err("too old");
         assert!(old.message.contains("24 hours old"), "{old}");
-        assert!(check_age(taken("2026-12-01T09:59:59Z"), USUAL * 2, now).is_ok());
-        assert!(check_age(None, USUAL, now).is_err());
+        assert!(check_age(taken("2026-12-01T09:59:59Z"), DEFAULT_MAX_AGE * 2, now).is_ok());
+        assert!(check_age(None, DEFAULT_MAX_AGE, now).is_err());
     }
 }

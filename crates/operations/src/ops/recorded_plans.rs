@@ -44,7 +44,7 @@ fn try_all_plans(cx: &RunContext, hosts: &[String], state: &ClusterState) -> Pla
             let mut options = RemoveOptions {
                 node: host.clone(),
                 goal,
-                backup_age: Some(recent_backup::USUAL),
+                backup_age: Some(recent_backup::DEFAULT_MAX_AGE),
                 ..RemoveOptions::default()
             };
             // With every consent, the most pods are evicted, so the most facts are read.

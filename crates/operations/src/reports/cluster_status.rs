@@ -7,7 +7,7 @@ use crate::engine::groups;
 use crate::engine::groups::{etcd_hosts, servers};
 use crate::engine::run_identity::RunIdentity;
 use crate::facts::addresses;
-use crate::facts::certs::list_certs::SOON;
+use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
 use crate::facts::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
@@ -20,7 +20,7 @@ use crate::tools::backup::schedule::JobOverview;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::{BackupSet, KnownCluster};
-use kopsrun_cluster::common_cause::{CommonCause, NAMED, merge_hints};
+use kopsrun_cluster::common_cause::{CommonCause, MAX_NAMED_HOSTS, merge_hints};
 use kopsrun_cluster::kube::{
     KubeClient, Node, NodeCordon, NodeTaint, cordoned_by, kubelet_version, labels, ready, taints,
 };
@@ -33,7 +33,7 @@ use tokio::sync::Notify;
 /// node says enough.
 pub const WORKER_LIMIT: Duration = Duration::from_secs(5);
 /// A backup older than this is reported as old.
-const OLD: SignedDuration = SignedDuration::from_hours(26);
+const MAX_BACKUP_AGE: SignedDuration = SignedDuration::from_hours(26);
 
 pub(super) const NO_CLUSTER: &str = "no cluster yet: the machines are empty";
 pub(super) const NO_CLUSTER_HINTS: [&str; 2] = [
@@ -159,7 +159,7 @@ pub async fn with_certificates(
     limit: Duration,
 ) -> (ClusterOverview, CertificateListing) {
     addresses::observe(site, None).await;
-    let limits = ExpiryLimits::warn_within(SOON);
+    let limits = ExpiryLimits::warn_within(EXPIRY_WARNING_PERIOD);
     let control_plane_hosts = servers(site);
     let etcd_down = Notify::new();
     let of_etcd = async {
@@ -501,7 +501,7 @@ fn describe_unready(nodes: &[NodeLine]) -> Vec<String> {
         unready.partition(|node| node.ready == "False");
     let describe =
         |nodes: Vec<&NodeLine>, reason: &str, describe_one: fn(&str) -> String| -> Vec<String> {
-            if nodes.len() <= NAMED {
+            if nodes.len() <= MAX_NAMED_HOSTS {
                 return nodes.iter().map(|node| describe_one(&node.name)).collect();
             }
             let hosts: Vec<_> = nodes.iter().map(|node| node.name.clone()).collect();
@@ -551,7 +551,7 @@ fn newest(sets: &[BackupSet]) -> Option<BackupOverview> {
 impl BackupOverview {
     /// Returns true if the newest backup is so old that a nightly backup was missed.
     pub fn is_old(&self, now: Timestamp) -> bool {
-        now.duration_since(self.taken) > OLD
+        now.duration_since(self.taken) > MAX_BACKUP_AGE
     }
 }
 

@@ -321,7 +321,7 @@ async fn read_nodes(cx: &RunContext) -> Result<Redacted<Vec<Node>>, StepFailure>
 
 async fn read_stalled_controllers(cx: &RunContext) -> Result<Vec<String>, StepFailure> {
     let kube = cx.kube().await?;
-    let stalled = controllers::find_stalled(kube, controllers::TAKEOVER, cx.wait()).await?;
+    let stalled = controllers::find_stalled(kube, controllers::TAKEOVER_LIMIT, cx.wait()).await?;
     Ok(stalled.into_iter().map(str::to_owned).collect())
 }
 

@@ -14,7 +14,7 @@ use tokio::io::AsyncReadExt;
 
 pub(crate) const KUBELET_PORT: u16 = 10250;
 pub(crate) const ETCD_PORTS: [u16; 2] = [2379, 2380];
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 const FIND_FIREWALL: &str = "if systemctl -q is-active firewalld; then echo firewalld; elif LC_ALL=C ufw status 2>/dev/null | grep -q ': active'; then echo ufw; fi";
 
@@ -27,7 +27,7 @@ pub(crate) struct ClosedPort {
 
 pub(crate) async fn can_connect(from: &RemoteHost, address: &str, port: u16) -> bool {
     matches!(
-        tokio::time::timeout(CONNECT, from.connect_port(address, port)).await,
+        tokio::time::timeout(CONNECT_LIMIT, from.connect_port(address, port)).await,
         Ok(Ok(_))
     )
 }

@@ -21,7 +21,7 @@ pub(crate) const STEP_FILE: &str = "certificates.yml";
 /// Certificates are valid from this much earlier, because the clocks of nodes may differ.
 pub(crate) const SKEW: SignedDuration = SignedDuration::from_mins(5);
 /// The shortest remaining validity. A certificate that expires sooner is issued again.
-const LEAST: SignedDuration = SignedDuration::from_hours(24);
+const MIN_VALIDITY: SignedDuration = SignedDuration::from_hours(24);
 
 /// Puts the missing files and certificates on `remote`. `signer` is the peer whose CAs sign the
 /// certificates.
@@ -132,7 +132,7 @@ fn is_valid_certificate(
         && (sibling.chain.is_empty() || IssuedCertificate::read_all(certificate).len() > 1)
         && issued.signed_by(&sibling.authority)
         && issued.subject == adoption.name(&sibling.of.subject)
-        && issued.not_after > Timestamp::now() + LEAST
+        && issued.not_after > Timestamp::now() + MIN_VALIDITY
         && key_of(certificate, key) == KeyState::Match
 }
 

@@ -14,8 +14,8 @@ use kopsrun_health::{clock, disk};
 use std::time::Duration;
 
 /// The free space that images and logs need, in MiB.
-const ROOM: u64 = 1024;
-const CONNECT: Duration = Duration::from_secs(10);
+const MIN_FREE_MIB: u64 = 1024;
+const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
 /// The result of one inspection of a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -181,9 +181,9 @@ impl NewMachineInspection {
                 self.skew
             ));
         }
-        if self.free < ROOM {
+        if self.free < MIN_FREE_MIB {
             problems.push(format!(
-                "/var has only {} MiB free; images need more than {ROOM} MiB",
+                "/var has only {} MiB free; images need more than {MIN_FREE_MIB} MiB",
                 self.free
             ));
         }
@@ -207,7 +207,7 @@ pub(crate) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(
     }
 
     let dialled = remote.connect_port(&host, port);
-    match tokio::time::timeout(CONNECT, dialled).await {
+    match tokio::time::timeout(CONNECT_LIMIT, dialled).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(why)) => Err(format!("it can't reach the API server at {server}: {why}")),
         Err(_) => Err(format!(

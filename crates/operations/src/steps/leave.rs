@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 pub(crate) const STEP_FILE: &str = "remove-node.yml";
 /// Kubernetes' default `terminationGracePeriodSeconds`.
-const GRACE: Duration = Duration::from_secs(30);
+const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(300);
 /// The time limit for processes to exit.
 const EXIT_LIMIT: Duration = Duration::from_secs(60);
@@ -76,7 +76,7 @@ async fn wait_for_exit<F: Future<Output = Result<Vec<u32>, StepFailure>>>(
 ) -> Result<(), StepFailure> {
     let began = Instant::now();
     let have_ended = || async {
-        let is_late = began.elapsed() > GRACE;
+        let is_late = began.elapsed() > DEFAULT_GRACE_PERIOD;
         let pids = list().await?;
         if is_late {
             try_join_all(

@@ -30,14 +30,14 @@ use tokio::time::timeout;
 /// The name of the file in which a run stores its [`WorkloadBaseline`].
 const BASELINE: &str = "workloads.json";
 /// The age at which the baseline of an earlier attempt is ignored.
-const STALE: SignedDuration = SignedDuration::from_hours(24);
+const MAX_BASELINE_AGE: SignedDuration = SignedDuration::from_hours(24);
 /// The time that the cluster may take after the last step to be as healthy as before.
-const SETTLE: Duration = Duration::from_secs(180);
+const HEALTHY_LIMIT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_secs(1);
 /// The time limit for a connection. The operation has already connected to the hosts that it needs,
 /// so a host that takes longer is down.
-const CONNECT: Duration = Duration::from_millis(500);
-const OPEN: Duration = Duration::from_secs(20);
+const CONNECT_LIMIT: Duration = Duration::from_millis(500);
+const OPEN_LIMIT: Duration = Duration::from_secs(20);
 /// The note in the plan of a run that begins while Kubernetes is down.
 pub(crate) const NOT_WATCHED: &str =
     "no API server is ready, so nodes and workloads are not checked";
@@ -146,8 +146,8 @@ async fn open_kube(
         async move { Some(Arc::new(site.host(&host).await.ok()?) as Arc<dyn HostAccess>) }
     });
     let questions: Vec<_> = questions.collect();
-    let accesses = collect_answers(questions, CONNECT).await;
-    match timeout(OPEN, KubeClient::open(accesses)).await {
+    let accesses = collect_answers(questions, CONNECT_LIMIT).await;
+    match timeout(OPEN_LIMIT, KubeClient::open(accesses)).await {
         Ok(Err(KubeError::NoWayIn { .. })) => Ok(None),
         Ok(opened) => Ok(Some(opened?)),
         Err(_) => Err(StepFailure::new("no API server answers")),
@@ -196,7 +196,7 @@ impl<'a> ClusterWatch<'a> {
             let remote = if is_ready(own) {
                 site.host(host).await
             } else {
-                site.host_within(host, CONNECT).await?
+                site.host_within(host, CONNECT_LIMIT).await?
             };
             Some((own, remote.ok()?))
         });
@@ -226,11 +226,16 @@ impl<'a> ClusterWatch<'a> {
         effects: &PlanEffects,
     ) -> Result<ClusterHealth, OperationStop> {
         let servers = groups::servers(&self.cx.site);
-        let read = async { Ok(self.read_health(&self.kube, &servers, CONNECT).await?) };
+        let read = async {
+            Ok(self
+                .read_health(&self.kube, &servers, CONNECT_LIMIT)
+                .await?)
+        };
         let mut health = self.cx.read_before_steps(Box::pin(read)).await?;
 
-        let is_recent =
-            |baseline: &WorkloadBaseline| Timestamp::now().duration_since(baseline.since) < STALE;
+        let is_recent = |baseline: &WorkloadBaseline| {
+            Timestamp::now().duration_since(baseline.since) < MAX_BASELINE_AGE
+        };
         let earlier = self.cx.find_intent(&[command], BASELINE, |_| true)?;
         let mut since = Timestamp::now();
         if let Some((run, mut earlier)) = earlier.filter(|(_, baseline)| is_recent(baseline)) {
@@ -270,7 +275,10 @@ impl<'a> ClusterWatch<'a> {
     ) -> Result<ClusterHealth, StepFailure> {
         let components = servers.iter().map(async |host| {
             let remote = self.cx.site.host_within(host, patience).await?.ok()?;
-            let machine = timeout(OPEN, read_machine(&remote)).await.ok()?.ok()?;
+            let machine = timeout(OPEN_LIMIT, read_machine(&remote))
+                .await
+                .ok()?
+                .ok()?;
             let kinds = ComponentKind::CONTROL_PLANE
                 .into_iter()
                 .chain([ComponentKind::Etcd]);
@@ -329,7 +337,7 @@ impl<'a> ClusterWatch<'a> {
                 .collect();
             servers.dedup();
             servers.retain(|host| !effects.retired_hosts.contains(host));
-            self.read_health(&kube, &servers, OPEN).await
+            self.read_health(&kube, &servers, OPEN_LIMIT).await
         };
         match read.await {
             Ok(now) => (
@@ -382,7 +390,7 @@ impl<'a> ClusterWatch<'a> {
                     .hint(NOT_COMPARED)
                     .hints(report.next);
             };
-            if worse.is_empty() || wait.duration() >= SETTLE {
+            if worse.is_empty() || wait.duration() >= HEALTHY_LIMIT {
                 break (worse, short);
             }
 

@@ -26,7 +26,7 @@ const SANDBOX_IMAGE: &str = r#"{ systemctl cat 'cri-docker*.service' | sed -n 's
 sed -nE "s/^[ #]*(sandbox_image|sandbox|pause_image) = [\"']([^\"']+).*/\2/p" | head -n 1"#;
 /// The time after which a failing probe is tried on other nodes, because the cluster's policies may
 /// forbid it everywhere.
-const DOUBT: Duration = Duration::from_secs(30);
+const OTHER_NODES_DELAY: Duration = Duration::from_secs(30);
 /// The taint of a cordon, which lasts until the probe has passed.
 const CORDON: &str = "node.kubernetes.io/unschedulable";
 /// The label by which a test pod is found.
@@ -105,7 +105,7 @@ impl PodProbe<'_> {
             return Ok(());
         }
 
-        let (level, text) = match self.probe(target, DOUBT.min(limit)).await {
+        let (level, text) = match self.probe(target, OTHER_NODES_DELAY.min(limit)).await {
             Ok(summary) => (MessageLevel::Info, summary),
             // A missing scheduler is no fault of this node, so try again with a bound pod.
             Err(why) if why.message.ends_with(NO_SCHEDULER) => {
@@ -158,7 +158,9 @@ impl PodProbe<'_> {
             .collect();
         for (host, node) in serving {
             let target = ProbeTarget::without_scheduler(&host, node);
-            if self.is_off(&host) == Ok(false) && self.probe(target, DOUBT).await.is_ok() {
+            if self.is_off(&host) == Ok(false)
+                && self.probe(target, OTHER_NODES_DELAY).await.is_ok()
+            {
                 return true;
             }
         }

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// The number of consecutive checks that must find the node healthy.
-const SAMPLES: u32 = 4;
+const CHECKS_IN_A_ROW: u32 = 4;
 /// The interval between those checks.
-const BETWEEN: Duration = Duration::from_millis(750);
+const CHECK_PAUSE: Duration = Duration::from_millis(750);
 /// The priority class of the pods that a node needs to work: network plugins, kube-proxy and
 /// storage drivers.
 const CRITICAL: &str = "system-node-critical";
@@ -101,10 +101,10 @@ pub(crate) async fn wait(
         // Retry after errors: an API server may restart meanwhile, which is no fault of the node.
         let unmet = unmet_condition(kube, name, wanted).await;
         match unmet.unwrap_or_else(|error| Some(error.message)) {
-            None if in_a_row + 1 == SAMPLES => return Ok(()),
+            None if in_a_row + 1 == CHECKS_IN_A_ROW => return Ok(()),
             None => {
                 in_a_row += 1;
-                wait.pause(BETWEEN, "it is Ready, and has to stay so")
+                wait.pause(CHECK_PAUSE, "it is Ready, and has to stay so")
                     .await?;
             }
             Some(why) if wait.duration() > limit => {
@@ -118,7 +118,7 @@ pub(crate) async fn wait(
             }
             Some(why) => {
                 in_a_row = 0;
-                wait.pause(BETWEEN / 3, &why).await?;
+                wait.pause(CHECK_PAUSE / 3, &why).await?;
             }
         }
     }

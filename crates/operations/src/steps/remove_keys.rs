@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub(crate) const TAG: &str = "remove-keys";
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
 struct KeyRemoval {
     cx: RunContext,
@@ -215,7 +215,7 @@ async fn read_staying_hosts(site: &ClusterSite, leaving: &HostCredentials) -> Op
     servers.retain(|host| *host != leaving.remote.name);
     let boot_id = &leaving.machine.kernel().boot_id;
     let reads = servers.iter().map(async |host| {
-        site.host_within(host, CONNECT).await?.ok()?;
+        site.host_within(host, CONNECT_LIMIT).await?.ok()?;
         let other = HostCredentials::read(site, host).await.ok()?;
         // An inventory may list one machine twice.
         if !boot_id.is_empty() && other.machine.kernel().boot_id == *boot_id {

@@ -18,7 +18,7 @@ pub(crate) const START_LIMIT: Duration = Duration::from_secs(360);
 
 const PAUSE: Duration = Duration::from_secs(1);
 /// The time after which a process is assumed to have read its flags and files.
-const STABLE: Duration = Duration::from_secs(3);
+const MIN_UPTIME: Duration = Duration::from_secs(3);
 pub(crate) const LOG_HINT: &str = "check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet";
 
 /// Starts the stopped components that systemd runs. Static pods are left to the kubelet.
@@ -152,7 +152,7 @@ pub(crate) async fn wait_until_stable(
 /// one with a wrong flag runs for a moment after each start.
 ///
 /// Returns `None` once that is true, or the reason why it isn't after `limit`. The limit is raised
-/// to at least twice [`STABLE`].
+/// to at least twice [`MIN_UPTIME`].
 ///
 /// # Errors
 /// The run was stopped.
@@ -184,7 +184,7 @@ pub(crate) async fn find_unstable(
                         .entry(*key)
                         .or_insert_with(Instant::now)
                         .elapsed()
-                        < STABLE
+                        < MIN_UPTIME
                 });
                 let young = young.fold(None, |first, (kind, _)| first.or(Some(kind)));
                 find_stopped(&machine).or(young.map(|kind| {
@@ -200,7 +200,7 @@ pub(crate) async fn find_unstable(
         );
 
         match why {
-            Some(why) if wait.duration() <= limit.max(STABLE * 2) => {
+            Some(why) if wait.duration() <= limit.max(MIN_UPTIME * 2) => {
                 wait.pause(PAUSE, &why).await?;
             }
             last => return Ok(last),

@@ -5,9 +5,9 @@ use kopsrun_cluster::kube::{KubeClient, NodeTaint, taints};
 use std::time::Duration;
 
 /// The time that the Kubernetes node controller may take to write the taints of a cordoned node.
-const SETTLED: Duration = Duration::from_secs(1);
+const TAINT_LIMIT: Duration = Duration::from_secs(1);
 /// The number of attempts. Kubelets update their nodes often, and each update can cause a conflict.
-const TRIES: usize = 8;
+const MAX_ATTEMPTS: usize = 8;
 
 /// Applies `change` to the node's taints, and returns the new taints.
 ///
@@ -20,7 +20,7 @@ pub async fn retaint(
     change: impl Fn(&[NodeTaint]) -> Result<Vec<NodeTaint>, StepFailure>,
 ) -> Result<Vec<NodeTaint>, StepFailure> {
     let mut last = StepFailure::new(format!("the taints of {name} keep being overwritten"));
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let gone = || StepFailure::new(format!("the node {name} no longer exists"));
         let node = kube.node(name).await?.ok_or_else(gone)?;
         let before = taints(&node);
@@ -29,7 +29,7 @@ pub async fn retaint(
             return Ok(after);
         }
         match kube.taint(&node, &after).await {
-            Ok(()) => engine::pause("the taints to settle", SETTLED).await,
+            Ok(()) => engine::pause("the taints to settle", TAINT_LIMIT).await,
             Err(error) => last = error.into(),
         }
     }

@@ -25,7 +25,7 @@ const EVENTS: &str = "/events#";
 /// A marker file that exists from the change of a host's list until its API server is ready, so
 /// that a later run doesn't skip an API server that didn't come back.
 const RESTART_DUE: &str = "/run/kopsrun-etcd-servers";
-const SERVES: Duration = Duration::from_secs(180);
+const READY_LIMIT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
@@ -261,7 +261,7 @@ impl UpdateApiServers {
             let reconfigure = Reconfigure {
                 restarts: vec![ComponentKind::ApiServer],
                 gate: GateRule::Repair,
-                limit: SERVES,
+                limit: READY_LIMIT,
                 ..Reconfigure::new(&self.cx, &host)
             };
             let change = async {
@@ -300,7 +300,7 @@ impl UpdateApiServers {
             StepFailure::new(format!(
                 "the API server on {} isn't back after {} s: {why}",
                 remote.name,
-                SERVES.as_secs()
+                READY_LIMIT.as_secs()
             ))
             .hint("read the logs on that host: journalctl -u kubelet -u kube-apiserver")
         };
@@ -309,7 +309,7 @@ impl UpdateApiServers {
             .until(
                 &format!("the API server on {} to restart", remote.name),
                 PAUSE,
-                SERVES,
+                READY_LIMIT,
                 probe,
                 on_timeout,
             )

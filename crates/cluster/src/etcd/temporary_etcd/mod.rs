@@ -35,10 +35,10 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 /// would refuse that on a larger snapshot.
 const QUOTA: &str = "34359738368";
 /// The timeout for restoring a snapshot. etcd hashes and rewrites the whole file.
-const RESTORE: Duration = Duration::from_secs(1800);
+const RESTORE_LIMIT: Duration = Duration::from_secs(1800);
 /// The timeout for etcd to serve its first read. It must first read the whole database.
-const READY: Duration = Duration::from_secs(600);
-const CALL: Duration = Duration::from_secs(300);
+const READY_LIMIT: Duration = Duration::from_secs(600);
+const CALL_LIMIT: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_millis(100);
 const SOCKET: &str = "client:1";
 const PEER: &str = "unix://peer:1";
@@ -238,9 +238,9 @@ impl TemporaryEtcd {
         let mut etcd = Self::launch(programs, dir, &[]).await?;
         // The drill's API server has no etcd user. Turning authentication off is harmless, because
         // this copy of the data is discarded.
-        timeout(CALL, etcd.client.auth_disable())
+        timeout(CALL_LIMIT, etcd.client.auth_disable())
             .await
-            .map_err(|_| EtcdError::timeout("turn authentication off", CALL))?
+            .map_err(|_| EtcdError::timeout("turn authentication off", CALL_LIMIT))?
             .map_err(|e| EtcdError::call("turn authentication off", e))?;
         Ok(etcd)
     }
@@ -314,7 +314,7 @@ impl TemporaryEtcd {
                 });
             }
             if let Ok(client) = connect(dir, &root).await
-                && let Ok(read) = timeout(READY, client.clone().get("health", None)).await
+                && let Ok(read) = timeout(READY_LIMIT, client.clone().get("health", None)).await
             {
                 match read.map_err(|e| EtcdError::call("read the restored data", e)) {
                     Ok(_) => return Ok(Self { child, client }),
@@ -322,8 +322,10 @@ impl TemporaryEtcd {
                     Err(_) => {}
                 }
             }
-            if begin.elapsed() > READY {
-                return Err(EtcdError::timeout("serve a read from the snapshot", READY).into());
+            if begin.elapsed() > READY_LIMIT {
+                return Err(
+                    EtcdError::timeout("serve a read from the snapshot", READY_LIMIT).into(),
+                );
             }
             sleep(PAUSE).await;
         }
@@ -335,9 +337,9 @@ impl TemporaryEtcd {
     /// The temporary etcd refuses the request, or doesn't answer.
     pub async fn count(&mut self) -> Result<(i64, u64), EtcdError> {
         let options = GetOptions::new().with_all_keys().with_count_only();
-        let found = timeout(CALL, self.client.get("", Some(options)))
+        let found = timeout(CALL_LIMIT, self.client.get("", Some(options)))
             .await
-            .map_err(|_| EtcdError::timeout("count the keys", CALL))?
+            .map_err(|_| EtcdError::timeout("count the keys", CALL_LIMIT))?
             .map_err(|e| EtcdError::call("count the keys", e))?;
         let revision = found
             .header()
@@ -351,9 +353,9 @@ impl TemporaryEtcd {
     /// # Errors
     /// The temporary etcd refuses the request, or doesn't answer.
     pub async fn hash_kv(&mut self, revision: i64) -> Result<(u32, i64), EtcdError> {
-        let found = timeout(CALL, self.client.hash_kv(revision))
+        let found = timeout(CALL_LIMIT, self.client.hash_kv(revision))
             .await
-            .map_err(|_| EtcdError::timeout("hash the keys", CALL))?
+            .map_err(|_| EtcdError::timeout("hash the keys", CALL_LIMIT))?
             .map_err(|e| EtcdError::call("hash the keys", e))?;
         Ok((found.hash(), found.compact_version()))
     }
@@ -364,9 +366,9 @@ impl TemporaryEtcd {
     /// The temporary etcd refuses the request, or doesn't answer.
     pub async fn compact(&mut self, revision: i64) -> Result<(), EtcdError> {
         let options = CompactionOptions::new().with_physical();
-        timeout(CALL, self.client.compact(revision, Some(options)))
+        timeout(CALL_LIMIT, self.client.compact(revision, Some(options)))
             .await
-            .map_err(|_| EtcdError::timeout("compact the history", CALL))?
+            .map_err(|_| EtcdError::timeout("compact the history", CALL_LIMIT))?
             .map_err(|e| EtcdError::call("compact the history", e))
             .map(drop)
     }
@@ -379,12 +381,12 @@ impl TemporaryEtcd {
         const WHAT: &str = "take a snapshot";
         let failed = |error| TemporaryEtcdError::Io("the snapshot's file".to_owned(), error);
         let mut file = tokio::fs::File::from_std(into);
-        let late = |_| EtcdError::timeout(WHAT, CALL);
-        let mut stream = timeout(CALL, self.client.snapshot())
+        let late = |_| EtcdError::timeout(WHAT, CALL_LIMIT);
+        let mut stream = timeout(CALL_LIMIT, self.client.snapshot())
             .await
             .map_err(late)?
             .map_err(|e| EtcdError::call(WHAT, e))?;
-        while let Some(piece) = timeout(CALL, stream.message())
+        while let Some(piece) = timeout(CALL_LIMIT, stream.message())
             .await
             .map_err(late)?
             .map_err(|e| EtcdError::call(WHAT, e))?
@@ -439,9 +441,9 @@ async fn restore(
         .stdin(snapshot)
         .kill_on_drop(true);
 
-    let output = timeout(RESTORE, command.output())
+    let output = timeout(RESTORE_LIMIT, command.output())
         .await
-        .map_err(|_| EtcdError::timeout("restore the snapshot", RESTORE))?
+        .map_err(|_| EtcdError::timeout("restore the snapshot", RESTORE_LIMIT))?
         .map_err(|error| TemporaryEtcdError::Io(name.clone(), error))?;
 
     if output.status.success() {

@@ -18,9 +18,9 @@ use std::fs::File;
 use std::path::Path;
 
 /// A restore needs this many times the snapshot's size on disk.
-const ROOM: u64 = 3;
+const SNAPSHOT_SIZE_FACTOR: u64 = 3;
 /// The additional disk space for etcd's write-ahead log, in bytes.
-const LOG: u64 = 512 << 20;
+const LOG_RESERVE_BYTES: u64 = 512 << 20;
 
 /// Copies of a node's programs in a private directory on it, and the etcd that was started there.
 pub struct NodeEtcd {
@@ -119,7 +119,7 @@ impl NodeEtcd {
     /// start.
     pub async fn start(&mut self, snapshot: &Path) -> Result<(), RemoteHostError> {
         let size = std::fs::metadata(snapshot).map_or(u64::MAX, |meta| meta.len());
-        self.has_room(size.saturating_mul(ROOM))?;
+        self.has_room(size.saturating_mul(SNAPSHOT_SIZE_FACTOR))?;
         let to = format!("{}/snapshot.db", self.dir);
         self.remote.send(&to, snapshot, "0600").await?;
 
@@ -180,7 +180,7 @@ impl NodeEtcd {
     }
 
     fn has_room(&self, needed: u64) -> Result<(), RemoteHostError> {
-        let needed = needed.saturating_add(LOG);
+        let needed = needed.saturating_add(LOG_RESERVE_BYTES);
         if self.free > needed {
             return Ok(());
         }

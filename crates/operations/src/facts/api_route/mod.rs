@@ -43,9 +43,9 @@ pub(crate) const CHANGED_KUBECONFIGS: &str = "/run/kopsrun-endpoint";
 
 /// The time limit for a host to connect, and again for it to answer, if its route is only
 /// displayed.
-const PATIENCE: Duration = Duration::from_secs(4);
+const HOST_LIMIT: Duration = Duration::from_secs(4);
 /// The number of workers that `status` queries in a big cluster.
-const SAMPLES: usize = 3;
+const SAMPLE_COUNT: usize = 3;
 
 /// The program with which a node can hold a virtual IP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -296,9 +296,9 @@ async fn read_quickly(site: &ClusterSite, samples: usize) -> (Vec<NodeRoute>, Op
     let read = hosts.iter().map(|host| async move {
         let connect = site
             .pool
-            .limit_time(PATIENCE, site.host_unless_silent(host));
+            .limit_time(HOST_LIMIT, site.host_unless_silent(host));
         let remote = connect.await?.ok()?;
-        tokio::time::timeout(PATIENCE, NodeRoute::read(&remote))
+        tokio::time::timeout(HOST_LIMIT, NodeRoute::read(&remote))
             .await
             .ok()?
             .ok()
@@ -316,7 +316,7 @@ async fn read_quickly(site: &ClusterSite, samples: usize) -> (Vec<NodeRoute>, Op
 /// Returns lines that describe how nodes reach the API server, and how their load balancers differ
 /// from the control plane.
 pub async fn summary(site: &ClusterSite) -> Vec<String> {
-    let (routes, left_out) = read_quickly(site, SAMPLES).await;
+    let (routes, left_out) = read_quickly(site, SAMPLE_COUNT).await;
     let control_plane_hosts = groups::control_plane_hosts(site);
     let mut lines = describe(site, &routes);
     lines.extend(left_out);

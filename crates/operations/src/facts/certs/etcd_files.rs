@@ -22,9 +22,9 @@ use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most files that the settings may name. Two instances with every option name about 40.
-const MOST_FILES: usize = 100;
-const MOST_NEIGHBOURS: usize = 256;
-const MOST_LINKS: usize = 8;
+const MAX_FILES: usize = 100;
+const MAX_NEIGHBOURS: usize = 256;
+const MAX_LINKS: usize = 8;
 
 /// Returns the paths of the certificates, keys and revocation lists that `settings` name.
 pub(crate) fn named_paths(settings: &EtcdSettings) -> BTreeSet<String> {
@@ -102,10 +102,10 @@ impl EtcdFiles {
         instances: &[EtcdSettings],
     ) -> Result<Self, StepFailure> {
         let named: BTreeSet<String> = instances.iter().flat_map(named_paths).collect();
-        if named.len() > MOST_FILES {
+        if named.len() > MAX_FILES {
             let host = &remote.name;
             return Err(StepFailure::new(format!(
-                "etcd's settings on {host} name more than {MOST_FILES} files"
+                "etcd's settings on {host} name more than {MAX_FILES} files"
             )));
         }
 
@@ -116,7 +116,7 @@ impl EtcdFiles {
         let mut pending = found.named.clone();
         pending.extend(list_neighbours(remote, &found.named).await?);
         let mut all: BTreeMap<String, HostFile> = BTreeMap::new();
-        for _ in 0..MOST_LINKS {
+        for _ in 0..MAX_LINKS {
             if pending.is_empty() {
                 break;
             }
@@ -152,7 +152,7 @@ impl EtcdFiles {
 
     fn resolve<'a>(&'a self, path: &'a str) -> &'a str {
         let steps = std::iter::successors(Some(path), |at| self.links.get(*at).map(String::as_str));
-        steps.take(MOST_LINKS).last().unwrap_or(path)
+        steps.take(MAX_LINKS).last().unwrap_or(path)
     }
 
     /// Returns true if etcd reads the regular file `path`, directly or through links.
@@ -203,7 +203,7 @@ async fn list_neighbours(
     Ok(paths
         .filter_map(|file| validate(file.get("path")?.as_str()?))
         .filter(|path| directories.contains(&directory_of(path)))
-        .take(MOST_NEIGHBOURS)
+        .take(MAX_NEIGHBOURS)
         .collect())
 }
 
@@ -269,7 +269,7 @@ pub(crate) async fn list_for_backup(
             configuration: configuration
                 .iter()
                 .filter_map(|path| HostPath::new(&validate(path)?))
-                .take(MOST_FILES)
+                .take(MAX_FILES)
                 .collect(),
         };
         (remote.name.clone(), (list, found.problems))

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 /// The least time for which the certificates of a replaced member must still be valid.
-pub(crate) const LEAST: SignedDuration = SignedDuration::from_hours(24);
+pub(crate) const MIN_VALIDITY: SignedDuration = SignedDuration::from_hours(24);
 
 /// The prefixes of the settings for clients and for peers. Each has its own certificate, key and
 /// CAs.
@@ -306,7 +306,7 @@ fn expiry_warning(info: &CertificateInfo, now: Timestamp) -> Option<String> {
     let day = info.not_after.strftime("%F");
     match info.not_after {
         end if end < now => Some(format!("it expired on {day}")),
-        end if end < now + LEAST => Some(format!("it expires on {day}")),
+        end if end < now + MIN_VALIDITY => Some(format!("it expires on {day}")),
         _ => None,
     }
 }

@@ -284,7 +284,7 @@ fn line(
 }
 
 /// Certificates that expire within this time are reported.
-pub const SOON: SignedDuration = SignedDuration::from_hours(30 * 24);
+pub const EXPIRY_WARNING_PERIOD: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 #[cfg(test)]
 mod tests {

@@ -25,7 +25,7 @@ pub(crate) const RECORD: &str = concat!(DIRECTORY, "/rotation.json");
 pub(crate) const UNDER_WAY: &str = "a rotation of CAs or of the service account key is under way";
 pub(crate) const FINISH_HINT: &str = "see what is left to do: kopsrun certs rotate --commit --plan";
 /// The time to wait for each further host after one has answered.
-const STRAGGLERS: Duration = Duration::from_millis(500);
+const NEXT_HOST_LIMIT: Duration = Duration::from_millis(500);
 
 /// The purpose for which a key signs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -108,7 +108,9 @@ pub(crate) async fn is_under_way(site: &ClusterSite) -> bool {
         }
     };
     let questions: Vec<_> = groups::servers(site).into_iter().map(ask).collect();
-    collect_answers(questions, STRAGGLERS).await.contains(&true)
+    collect_answers(questions, NEXT_HOST_LIMIT)
+        .await
+        .contains(&true)
 }
 
 /// Refuses while a rotation is in progress. Call it in operations in which kubeadm writes manifests

@@ -9,7 +9,7 @@ use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::machine::ComponentKind;
 use serde_json::{Value as Json, json};
 
-const LONGEST_TEXT: usize = 300;
+const MAX_TEXT_LENGTH: usize = 300;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SettingChange {
@@ -158,7 +158,7 @@ impl SettingChange {
             "" => format!("{}: {value}", path.join(".")),
             _ => format!("{}: {value}", path[1..].join(".")),
         };
-        text.chars().take(LONGEST_TEXT).collect()
+        text.chars().take(MAX_TEXT_LENGTH).collect()
     }
 
     /// Describes the change in one sentence, without the host's name.

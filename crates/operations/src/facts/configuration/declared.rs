@@ -49,7 +49,7 @@ const EVICTION_SIGNALS: [&str; 9] = [
     "pid.available",
 ];
 /// The size limit of a declared file. Larger files are skipped when a host's files are read.
-const LARGEST_FILE: usize = 512 << 10;
+const MAX_FILE_BYTES: usize = 512 << 10;
 
 /// A file for the control-plane components of a node.
 #[derive(Clone)]
@@ -192,8 +192,8 @@ fn parse_file(
         _ => return Err(StepFailure::new("expected either `src` or `content`")),
     };
 
-    if content.len() > LARGEST_FILE {
-        let why = format!("the file has more than {} KiB", LARGEST_FILE >> 10);
+    if content.len() > MAX_FILE_BYTES {
+        let why = format!("the file has more than {} KiB", MAX_FILE_BYTES >> 10);
         return Err(StepFailure::new(why));
     }
     let content = Secret::new(content);

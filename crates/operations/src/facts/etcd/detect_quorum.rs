@@ -14,7 +14,7 @@ use kopsrun_cluster::{
 use std::time::{Duration, Instant};
 
 /// The time that members may take to elect a leader before their quorum counts as lost.
-const ELECTION: Duration = Duration::from_secs(20);
+const ELECTION_LIMIT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The name, revision and Raft index of a member that still answers.
@@ -32,7 +32,7 @@ pub(crate) struct MemberCensus {
 }
 
 /// Polls the members until they have a quorum, too few processes run to elect a leader, or
-/// `ELECTION` has passed.
+/// `ELECTION_LIMIT` has passed.
 ///
 /// # Errors
 /// etcd denies access, or runs on enough hosts but answers on none. In both cases it may have a
@@ -46,7 +46,7 @@ pub(crate) async fn majority(
     let mut first = None;
 
     loop {
-        let is_last = begin.elapsed() > ELECTION;
+        let is_last = begin.elapsed() > ELECTION_LIMIT;
         let (opened, activities) = tokio::join!(
             open_view(remotes),
             join_all(remotes.iter().map(read_activity))

@@ -65,7 +65,7 @@ exit 0"#,
         quote(service.data_dir()),
         quote(&service.wal_dir()),
         quote(&program.unwrap_or_default()),
-        wal::ENOUGH
+        wal::IDENTITY_BYTES
     );
 
     let machine = &instances.machine;

@@ -15,7 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The delay after the other hosts' SSH logins beyond which a host is suspected to be powered off.
-const LAG: Duration = Duration::from_millis(150);
+const LOGIN_LAG_LIMIT: Duration = Duration::from_millis(150);
 
 /// The current state of etcd, and the hosts through which it could not be reached.
 #[derive(Debug, Serialize, Deserialize)]
@@ -69,10 +69,10 @@ pub(crate) async fn open_with_status(
     // A host may be powered off. Reading early through the other hosts lets etcd's timeouts run in
     // parallel with the SSH timeout, not after it.
     let early = async {
-        if !(1..count).contains(&collect_answers(logins, LAG).await.len()) {
+        if !(1..count).contains(&collect_answers(logins, LOGIN_LAG_LIMIT).await.len()) {
             return None;
         }
-        let (etcd, closed) = open_within(site, LAG).await.ok()?;
+        let (etcd, closed) = open_within(site, LOGIN_LAG_LIMIT).await.ok()?;
         read_status(etcd, closed).await.ok()
     };
 

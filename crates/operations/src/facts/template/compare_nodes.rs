@@ -18,7 +18,7 @@ use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of nodes that are read for a comparison.
-pub(crate) const READ: usize = 3;
+pub(crate) const MAX_COMPARED_NODES: usize = 3;
 
 const MISSING: &str = "missing";
 

@@ -8,7 +8,7 @@ use kopsrun_cluster::etcd::quorum::VoterCount;
 use kopsrun_journal::PlannedStep;
 
 /// The maximum number of hosts that a title names. With more, it shows their count.
-const NAMED: usize = 2;
+const MAX_NAMED_HOSTS: usize = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ApplyAction {
@@ -26,7 +26,7 @@ impl ApplyAction {
     pub(super) fn planned_step(&self, version: Option<ReleaseVersion>) -> PlannedStep {
         let all = self.hosts.join(", ");
         let few = match self.hosts.len() {
-            ..=NAMED => all.clone(),
+            ..=MAX_NAMED_HOSTS => all.clone(),
             count => count_of(count, "node"),
         };
         let version = version.unwrap_or_default();

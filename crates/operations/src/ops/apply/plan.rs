@@ -14,7 +14,7 @@ use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount, may_remove};
 
 /// The number of voters that must remain when a healthy voter leaves, as in `remove-node`.
-const FEWEST_VOTERS: usize = 3;
+const MIN_VOTERS: usize = 3;
 
 #[derive(Debug, Default)]
 pub(super) struct ApplyPlan {
@@ -168,7 +168,7 @@ impl ApplyPlan {
                 None => Ok(now),
                 Some(MemberStanding::Learner) => now.step(MembershipChange::RemoveLearner),
                 Some(MemberStanding::Dead) => may_remove(now, true),
-                Some(MemberStanding::Healthy) if now.total <= FEWEST_VOTERS => {
+                Some(MemberStanding::Healthy) if now.total <= MIN_VOTERS => {
                     return Err(StepFailure::new(format!(
                         "{name} can't be removed: etcd would have {}, with a failure tolerance of 0",
                         count_of(now.total.saturating_sub(1), "voter")

@@ -22,8 +22,8 @@ const KIND: DocumentKind = DocumentKind::Proxy;
 const SELECTOR: &str = "k8s-app=kube-proxy";
 const PAUSE: Duration = Duration::from_millis(500);
 /// A kube-proxy that has run for this long has accepted its settings and its machine.
-const STABLE: Duration = Duration::from_secs(3);
-const LONGEST_START: Duration = Duration::from_secs(120);
+const MIN_UPTIME: Duration = Duration::from_secs(3);
+const START_LIMIT: Duration = Duration::from_secs(120);
 
 pub(super) fn step(context: &Arc<ConfigureContext>) -> Option<SharedStep> {
     let step = StepDefinition::once("configure-kube-proxy", run)
@@ -90,14 +90,14 @@ async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
     for (index, node) in names.iter().enumerate() {
         let replace = async {
             let watch = if index == 0 {
-                context.options.soak.max(STABLE)
+                context.options.soak.max(MIN_UPTIME)
             } else {
-                STABLE
+                MIN_UPTIME
             };
             replace_pod(context, node, watch, wait).await?;
             match node::host(&context.cx.site, &nodes, node) {
                 Some(host) if index == 0 => {
-                    probe.verify_node(&host, LONGEST_START, Some(worked)).await
+                    probe.verify_node(&host, START_LIMIT, Some(worked)).await
                 }
                 _ => Ok(()),
             }
@@ -123,7 +123,7 @@ async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
             } else {
                 &names[..=index]
             } {
-                replace_pod(context, node, STABLE, wait.uninterruptible()).await?;
+                replace_pod(context, node, MIN_UPTIME, wait.uninterruptible()).await?;
             }
             config_maps::edit(kube, name, finish).await
         };
@@ -179,10 +179,10 @@ async fn replace_pod(
     let mut wait = wait.begin(&format!("kube-proxy on {node}"));
     let mut since = None;
     while since.is_none_or(|since: Instant| since.elapsed() < watch) {
-        if since.is_none() && wait.duration() > LONGEST_START {
+        if since.is_none() && wait.duration() > START_LIMIT {
             return Err(StepFailure::new(format!(
                 "kube-proxy on {node} isn't ready after {} s",
-                LONGEST_START.as_secs()
+                START_LIMIT.as_secs()
             )));
         }
         wait.pause(PAUSE, "").await?;

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 const PAUSE: Duration = Duration::from_secs(1);
 /// The time limit for an answer during a reboot: a connection to a machine that went down may hang.
-const ANSWER: Duration = Duration::from_secs(20);
+const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 
 pub(super) struct SystemChange {
     pub(super) options: PatchOptions,
@@ -194,7 +194,7 @@ async fn reboot(
     rollout.cx.progress(format!("rebooting {}", remote.name));
     packages.run_tag(&rollout.cx, "reboot", &[]).await?;
     wait(rollout, &remote.name, async || {
-        let now = tokio::time::timeout(ANSWER, remote.read_kernel())
+        let now = tokio::time::timeout(ANSWER_LIMIT, remote.read_kernel())
             .await
             .map_err(|_| StepFailure::new("it is unreachable"))??;
         if now.boot_id == boot_id {

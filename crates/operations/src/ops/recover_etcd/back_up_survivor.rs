@@ -20,7 +20,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// The time limit for etcd to stop.
-const ENDING: Duration = Duration::from_secs(180);
+const STOP_LIMIT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(500);
 const STEP_FILE: &str = "restore-etcd.yml";
 
@@ -55,10 +55,10 @@ pub(super) async fn rescue(
     while let instances = read_instances(&survivor.host.remote).await?
         && instances.may_run()
     {
-        if wait.duration() > ENDING {
+        if wait.duration() > STOP_LIMIT {
             return Err(StepFailure::new(format!(
                 "etcd is still running on {name} {} s after it was stopped",
-                ENDING.as_secs()
+                STOP_LIMIT.as_secs()
             ))
             .hint(survivor.host.service.advice()));
         }

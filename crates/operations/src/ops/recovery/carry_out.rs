@@ -27,7 +27,7 @@ use std::time::Duration;
 /// first decided to replace data.
 const LOG_ENDS: &str = "log-ends.json";
 /// The time that Kubernetes controllers and pods get to recover after the last operation.
-const SETTLE: Duration = Duration::from_secs(60);
+const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The actions of a recovery that this process has finished.
@@ -300,10 +300,10 @@ async fn check_workloads(
     let planes = groups::control_plane_hosts(&cx.site);
     let planes = planes.iter().filter(|host| !fenced.contains(host));
     try_join_all(
-        planes.map(|host| supervise::wait_until_stable(&cx.site, host, SETTLE, cx.wait())),
+        planes.map(|host| supervise::wait_until_stable(&cx.site, host, RECOVERY_LIMIT, cx.wait())),
     )
     .await?;
-    if let Some(program) = controllers::find_stalled(&kube, SETTLE, cx.wait())
+    if let Some(program) = controllers::find_stalled(&kube, RECOVERY_LIMIT, cx.wait())
         .await?
         .first()
     {
@@ -323,7 +323,7 @@ async fn check_workloads(
         let now = WorkloadSet::read(&kube, &kube.nodes().await?, None).await?;
         let short: Vec<_> = now.find_short().into_values().collect();
         match short.first() {
-            Some(first) if has_changed && wait.duration() < SETTLE => {
+            Some(first) if has_changed && wait.duration() < RECOVERY_LIMIT => {
                 wait.pause(PAUSE, first).await?;
             }
             _ => return Ok(short),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The time limit for connecting to a host. A powered-off host delays the recovery by this much. It
 /// is reported later, by the assessment.
-const CONNECT: Duration = Duration::from_secs(10);
+const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
 pub(super) fn renew_options(hosts: Vec<String>) -> RenewOptions {
     RenewOptions {
@@ -40,7 +40,7 @@ impl RecoverOptions {
                 .filter(|host| !self.fenced.contains(host))
                 .map(async |host| {
                     cx.site
-                        .host_within(host, CONNECT)
+                        .host_within(host, CONNECT_LIMIT)
                         .await?
                         .ok()
                         .map(|_| host.clone())

@@ -35,7 +35,7 @@ const KUBECONFIGS: &[&str] = &[
 ];
 const CLIENT: &str = "client-certificate-data:";
 /// The time for which an unfinished renewal can be continued.
-const STALE: SignedDuration = SignedDuration::from_hours(24);
+const MAX_RENEWAL_AGE: SignedDuration = SignedDuration::from_hours(24);
 
 pub(super) struct RenewAccess {
     pub(super) remotes: BTreeMap<String, RemoteHost>,
@@ -241,9 +241,9 @@ pub(super) fn intent(cx: &RunContext, options: &RenewOptions) -> Result<RenewInt
         ..options.clone()
     };
     let earlier = cx.find_intent::<RenewIntent>(&[COMMAND], INTENT, |_| true)?;
-    let earlier = earlier
-        .map(|(_, intent)| intent)
-        .filter(|intent| intent.options == options && now.duration_since(intent.begin) < STALE);
+    let earlier = earlier.map(|(_, intent)| intent).filter(|intent| {
+        intent.options == options && now.duration_since(intent.begin) < MAX_RENEWAL_AGE
+    });
 
     let begin = now - super::facts::SKEW;
     Ok(earlier.unwrap_or(RenewIntent {

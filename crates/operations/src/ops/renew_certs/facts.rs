@@ -4,7 +4,7 @@ use super::remaining::{RemainingCertificates, signing_request_hint};
 use super::{kubelet, subjects};
 use crate::engine::StepFailure;
 use crate::facts::certs::kubelet_files::{is_client_certificate, is_rotated};
-use crate::facts::certs::list_certs::SOON;
+use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::HostRoles;
 use kopsrun_backup::find_certificates::FileRights;
@@ -184,7 +184,7 @@ pub(super) fn plan(
     let mut remaining = RemainingCertificates::default();
     // Without --within all certificates are due, but one that can't be renewed is a failure only if
     // it expires soon.
-    let soon = now + options.within.map_or(SOON, hours);
+    let soon = now + options.within.map_or(EXPIRY_WARNING_PERIOD, hours);
 
     for leaf in leaves {
         let LeafCertificate { place, issued, .. } = &leaf;

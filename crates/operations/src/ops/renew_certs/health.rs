@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The time limit for a member to become healthy after it got new certificates.
-const SETTLE: Duration = Duration::from_secs(120);
+const HEALTHY_LIMIT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The health of etcd before the first change.
@@ -125,7 +125,7 @@ impl HealthBefore {
             Ok(find_regression(&view, before).map_or(Ok(view.voters()), Err))
         };
         let on_timeout = |why| {
-            let waited = SETTLE.as_secs();
+            let waited = HEALTHY_LIMIT.as_secs();
             StepFailure::new(format!("etcd is still unhealthy after {waited} s: {why}"))
                 .hint("check the members: kopsrun etcd status")
         };
@@ -133,7 +133,13 @@ impl HealthBefore {
         let voters = cx
             .wait()
             .uninterruptible()
-            .until("etcd to be healthy", PAUSE, SETTLE, probe, on_timeout)
+            .until(
+                "etcd to be healthy",
+                PAUSE,
+                HEALTHY_LIMIT,
+                probe,
+                on_timeout,
+            )
             .await?;
         Ok(format!(
             "{} of {} voters are healthy",
@@ -157,7 +163,7 @@ pub(super) async fn wait_for_members(cx: &RunContext) -> Result<Option<VoterCoun
         let total = voters.map_or(remotes.len(), |voters| voters.total);
         let are_all_back =
             view.is_some_and(|view| !view.stale && view.voters().healthy >= running.min(total));
-        if are_all_back || running < quorum(total) || wait.duration() > SETTLE / 2 {
+        if are_all_back || running < quorum(total) || wait.duration() > HEALTHY_LIMIT / 2 {
             return Ok(voters);
         }
         wait.pause(PAUSE, "").await?;

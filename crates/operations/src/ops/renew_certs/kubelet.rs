@@ -11,7 +11,7 @@ use kopsrun_cluster::kube::is_ready;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use std::time::Duration;
 
-const READY: Duration = Duration::from_secs(120);
+const READY_LIMIT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns true if the kubelet has missed its own renewal, which is due between 70 and 90 percent
@@ -75,7 +75,7 @@ impl RenewContext {
         let on_timeout = |why| {
             StepFailure::new(format!(
                 "the kubelet on {host} has had a new certificate for {} s, but {why}",
-                READY.as_secs()
+                READY_LIMIT.as_secs()
             ))
             .hint(format!(
                 "check its log: kopsrun exec {host} -b -m command -a 'journalctl -u kubelet -n 50'"
@@ -87,7 +87,7 @@ impl RenewContext {
             .until(
                 &format!("the kubelet on {host}"),
                 PAUSE,
-                READY,
+                READY_LIMIT,
                 probe,
                 on_timeout,
             )

@@ -5,7 +5,9 @@
 use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::facts::control_plane::API_SERVER;
-use crate::facts::machine::{TIME_BLUR, find_node_kubeconfig, list_named_files, read_machine};
+use crate::facts::machine::{
+    TIME_TOLERANCE_SECONDS, find_node_kubeconfig, list_named_files, read_machine,
+};
 use crate::steps::supervise;
 use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
@@ -101,9 +103,9 @@ pub(super) async fn restart_mounting_pods(
 /// Returns true if the process may have started before a file that it reads changed. `started` and
 /// the modification times in `times` are Unix times in seconds.
 fn is_stale(reads: impl Fn(&str) -> bool, started: i64, times: &[(&str, i64)]) -> bool {
-    times
-        .iter()
-        .any(|(path, changed)| reads(path) && started <= changed.saturating_add(TIME_BLUR))
+    times.iter().any(|(path, changed)| {
+        reads(path) && started <= changed.saturating_add(TIME_TOLERANCE_SECONDS)
+    })
 }
 
 /// Returns the control-plane components that read one of these files.
@@ -142,7 +144,7 @@ pub(super) async fn prepare_restart(
     );
 
     // Times are imprecise, so a process that starts right now would seem older than the files.
-    let pause = Duration::from_secs(TIME_BLUR.unsigned_abs() + 2);
+    let pause = Duration::from_secs(TIME_TOLERANCE_SECONDS.unsigned_abs() + 2);
     cx.wait()
         .uninterruptible()
         .begin("the new files to be older than a restart")

@@ -2,14 +2,14 @@
 //! and what the operator can do about those. Performs no I/O.
 
 use super::facts::LeafCertificate;
-use crate::facts::certs::list_certs::SOON;
+use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
 use jiff::Timestamp;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::quote;
 use std::collections::BTreeMap;
 
 /// The maximum number of hints. The notes of the plan name all certificates.
-const MOST_HINTS: usize = 10;
+const MAX_HINTS: usize = 10;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct RemainingCertificates {
@@ -66,7 +66,7 @@ impl RemainingCertificates {
             };
             issuers.push(ca.issuer.clone());
             self.add_end(ca.not_after, format!("the CA '{issuer}'"));
-            if ca.not_after <= now + SOON {
+            if ca.not_after <= now + EXPIRY_WARNING_PERIOD {
                 let day = ca.not_after.strftime("%F");
                 let hint = format!(
                     "the CA '{issuer}' is valid only until {day}; renew it: kopsrun certs renew --ca"
@@ -83,7 +83,7 @@ impl RemainingCertificates {
     pub(super) fn hints(&self) -> Vec<String> {
         let mut all: Vec<_> = self.due.values().collect();
         all.sort();
-        let hints = all.into_iter().take(MOST_HINTS);
+        let hints = all.into_iter().take(MAX_HINTS);
         hints.map(|(_, hint)| hint.clone()).collect()
     }
 }

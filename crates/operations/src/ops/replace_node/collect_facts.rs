@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The time limit for Kubernetes to notice that a kubelet is gone.
-const SILENCE: Duration = Duration::from_secs(120);
+const NOT_READY_LIMIT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 
 impl ReplaceOptions {
@@ -285,7 +285,7 @@ async fn wait_until_unreachable(
         .until(
             "the old node to become unreachable",
             PAUSE,
-            SILENCE,
+            NOT_READY_LIMIT,
             probe,
             on_timeout,
         )

@@ -13,18 +13,18 @@ use kopsrun_cluster::machine::layout::{MANIFESTS, MANIFESTS_ASIDE};
 /// The minimum by which etcd's restore tool raises the revision: more than any cluster can have
 /// advanced since it was last seen. The raft index is no guide, because each restore resets it.
 /// <https://etcd.io/docs/v3.5/op-guide/recovery/#restoring-with-revision-bump>
-const BEYOND: i64 = 1_000_000_000;
+const MIN_REVISION_BUMP: i64 = 1_000_000_000;
 /// The minimum revision per second of Unix time, which is more than etcd can write. A later restore
 /// thus always gets a higher revision, even from the same set and without knowledge of this one.
-const A_SECOND: i64 = 1_000;
+const REVISIONS_PER_SECOND: i64 = 1_000;
 /// The minimum margin above the last seen revision, if the revision must be raised by dummy writes
 /// because the restore tool cannot raise it.
-const MARGIN: i64 = 1_000;
+const MIN_REVISION_MARGIN: i64 = 1_000;
 /// The maximum of that margin. It is limited because each revision costs one write.
-const MOST: i64 = 200_000;
+const MAX_REVISION_MARGIN: i64 = 200_000;
 
 /// The maximum number of dummy writes. More would take too long.
-const WRITES: i64 = 5_000_000;
+const MAX_DUMMY_WRITES: i64 = 5_000_000;
 
 /// The decisions of a restore, and the notes that the operator must read first.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub fn plan(
         _ => decide(facts, token),
     };
 
-    if intent.bump.is_none() && intent.revision - facts.set_revision > WRITES {
+    if intent.bump.is_none() && intent.revision - facts.set_revision > MAX_DUMMY_WRITES {
         return Err(StepFailure::new(format!(
             "the revision can't be raised above its last value {}: the etcd tools on the hosts are older than 3.5.13",
             facts.seen_revision
@@ -315,7 +315,7 @@ fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
         // grown by no more than the raft index.
         let index = i64::try_from(facts.raft_index).unwrap_or(i64::MAX / 4);
         let fifth = index.saturating_mul(6) / 5 + 1;
-        let margin = (fifth - facts.seen_revision).clamp(MARGIN, MOST);
+        let margin = (fifth - facts.seen_revision).clamp(MIN_REVISION_MARGIN, MAX_REVISION_MARGIN);
         (None, facts.seen_revision.max(facts.set_revision) + margin)
     };
 
@@ -330,8 +330,8 @@ fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
 
 /// Returns a revision above any that a client may have seen. `clock` is the Unix time in seconds.
 pub(crate) fn raised_revision(seen: i64, clock: i64) -> i64 {
-    seen.saturating_add(BEYOND)
-        .max(clock.saturating_mul(A_SECOND))
+    seen.saturating_add(MIN_REVISION_BUMP)
+        .max(clock.saturating_mul(REVISIONS_PER_SECOND))
 }
 
 fn notes(

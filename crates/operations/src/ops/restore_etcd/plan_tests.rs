@@ -104,7 +104,7 @@ fn without_the_tool_the_revision_is_raised_by_writing() {
     assert_eq!(decided.intent.revision, 130 + 1_071);
     facts.raft_index = 50_000_000;
     let far = plan(&facts, &RestoreOverrides::default(), "t").expect("a plan");
-    assert_eq!(far.intent.revision, 130 + MOST);
+    assert_eq!(far.intent.revision, 130 + MAX_REVISION_MARGIN);
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn an_earlier_try_is_gone_on_with() {
     );
     assert_eq!(
         again.intent.bump,
-        Some(BEYOND.unsigned_abs() + 30),
+        Some(MIN_REVISION_BUMP.unsigned_abs() + 30),
         "all members the same"
     );
     facts.set = "cluster-2".to_owned();

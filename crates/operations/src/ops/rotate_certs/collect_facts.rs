@@ -26,7 +26,7 @@ use std::time::Duration;
 
 /// The time limit for the only API server or etcd member to come back from a restart that an
 /// interrupted run began.
-const RESTART: Duration = Duration::from_secs(120);
+const RESTART_LIMIT: Duration = Duration::from_secs(120);
 
 /// Connects to all hosts, and returns those with an unfinished restart. Fails if any can't be read.
 async fn connect_hosts(cx: &RunContext, hosts: &[String]) -> Result<Vec<String>, StepFailure> {
@@ -251,7 +251,7 @@ pub(super) async fn read_context(
             .until(
                 "the restart of an earlier run",
                 Duration::from_secs(1),
-                RESTART,
+                RESTART_LIMIT,
                 probe,
                 on_timeout,
             )

@@ -35,7 +35,7 @@ use std::sync::Arc;
 /// The name of the command in run records.
 pub const COMMAND: &str = "certs rotate";
 /// The default validity of a CA in days, the same as in kubeadm.
-pub const USUAL_DAYS: i64 = 3650;
+pub const DEFAULT_CA_DAYS: i64 = 3650;
 
 /// The state that a run should reach.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

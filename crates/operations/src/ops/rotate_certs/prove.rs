@@ -30,9 +30,9 @@ use tokio::time::timeout;
 
 /// The time limit for a port to reach the expected state. Components reload a changed ConfigMap
 /// within a minute.
-const LIMIT: Duration = Duration::from_secs(90);
+const PORT_STATE_LIMIT: Duration = Duration::from_secs(90);
 /// The time limit for one answer of a port.
-const ANSWER: Duration = Duration::from_secs(5);
+const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// The API path for a token of a service account that every cluster has, and that has no rights.
 const TOKEN_REQUEST: &str = "/api/v1/namespaces/kube-public/serviceaccounts/default/token";
 
@@ -165,7 +165,7 @@ impl KeyProbe<'_> {
         // A timeout is not a rejection. To reject a client, etcd ends the handshake, and the other
         // components answer 401.
         let accepts = async |identity| match timeout(
-            ANSWER,
+            ANSWER_LIMIT,
             status_for(remote, &port.address, port.number, path, identity),
         )
         .await
@@ -334,7 +334,7 @@ impl RotateContext {
                     .until(
                         "the ports",
                         Duration::from_secs(1),
-                        LIMIT,
+                        PORT_STATE_LIMIT,
                         probe,
                         on_timeout,
                     )

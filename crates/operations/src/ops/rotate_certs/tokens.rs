@@ -29,9 +29,9 @@ use x509_parser::public_key::PublicKey;
 use x509_parser::signature_value::EcdsaSigValue;
 
 /// client-go reads its token file again after this time.
-const REREAD: Duration = Duration::from_secs(60);
+const REREAD_INTERVAL: Duration = Duration::from_secs(60);
 /// The time limit for new tokens to appear. A kubelet updates a pod's volumes about once a minute.
-const REFRESH: Duration = Duration::from_secs(180);
+const REFRESH_LIMIT: Duration = Duration::from_secs(180);
 
 /// A regular expression for the first part of a JWT.
 const HEADER: &str = concat!("^", JWT_START, "[A-Za-z0-9_-]+");
@@ -266,7 +266,7 @@ impl RotateContext {
         let on_timeout = |pods| {
             StepFailure::new(format!(
                 "these pods have no new token {} s after the kubelet's restart: {pods}",
-                REFRESH.as_secs()
+                REFRESH_LIMIT.as_secs()
             ))
             .hint(
                 "a pod gets none if its service account, or a ConfigMap of its volume, was deleted",
@@ -278,7 +278,7 @@ impl RotateContext {
             .until(
                 "new tokens in the pods",
                 Duration::from_secs(2),
-                REFRESH,
+                REFRESH_LIMIT,
                 probe,
                 on_timeout,
             )
@@ -311,7 +311,7 @@ impl RotateContext {
                 .unsigned_abs(),
         );
         // The extra quarter is for the seconds that the kubelet needs to write the tokens.
-        let rest = (REREAD + REREAD / 4).saturating_sub(age);
+        let rest = (REREAD_INTERVAL + REREAD_INTERVAL / 4).saturating_sub(age);
         self.cx
             .wait()
             .begin("programs in pods to read their new tokens")

@@ -17,11 +17,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of writes that run in parallel.
-const WRITERS: usize = 4;
+const WRITES_AT_ONCE: usize = 4;
 /// The pause of each writer before each object, which limits the rate to 100 writes a second.
 const PAUSE: Duration = Duration::from_millis(40);
 /// The number of failures after which the step stops: a dead webhook costs a timeout per object.
-const MOST_FAILURES: usize = 10;
+const MAX_FAILURES: usize = 10;
 
 pub(super) fn step(rotation: &Arc<KeyRotation>) -> SharedStep {
     StepDefinition::new("rewrite", check, run)
@@ -99,10 +99,12 @@ async fn run(rotation: &KeyRotation) -> Result<(), StepFailure> {
     });
     let writes: Vec<_> = writes.collect();
 
-    let mut results = stream::iter(writes).buffer_unordered(WRITERS).enumerate();
+    let mut results = stream::iter(writes)
+        .buffer_unordered(WRITES_AT_ONCE)
+        .enumerate();
     let mut failures = Vec::new();
     while let Some((done, result)) = results.next().await
-        && failures.len() < MOST_FAILURES
+        && failures.len() < MAX_FAILURES
     {
         rotation.cx.check_cancelled()?;
         failures.extend(result.err());

@@ -16,7 +16,7 @@ use kopsrun_cluster::machine::ComponentKind;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-const MOST_SHOWN: usize = 30;
+const MAX_SHOWN: usize = 30;
 /// The message of the only refusal that `apply` may resolve before it upgrades, by making the edits
 /// part of the settings.
 pub(crate) const EDITS_IN_THE_WAY: &str =
@@ -121,8 +121,8 @@ pub(super) async fn check(
             .chain(node.edits.iter().map(SettingChange::describe));
         texts.map(move |text| (host, text))
     }));
-    if lines.len() > MOST_SHOWN {
-        let more = lines.split_off(MOST_SHOWN).len();
+    if lines.len() > MAX_SHOWN {
+        let more = lines.split_off(MAX_SHOWN).len();
         lines.push(format!("and {more} more"));
     }
 

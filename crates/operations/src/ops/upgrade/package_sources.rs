@@ -212,7 +212,7 @@ pub(super) async fn complete_versions(
     typed: &UpgradeOptions,
 ) -> Result<UpgradeOptions, StepFailure> {
     /// Limits the number of intermediate versions, because a host may report any version.
-    const MOST_STOPS: usize = 20;
+    const MAX_STOPS: usize = 20;
 
     let mut options = typed.clone();
     if options.back {
@@ -243,7 +243,7 @@ pub(super) async fn complete_versions(
         .collect();
 
     for minor in (first..to.minor)
-        .take(MOST_STOPS)
+        .take(MAX_STOPS)
         .filter(|minor| !named.contains(minor))
     {
         let newest = find_newest(

@@ -11,7 +11,7 @@ const POLICY: &str = "https://kubernetes.io/releases/version-skew-policy/";
 /// that the kubelet may be behind its API servers).
 const BEHIND: [(u32, u32); 2] = [(0, 2), (25, 3)];
 /// The number of minor versions by which API servers may differ, or one may change at once.
-const APART: u32 = 1;
+const MAX_MINOR_SKEW: u32 = 1;
 
 /// Rows of (the Kubernetes minor version from which the row applies, the oldest etcd that works,
 /// the minor version of etcd that Kubernetes comes with). From MinExternalEtcdVersion and
@@ -87,7 +87,7 @@ pub(super) fn check_skew(
 /// Checks that the API servers may change to `to`, one after the other.
 fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
     for (node, now) in nodes.iter().filter_map(|n| Some((n, n.server?))) {
-        if now.minor.abs_diff(to.minor) > APART {
+        if now.minor.abs_diff(to.minor) > MAX_MINOR_SKEW {
             let next = now.minor.min(to.minor) + 1;
             return Err(skew_refusal(format!(
                 "the API server on {} runs v{now}: API servers must change one minor version at a time and stay within one of each other",

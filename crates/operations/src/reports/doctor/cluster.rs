@@ -4,7 +4,7 @@ use super::{CLUSTER, DoctorFinding, FindingState, without_host};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::groups::etcd_hosts;
-use crate::facts::certs::list_certs::SOON;
+use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
 use crate::facts::certs::list_certs::{
     CertificateLine, CertificateListing, CertificateState as Ending,
 };
@@ -416,7 +416,10 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
     }
 
     if findings.is_empty() && !certificates.certificates.is_empty() {
-        let message = format!("none expires within {} days", SOON.as_hours() / 24);
+        let message = format!(
+            "none expires within {} days",
+            EXPIRY_WARNING_PERIOD.as_hours() / 24
+        );
         findings.push(of_all("certificates", FindingState::Fine, message));
     }
     findings

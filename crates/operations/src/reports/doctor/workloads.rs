@@ -24,7 +24,7 @@ use std::time::Duration;
 /// that is somewhat behind.
 const YOUNG_SECONDS: i64 = 30;
 /// The time for which a young process is watched. A slow host needs seconds for each probe.
-const WATCH: Duration = Duration::from_secs(12);
+const WATCH_LIMIT: Duration = Duration::from_secs(12);
 
 /// Checks workloads, webhooks, volumes and each of `hosts`, the hosts on which tasks run as root.
 pub(super) async fn check(
@@ -147,7 +147,7 @@ async fn check_crash_loop(
     if !has_young || control_plane::find_stopped(machine).is_some() {
         return None;
     }
-    let watch = supervise::find_unstable(site, host, WATCH, WaitControl::SILENT);
+    let watch = supervise::find_unstable(site, host, WATCH_LIMIT, WaitControl::SILENT);
     let why = Box::pin(watch).await.ok()??;
     Some(DoctorFinding::new(host, "controller", FindingState::Bad, why).advise(supervise::LOG_HINT))
 }

@@ -18,9 +18,9 @@ use std::time::Duration;
 pub(crate) const STEP_FILE: &str = "change-settings.yml";
 const DIR: &str = "/var/lib/kopsrun/change";
 /// The interval of the controller's heartbeat. The node checks for one every 30 seconds.
-const HEARTBEAT: Duration = Duration::from_secs(5);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_secs(1);
-const REVERTS_WITHIN: Duration = Duration::from_secs(120);
+const REVERT_LIMIT: Duration = Duration::from_secs(120);
 
 /// A change of one node that is not confirmed yet.
 pub(super) struct PendingChange<'a> {
@@ -69,12 +69,12 @@ pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Resul
         };
         let what = format!("{host} to put back the files of an interrupted change");
         cx.wait()
-            .until(&what, PAUSE, REVERTS_WITHIN, probe, on_timeout)
+            .until(&what, PAUSE, REVERT_LIMIT, probe, on_timeout)
             .await?;
 
         if groups::control_plane_hosts(&cx.site).contains(host) {
             let _maybe_broken_before =
-                super::verify::wait_for_control_plane(cx, &remote, REVERTS_WITHIN).await;
+                super::verify::wait_for_control_plane(cx, &remote, REVERT_LIMIT).await;
         }
         Ok(())
     });
@@ -112,7 +112,7 @@ impl<'a> PendingChange<'a> {
     /// Sends heartbeats for ever, so that the node doesn't revert the change.
     pub(super) async fn keep_alive(&self) -> Infallible {
         loop {
-            tokio::time::sleep(HEARTBEAT).await;
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
             let _tried_again = self.remote.query(&["touch", &format!("{DIR}/alive")]).await;
         }
     }

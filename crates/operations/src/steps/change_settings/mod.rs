@@ -34,7 +34,7 @@ use std::time::Duration;
 use verify::{ChangedNode, ComponentWatch};
 
 /// The longest wait for a component to start. kubeadm's startup probes give up after four minutes.
-const LONGEST_START: Duration = Duration::from_secs(300);
+const START_LIMIT: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) struct SettingsChange {
@@ -296,7 +296,7 @@ impl SettingsChange {
             };
             cx.wait()
                 .uninterruptible()
-                .until(&what, PAUSE, LONGEST_START, probe, on_timeout)
+                .until(&what, PAUSE, START_LIMIT, probe, on_timeout)
                 .await?;
         }
 
@@ -352,7 +352,7 @@ impl SettingsChange {
         pending: &PendingChange<'_>,
         watches: &[(ComponentWatch<'_>, bool)],
     ) -> Result<(), StepFailure> {
-        let limit = rollout.options.ready_timeout.0.min(LONGEST_START);
+        let limit = rollout.options.ready_timeout.0.min(START_LIMIT);
         // The controllers are tested afterwards only if they work now. Otherwise this change may be
         // their repair, and the leader may be on another node.
         let changes_controllers = watches
@@ -361,7 +361,7 @@ impl SettingsChange {
         let prove_controllers =
             |limit| controllers::prove_deployments(node.kube, limit, node.cx.wait());
         let needs_proof =
-            changes_controllers && prove_controllers(controllers::TAKEOVER).await.is_ok();
+            changes_controllers && prove_controllers(controllers::TAKEOVER_LIMIT).await.is_ok();
         if node.cx.stop.is_cancelled() {
             return Err(StepFailure::stopped_by_operator());
         }

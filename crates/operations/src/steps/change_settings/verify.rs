@@ -22,7 +22,7 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_millis(500);
 /// The number of container starts after which a pod counts as crashing. A single failed start may
 /// be due to a port that the old process still held.
-const MOST_STARTS: usize = 3;
+const MAX_STARTS: usize = 3;
 
 /// The host whose components are watched.
 #[derive(Clone, Copy)]
@@ -241,7 +241,7 @@ impl<'a> ComponentWatch<'a> {
     }
 
     async fn require_no_crash(&self) -> Result<(), StepFailure> {
-        match self.read_crash(MOST_STARTS).await? {
+        match self.read_crash(MAX_STARTS).await? {
             Some(log) => Err(self.fail(&format!(
                 "ends after each start: {}",
                 describe_last_error(&log)

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 /// The time limit for the scheduler. After a restart of the control plane, a new leader may have
 /// to fill its caches first.
-const SETTLE: Duration = Duration::from_secs(60);
+const SCHEDULER_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 const LABEL: &str = "kopsrun.io/scheduler-probe";
 
@@ -57,7 +57,7 @@ pub(crate) async fn check_admission(
         .iter()
         .map(|(name, pod)| admit_successor(kube, name, pod));
     let check = async {
-        controllers::require_leaders(kube, controllers::TAKEOVER, wait).await?;
+        controllers::require_leaders(kube, controllers::TAKEOVER_LIMIT, wait).await?;
         stream::iter(admissions)
             .buffered(admission::AT_ONCE)
             .try_collect()
@@ -140,12 +140,12 @@ pub(crate) async fn prove_scheduler(
     let on_timeout = |_| {
         StepFailure::new(format!(
             "no scheduler has looked at a test pod within {} s",
-            SETTLE.as_secs()
+            SCHEDULER_LIMIT.as_secs()
         ))
         .hint(controllers::advise_start("kube-scheduler"))
     };
     let proof = wait
-        .until("the scheduler", PAUSE, SETTLE, probe, on_timeout)
+        .until("the scheduler", PAUSE, SCHEDULER_LIMIT, probe, on_timeout)
         .await;
 
     kube.forget(&pod).await?;

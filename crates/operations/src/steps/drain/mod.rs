@@ -27,13 +27,13 @@ use std::time::{Duration, Instant};
 /// The shortest interval between two lists of the node's pods.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The pause before an eviction that a PodDisruptionBudget has refused is requested again.
-const AGAIN: Duration = Duration::from_secs(5);
+const EVICTION_PAUSE: Duration = Duration::from_secs(5);
 /// The time limit of a watch. After this time without an event, its connection may be dead.
-const LONGEST_WATCH: Duration = Duration::from_secs(20);
+const WATCH_LIMIT: Duration = Duration::from_secs(20);
 
 /// The longest time for which all API servers may be unreachable. The failure of an API server
 /// doesn't harm the drain: pods that are evicted already still terminate.
-const SILENCE: Duration = Duration::from_secs(120);
+const API_OUTAGE_LIMIT: Duration = Duration::from_secs(120);
 
 pub(crate) const DOWNTIME_HINT: &str = "to evict the pods anyway: --allow-downtime";
 
@@ -180,12 +180,12 @@ impl DrainSettings {
 /// Refuses if there is any loss. Each loss comes with its pod, as `namespace/name`.
 pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), StepFailure> {
     /// The kubelet's default limit of pods, so that all pods of one node are named.
-    const NAMED: usize = 110;
+    const MAX_NAMED_PODS: usize = 110;
 
     let list_pods = |loss| {
         let pods = losses.iter().filter(move |(kind, _)| *kind == loss);
         let pods: Vec<_> = pods.map(|(_, pod)| pod.as_str()).collect();
-        if pods.len() > NAMED {
+        if pods.len() > MAX_NAMED_PODS {
             list_some(pods)
         } else {
             pods.join(", ")
@@ -345,7 +345,12 @@ pub async fn drain(
         for pod in left.iter().filter(|pod| !is_terminating(pod)) {
             let due = |(last, why): &(Instant, Option<String>)| {
                 // A granted eviction shows at once. If this one doesn't, the request was lost.
-                last.elapsed() > if why.is_some() { AGAIN } else { AGAIN * 2 }
+                last.elapsed()
+                    > if why.is_some() {
+                        EVICTION_PAUSE
+                    } else {
+                        EVICTION_PAUSE * 2
+                    }
             };
             let key = uid(pod);
             if asked.get(&key).is_none_or(due) {
@@ -372,9 +377,9 @@ pub async fn drain(
 
         // Before Kubernetes 1.31, each list of one node's pods makes etcd read all pods.
         let longest = if left.iter().all(|pod| is_terminating(pod)) {
-            LONGEST_WATCH
+            WATCH_LIMIT
         } else {
-            AGAIN.saturating_sub(PAUSE)
+            EVICTION_PAUSE.saturating_sub(PAUSE)
         };
         let longest = longest.min(limit.saturating_sub(wait.duration()));
         let change = tokio::time::timeout(longest, kube.watch_pods(&survey.version));
@@ -388,7 +393,7 @@ struct ApiSilence(Option<Instant>);
 
 impl ApiSilence {
     /// Returns the answer, or `None` after a short pause if the request should be repeated. Fails
-    /// if the error is final, or no API server has answered for [`SILENCE`].
+    /// if the error is final, or no API server has answered for [`API_OUTAGE_LIMIT`].
     async fn or_later<T>(
         &mut self,
         answer: Result<T, KubeError>,
@@ -400,7 +405,8 @@ impl ApiSilence {
             }
             Err(error) => error,
         };
-        if error.is_final() || self.0.get_or_insert_with(Instant::now).elapsed() > SILENCE {
+        if error.is_final() || self.0.get_or_insert_with(Instant::now).elapsed() > API_OUTAGE_LIMIT
+        {
             return Err(error.into());
         }
         engine::pause("an API server", PAUSE).await;

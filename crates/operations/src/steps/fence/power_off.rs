@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The time within which a running kubelet renews its Lease. It does so every ten seconds.
-const RENEWAL: Duration = Duration::from_secs(12);
+const RENEWAL_LIMIT: Duration = Duration::from_secs(12);
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 const SSH_LIMIT: Duration = Duration::from_secs(3);
 
@@ -115,7 +115,7 @@ impl HostFence {
 
         let mut witnesses = Vec::new();
         let mut wait = self.cx.wait().begin("the other kubelets' heartbeats");
-        while !silent.is_empty() && wait.duration() < RENEWAL {
+        while !silent.is_empty() && wait.duration() < RENEWAL_LIMIT {
             wait.pause(PAUSE * 2, "").await?;
             let now = self.read_renewals().await?;
             witnesses.extend(
@@ -153,10 +153,10 @@ impl HostFence {
                 .filter(|name| now.get(*name) == at_switch.get(*name))
                 .collect();
             match silent[..] {
-                [] if !self.was_ready() || wait.duration() > RENEWAL => return Ok(None),
+                [] if !self.was_ready() || wait.duration() > RENEWAL_LIMIT => return Ok(None),
                 // A kubelet whose API server was on that machine takes almost a minute to find
                 // another one.
-                _ if wait.duration() < RENEWAL * 5 => {}
+                _ if wait.duration() < RENEWAL_LIMIT * 5 => {}
                 _ => {
                     return Ok(Some(format!(
                         "{} fell silent at that moment",

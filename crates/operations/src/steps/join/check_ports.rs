@@ -12,7 +12,7 @@ use futures::future::join_all;
 use kopsrun_cluster::kube::{Node, is_ready};
 use std::time::Duration;
 
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 impl JoinContext {
     /// Checks the ports to and from each Ready control-plane node. A closed port counts only if it
@@ -60,7 +60,7 @@ impl JoinContext {
         let address = node::internal_addresses(node)
             .take_from_administrator()
             .next()?;
-        let remote = tokio::time::timeout(CONNECT, self.cx.site.host(plane))
+        let remote = tokio::time::timeout(CONNECT_LIMIT, self.cx.site.host(plane))
             .await
             .ok()?
             .ok()?;

@@ -16,7 +16,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 /// Once a template is found, the search for nodes to compare it with ends after this number of
 /// unsuitable nodes.
-const MOST_UNFIT: usize = 10;
+const MAX_UNFIT: usize = 10;
 
 pub(super) struct ChosenTemplate {
     pub(super) template: TemplateNode,
@@ -44,7 +44,7 @@ pub(super) async fn choose_template(
     let mut read: Vec<(TemplateNode, Node)> = Vec::new();
     for (candidates, is_alike) in [(&alike, true), (&others, false)] {
         // With so few nodes, each one counts for the comparison.
-        let waits_if_slow = candidates.len() <= compare_nodes::READ;
+        let waits_if_slow = candidates.len() <= compare_nodes::MAX_COMPARED_NODES;
         let mut rest = candidates
             .iter()
             .filter_map(|host| Some((host, node::find(site, all, host)?)));
@@ -52,7 +52,9 @@ pub(super) async fn choose_template(
         let mut failures = 0usize;
         let mut unfit = 0;
 
-        while read.len() < compare_nodes::READ && (read.is_empty() || unfit < MOST_UNFIT) {
+        while read.len() < compare_nodes::MAX_COMPARED_NODES
+            && (read.is_empty() || unfit < MAX_UNFIT)
+        {
             // Read nodes of the other role only while something of the template is unconfirmed.
             if !is_alike
                 && choose_best(&read, &control_plane_hosts).is_some_and(|choice| {
@@ -62,7 +64,7 @@ pub(super) async fn choose_template(
                 break;
             }
             let count = if is_alike {
-                compare_nodes::READ - read.len()
+                compare_nodes::MAX_COMPARED_NODES - read.len()
             } else {
                 1
             };

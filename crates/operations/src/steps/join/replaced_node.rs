@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 /// The file of a run record that holds the [`ReplacedNode`].
 const BEFORE: &str = "node.json";
 /// After this time, a node in service no longer counts as the work of an interrupted run.
-const STALE: SignedDuration = SignedDuration::from_hours(24);
+const MAX_INTERRUPTED_AGE: SignedDuration = SignedDuration::from_hours(24);
 
 /// The state of a node, recorded before the node is deleted because nothing else keeps it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,7 +57,7 @@ pub(crate) async fn state_before_replacement(
         (Some(_), Some(_)) if successor != node => false,
         (Some(earlier), Some(now))
             if !maintenance_cordon::is_held(now)
-                && Timestamp::now().duration_since(earlier.since) > STALE =>
+                && Timestamp::now().duration_since(earlier.since) > MAX_INTERRUPTED_AGE =>
         {
             false
         }

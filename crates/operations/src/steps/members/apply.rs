@@ -13,10 +13,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The time that the members may take to become healthy again after a defragmentation.
-const SETTLE: Duration = Duration::from_secs(120);
+const HEALTHY_LIMIT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 /// A NOSPACE alarm is disarmed only if no database is larger than this fraction of its quota.
-const ROOM: f64 = 0.9;
+const MAX_QUOTA_FRACTION: f64 = 0.9;
 
 impl CheckedChange {
     /// Checks the rules again, because the confirmation prompt may have waited for a long time, and
@@ -108,13 +108,13 @@ impl CheckedChange {
         let on_timeout = |why| {
             StepFailure::new(format!(
                 "{why} after {} s, so no more members are defragmented",
-                SETTLE.as_secs()
+                HEALTHY_LIMIT.as_secs()
             ))
         };
 
         self.cx
             .wait()
-            .until("all etcd members", PAUSE, SETTLE, probe, on_timeout)
+            .until("all etcd members", PAUSE, HEALTHY_LIMIT, probe, on_timeout)
             .await
     }
 
@@ -151,7 +151,7 @@ impl CheckedChange {
         let quota = status::quota(&self.etcd) as f64;
         for seen in &view.members {
             let size = seen.status.as_ref().map_or(0.0, |s| s.db_size as f64);
-            if size > quota * ROOM {
+            if size > quota * MAX_QUOTA_FRACTION {
                 return Err(StepFailure::new(format!(
                     "{} uses {:.0} % of its quota, so the alarm would come back",
                     seen.member.label(),

@@ -36,7 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The time that the voters may take to elect a leader: ten times etcd's own election timeout.
-const ELECTION: Duration = Duration::from_secs(15);
+const ELECTION_LIMIT: Duration = Duration::from_secs(15);
 
 /// The connection to the etcd cluster, and the result of connecting to each host.
 pub(super) struct ClusterAccess {
@@ -108,7 +108,7 @@ pub(super) async fn majority(cx: &RunContext, access: &ClusterAccess) -> Result<
         if !view.stale {
             return Ok(());
         }
-        if !view.quorum_is_running() || wait.duration() > ELECTION {
+        if !view.quorum_is_running() || wait.duration() > ELECTION_LIMIT {
             let members: Vec<EtcdMember> = view.members.iter().map(|s| s.member.clone()).collect();
             return Err(quorum_lost(&view, &access.hosts(&cx.site, &members)));
         }

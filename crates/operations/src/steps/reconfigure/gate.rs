@@ -13,7 +13,7 @@ use kopsrun_journal::EventSink;
 use std::time::Duration;
 
 /// The time that the cluster may take to recover from the change of the previous host.
-const SETTLE: Duration = Duration::from_secs(60);
+const HEALTHY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The condition that must hold before a component stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl Reconfigure<'_> {
             let what = format!("the cluster to allow a restart on {}", self.host);
             self.cx
                 .wait()
-                .until(&what, PAUSE, SETTLE, probe, on_timeout)
+                .until(&what, PAUSE, HEALTHY_LIMIT, probe, on_timeout)
                 .await?;
         }
 

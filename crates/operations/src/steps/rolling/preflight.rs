@@ -21,9 +21,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The maximum time that the cluster may take to become healthy after the previous node.
-const SETTLE: Duration = Duration::from_secs(120);
+const HEALTHY_LIMIT: Duration = Duration::from_secs(120);
 /// The time allowed for a component to restart. A scheduler exits when it loses its Lease.
-const RESTART: Duration = Duration::from_secs(30);
+const RESTART_LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(1);
 const NEXT_STEP: &str = "the cluster to allow the next step";
 
@@ -46,7 +46,7 @@ impl RollingContext {
             };
             let wait = self.cx.wait();
             let members = wait
-                .until(NEXT_STEP, PAUSE, SETTLE, probe, StepFailure::new)
+                .until(NEXT_STEP, PAUSE, HEALTHY_LIMIT, probe, StepFailure::new)
                 .await?;
             next = self.options.budget.wave(&members);
             // Nodes that are already out of service cost no budget, but a cordoned one has pods.
@@ -220,7 +220,7 @@ impl RollingContext {
                 .map_or(Ok(()), Err))
         };
         let mut proof = wait
-            .until(name, PAUSE, SETTLE, probe, StepFailure::new)
+            .until(name, PAUSE, HEALTHY_LIMIT, probe, StepFailure::new)
             .await;
 
         if proof.is_ok() && target.plane {
@@ -229,7 +229,7 @@ impl RollingContext {
                 Ok(control_plane::find_stopped(&read_machine(&remote).await?).map_or(Ok(()), Err))
             };
             proof = wait
-                .until(name, PAUSE, RESTART, probe, |why| {
+                .until(name, PAUSE, RESTART_LIMIT, probe, |why| {
                     StepFailure::new(format!("{host}: {why}"))
                 })
                 .await;
@@ -239,7 +239,10 @@ impl RollingContext {
             && self.progress.probe_worked.get() == Some(&true)
             && self.has_room(&node).await?
         {
-            proof = self.probe(wait).verify_node(host, SETTLE, Some(true)).await;
+            proof = self
+                .probe(wait)
+                .verify_node(host, HEALTHY_LIMIT, Some(true))
+                .await;
         }
 
         proof.map_err(|why| if wait.is_cancelled() { why } else { why
@@ -301,7 +304,7 @@ impl RollingContext {
         let on_timeout = |why| StepFailure::new(why).hint("check the cluster: kopsrun status");
         self.cx
             .wait()
-            .until(NEXT_STEP, PAUSE, SETTLE, probe, on_timeout)
+            .until(NEXT_STEP, PAUSE, HEALTHY_LIMIT, probe, on_timeout)
             .await
     }
 

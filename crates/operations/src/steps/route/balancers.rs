@@ -23,7 +23,7 @@ use std::time::Duration;
 /// <https://github.com/kubernetes-sigs/kubespray/tree/master/roles/kubernetes/node/templates/loadbalancer>
 const FILES: &[&str] = &["/etc/nginx/nginx.conf", "/etc/haproxy/haproxy.cfg"];
 /// The maximum time that a load balancer may take to answer with its new configuration.
-const ANSWERS: Duration = Duration::from_secs(20);
+const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Clone)]
@@ -351,7 +351,7 @@ impl OutdatedFile {
         let answered = cx
             .wait()
             .uninterruptible()
-            .until(&what, PAUSE, ANSWERS, probe, on_timeout)
+            .until(&what, PAUSE, ANSWER_LIMIT, probe, on_timeout)
             .await;
 
         if answered.is_err() {

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 
 /// The number of nodes of each role that are asked for their images.
-const PEERS: usize = 3;
+const PEERS_PER_ROLE: usize = 3;
 
 struct ImagePeer {
     remote: RemoteHost,
@@ -150,7 +150,7 @@ impl PeerImages<'_> {
                 .filter(|host| control_plane_hosts.contains(host) == is_control_plane);
             read.extend(
                 hosts
-                    .take(PEERS)
+                    .take(PEERS_PER_ROLE)
                     .map(|host| self.read_peer(host, is_control_plane)),
             );
         }

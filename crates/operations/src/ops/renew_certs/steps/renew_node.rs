@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The time limit for etcd to serve a new certificate. It reads its files for every connection.
-const SHOWN: Duration = Duration::from_secs(30);
+const RELOAD_LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// The context of the step for one host.
@@ -114,7 +114,7 @@ async fn wait_for_etcd_ports(
     let on_timeout = |url| {
         StepFailure::new(format!(
             "{host}: {url} still serves the old certificate {} s after the new one was installed",
-            SHOWN.as_secs()
+            RELOAD_LIMIT.as_secs()
         ))
         .hint("etcd reloads certificates for every connection: check that it uses the files in its configuration")
     };
@@ -126,7 +126,7 @@ async fn wait_for_etcd_ports(
         .until(
             "the new certificate to be served",
             PAUSE,
-            SHOWN,
+            RELOAD_LIMIT,
             probe,
             on_timeout,
         )

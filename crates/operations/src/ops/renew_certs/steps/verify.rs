@@ -10,7 +10,7 @@ use std::time::Duration;
 
 /// The time limit for a node to pass the check. A busy API server occasionally fails one `/readyz`,
 /// when etcd takes more than two seconds to answer.
-const SETTLE: Duration = Duration::from_secs(60);
+const HEALTHY_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(in crate::ops::renew_certs) fn step(renewal: &Arc<RenewContext>) -> SharedStep {
@@ -27,7 +27,7 @@ async fn run(renewal: &RenewContext) -> Result<String, StepFailure> {
         renewal
             .cx
             .wait()
-            .until(host, PAUSE, SETTLE, probe, on_timeout)
+            .until(host, PAUSE, HEALTHY_LIMIT, probe, on_timeout)
             .await?;
     }
 

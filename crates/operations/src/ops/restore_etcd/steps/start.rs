@@ -10,7 +10,7 @@ use kopsrun_cluster::time_for_database;
 use std::time::Duration;
 
 /// The time limit for the members to form a cluster, before time for the database is added.
-const FORMING: Duration = Duration::from_secs(300);
+const QUORUM_LIMIT: Duration = Duration::from_secs(300);
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence =
@@ -47,7 +47,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         Ok(Err(why))
     };
     let snapshot = restore.set.manifest.snapshot.as_ref();
-    let limit = FORMING + time_for_database(snapshot.map_or(0, |snapshot| snapshot.size));
+    let limit = QUORUM_LIMIT + time_for_database(snapshot.map_or(0, |snapshot| snapshot.size));
     let on_timeout = |why| {
         StepFailure::new(format!(
             "the etcd cluster didn't form within {} s: {why}",

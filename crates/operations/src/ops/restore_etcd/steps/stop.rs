@@ -11,7 +11,7 @@ use futures::future::try_join_all;
 use std::time::Duration;
 
 /// The time limit for processes to exit after their services and static pods are disabled.
-const ENDING: Duration = Duration::from_secs(180);
+const STOP_LIMIT: Duration = Duration::from_secs(180);
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
     let sentence = "stop and disable the API server, controller manager, scheduler and etcd (static pods or services), \
@@ -47,9 +47,12 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         Ok(restore.still_running().await?.map_or(Ok(()), Err))
     };
     let on_timeout = |who| {
-        StepFailure::new(format!("{who} {} s after it was stopped", ENDING.as_secs()))
-            .hint("stop it manually: two clusters at the same address destroy each other's data")
-            .hint(restore.advice())
+        StepFailure::new(format!(
+            "{who} {} s after it was stopped",
+            STOP_LIMIT.as_secs()
+        ))
+        .hint("stop it manually: two clusters at the same address destroy each other's data")
+        .hint(restore.advice())
     };
     restore
         .cx
@@ -57,7 +60,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         .until(
             "etcd and the control plane to stop",
             PAUSE,
-            ENDING,
+            STOP_LIMIT,
             probe,
             on_timeout,
         )

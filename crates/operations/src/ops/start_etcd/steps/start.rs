@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use std::time::Duration;
 
 /// The time limit for the members to form a cluster.
-const FORMING: Duration = Duration::from_secs(300);
+const QUORUM_LIMIT: Duration = Duration::from_secs(300);
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) fn step() -> StepDefinition<StartEtcdContext> {
@@ -77,7 +77,7 @@ async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
     let on_timeout = |why| {
         StepFailure::new(format!(
                 "the etcd cluster didn't form within {} s: {why}",
-                FORMING.as_secs()
+                QUORUM_LIMIT.as_secs()
             ))
             .hint(startup.hosts.first().map(|host| host.service.advice()).unwrap_or_default())
             .hint("if some members can't start from their data, recover from one that can: kopsrun recover --from NODE")
@@ -85,6 +85,12 @@ async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
     startup
         .cx
         .wait()
-        .until("etcd to form a cluster", PAUSE, FORMING, probe, on_timeout)
+        .until(
+            "etcd to form a cluster",
+            PAUSE,
+            QUORUM_LIMIT,
+            probe,
+            on_timeout,
+        )
         .await
 }

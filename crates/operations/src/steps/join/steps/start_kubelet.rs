@@ -28,9 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The lifetime of kubeadm's bootstrap token. A join takes about a minute.
-const INVITED: SignedDuration = SignedDuration::from_mins(15);
+const TOKEN_LIFETIME: SignedDuration = SignedDuration::from_mins(15);
 /// The longest time that a kubelet may take to register its node.
-const APPEAR: Duration = Duration::from_secs(120);
+const REGISTER_LIMIT: Duration = Duration::from_secs(120);
 /// kubeadm's join configuration on the machine. Only root can read it, and it is removed after use.
 const JOIN: &str = "/run/kopsrun-join.yaml";
 const JOIN_ACCESS: &str = "/run/kopsrun-join.conf";
@@ -168,7 +168,7 @@ impl JoinContext {
 
     async fn wait_for_registration(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let name = &new_node.who.name;
-        let limit = APPEAR.min(self.patience);
+        let limit = REGISTER_LIMIT.min(self.patience);
         let probe = async || Ok(self.node_of(new_node).await?.map(drop).ok_or(String::new()));
         let on_timeout = |_| {
             StepFailure::new(format!(
@@ -249,7 +249,7 @@ impl JoinContext {
         }
         let token = self
             .kube
-            .create_bootstrap_token(&new_node.who.name, INVITED)
+            .create_bootstrap_token(&new_node.who.name, TOKEN_LIFETIME)
             .await?;
         let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
 

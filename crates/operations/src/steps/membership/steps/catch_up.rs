@@ -1,6 +1,6 @@
 //! Waits until the learner has all data, before it becomes a voter.
 
-use super::{BETWEEN, MembershipStep, StepForecast, StepNames};
+use super::{MembershipStep, PROBE_PAUSE, StepForecast, StepNames};
 use crate::engine;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
@@ -8,11 +8,11 @@ use crate::steps::membership::membership_context::MembershipContext;
 use std::time::{Duration, Instant};
 
 /// The learner has caught up when it is at most this many entries behind the leader.
-const LEVEL: u64 = 100;
-/// The number of consecutive checks in which the learner must be within [`LEVEL`].
-const SAMPLES: u32 = 3;
+const MAX_LAG: u64 = 100;
+/// The number of consecutive checks in which the learner must be within [`MAX_LAG`].
+const CHECKS_IN_A_ROW: u32 = 3;
 /// The time that a learner may take without reducing its lag.
-const STALLED: Duration = Duration::from_secs(120);
+const STALL_LIMIT: Duration = Duration::from_secs(120);
 
 pub(super) const STEP: MembershipStep = MembershipStep {
     id: "catch-up",
@@ -30,24 +30,24 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 }
 
 async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    for sample in 0..SAMPLES {
+    for sample in 0..CHECKS_IN_A_ROW {
         match entries_behind(member_change).await {
             Ok(None) => return Ok(StepCheck::Done("already a voter".to_owned())),
-            Ok(Some(lag)) if lag <= LEVEL => {}
+            Ok(Some(lag)) if lag <= MAX_LAG => {}
             // The learner is behind or doesn't answer yet, and this step exists to wait for that.
             Ok(Some(_)) | Err(_) => return Ok(StepCheck::Needed),
         }
-        if sample + 1 < SAMPLES {
-            engine::pause("another look at the learner", BETWEEN).await;
+        if sample + 1 < CHECKS_IN_A_ROW {
+            engine::pause("another look at the learner", PROBE_PAUSE).await;
         }
     }
     Ok(StepCheck::Done(format!(
-        "at most {LEVEL} entries behind in {SAMPLES} checks"
+        "at most {MAX_LAG} entries behind in {CHECKS_IN_A_ROW} checks"
     )))
 }
 
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
-    let limit = member_change.allow_for_database(STALLED).await;
+    let limit = member_change.allow_for_database(STALL_LIMIT).await;
     let mut wait = member_change.cx.wait().begin("the learner");
     let mut first = None;
     let mut least = u64::MAX;
@@ -78,7 +78,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
                 .hint("writes arrive faster than the learner applies them: check its disk, or reduce the load on the cluster"),
             });
         }
-        wait.pause(BETWEEN * 3, &reason).await?;
+        wait.pause(PROBE_PAUSE * 3, &reason).await?;
     }
 }
 

@@ -88,7 +88,7 @@ pub(super) struct StepNames {
 }
 
 /// The base interval between two probes of etcd.
-const BETWEEN: Duration = Duration::from_millis(100);
+const PROBE_PAUSE: Duration = Duration::from_millis(100);
 
 fn label(view: &ClusterView, id: u64) -> String {
     view.by_id(id)

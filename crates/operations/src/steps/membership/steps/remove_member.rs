@@ -1,6 +1,6 @@
 //! Removes an etcd member, for `remove-node` and `replace-node`. A removed id can never rejoin.
 
-use super::{BETWEEN, MembershipStep, StepForecast};
+use super::{MembershipStep, PROBE_PAUSE, StepForecast};
 use crate::engine::step::StepDefinition;
 use crate::engine::{RunContext, StepCheck, StepFailure};
 use crate::steps::members;
@@ -12,7 +12,7 @@ use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::time::Duration;
 
 /// The time to wait for a cluster that can't tolerate the removal yet.
-const PASSES: Duration = Duration::from_secs(15);
+const TOLERANCE_LIMIT: Duration = Duration::from_secs(15);
 
 pub(super) const STEP: MembershipStep = MembershipStep {
     id: "remove-member",
@@ -106,10 +106,13 @@ async fn wait_for_view(
     let mut wait = cx.wait().uninterruptible().begin("a stable quorum");
     loop {
         let view = etcd.cluster_view().await?;
-        if !view.stale && is_settled(&view) || wait.duration() > PASSES || cx.stop.is_cancelled() {
+        if !view.stale && is_settled(&view)
+            || wait.duration() > TOLERANCE_LIMIT
+            || cx.stop.is_cancelled()
+        {
             return Ok(view);
         }
-        wait.pause(BETWEEN * 5, "").await?;
+        wait.pause(PROBE_PAUSE * 5, "").await?;
     }
 }
 

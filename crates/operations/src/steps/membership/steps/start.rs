@@ -10,9 +10,9 @@ use std::time::Duration;
 
 /// The time that a member may take from its start until it has published its name. A leader
 /// election may happen in between.
-const START: Duration = Duration::from_secs(90);
-/// The limit in place of [`START`] if etcd runs from an image, which has to be pulled first.
-const START_POD: Duration = Duration::from_secs(600);
+const START_LIMIT: Duration = Duration::from_secs(90);
+/// The limit in place of [`START_LIMIT`] if etcd runs from an image, which has to be pulled first.
+const POD_START_LIMIT: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(200);
 
 pub(super) const STEP: MembershipStep = MembershipStep {
@@ -74,9 +74,9 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
         .wait()
         .begin(&format!("{} to join", member_change.target.host));
     let limit = if member_change.template_member.service.image().is_some() {
-        START_POD
+        POD_START_LIMIT
     } else {
-        START
+        START_LIMIT
     };
     let limit = member_change.allow_for_database(limit).await;
     while !matches!(check(member_change).await?, StepCheck::Done(_)) {

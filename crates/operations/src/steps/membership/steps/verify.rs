@@ -1,6 +1,6 @@
 //! Verifies that all members are healthy and serve the same data.
 
-use super::{BETWEEN, MembershipStep, StepForecast, StepNames, label};
+use super::{MembershipStep, PROBE_PAUSE, StepForecast, StepNames, label};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::steps::membership::membership_context::MembershipContext;
@@ -9,7 +9,7 @@ use kopsrun_cluster::{ClusterView, EtcdMember, LOCK_KEY, MemberHealth};
 use std::time::Duration;
 
 /// The time that the cluster may take to become healthy again after the last change.
-const SETTLE: Duration = Duration::from_secs(60);
+const HEALTHY_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) const STEP: MembershipStep = MembershipStep {
     id: "verify",
@@ -46,8 +46,8 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
                 member_change.verified.get_or_init(|| sentence);
                 return Ok(());
             }
-            Err(why) if wait.duration() > SETTLE => return Err(why),
-            Err(why) => wait.pause(BETWEEN * 3, &why.message).await?,
+            Err(why) if wait.duration() > HEALTHY_LIMIT => return Err(why),
+            Err(why) => wait.pause(PROBE_PAUSE * 3, &why.message).await?,
         }
     }
 }

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 /// The maximum number of drain attempts. Terminating pods count as gone while their kubelet is
 /// unreachable, and count again once it reports: its host may only be rebooting.
-const FLAPS: usize = 5;
+const MAX_DRAIN_ATTEMPTS: usize = 5;
 /// The minimum time that new pods get to become Ready, however short `--drain-timeout` is.
-const START: Duration = Duration::from_secs(60);
+const MIN_READY_LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
     let sentence = format!("evict the pods from {node}, respecting PodDisruptionBudgets");
@@ -42,7 +42,7 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
         .check_before_drain(kube, &removal.node, &pods, removal.cx.wait())
         .await?;
 
-    for _ in 0..FLAPS {
+    for _ in 0..MAX_DRAIN_ATTEMPTS {
         drain::drain(kube, &removal.node, settings, removal.cx.wait()).await?;
         if drain::count_remaining_pods(kube, &removal.node, settings).await? == 0 {
             break;
@@ -58,7 +58,7 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     // it is deleted, so they may stay Pending until then.
     let pods = pods.iter().filter(|pod| list_spreads(pod).next().is_none());
     let names: BTreeSet<_> = pods.filter_map(workload_name).collect();
-    let limit = Duration::from_secs(settings.timeout).max(START);
+    let limit = Duration::from_secs(settings.timeout).max(MIN_READY_LIMIT);
     let otherwise = format!("{} is not removed", removal.node);
     outcome::wait_for_workloads(&removal.cx, kube, &names, limit, &otherwise).await
 }

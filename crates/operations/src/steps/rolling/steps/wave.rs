@@ -3,7 +3,7 @@
 
 use crate::engine::hooks::{HookMoment, HookVariables};
 use crate::engine::step::StepDefinition;
-use crate::engine::{LOOKS, PAUSE, SharedStep, StepCheck, StepFailure};
+use crate::engine::{MAX_CHECKS, PAUSE, SharedStep, StepCheck, StepFailure};
 use crate::facts::node::api;
 use crate::steps::rolling::{RollingContext, RollingTarget, names, sliding_window};
 use crate::steps::{drain, maintenance_cordon, readiness, supervise};
@@ -253,7 +253,7 @@ impl NodeWave {
             ))
         };
         let wait = cx.wait().uninterruptible();
-        wait.until(name, PAUSE, PAUSE * LOOKS, probe, on_timeout)
+        wait.until(name, PAUSE, PAUSE * MAX_CHECKS, probe, on_timeout)
             .await?;
 
         let mut progress = self.lock_progress();

@@ -16,9 +16,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-const ANSWERS: Duration = Duration::from_secs(600);
+const ANSWER_LIMIT: Duration = Duration::from_secs(600);
 const PAUSE: Duration = Duration::from_millis(300);
-const HEARTBEAT: Duration = Duration::from_secs(10);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The memory that is required for an empty etcd, in bytes. The API server needs a third of it, and
 /// the rest is a margin for a node that serves a cluster.
 const BASE_MEMORY: u64 = 768 << 20;
@@ -198,7 +198,7 @@ async fn wait_for_answer(
             log if log.ends_with("exit code 137") => {
                 return Err(ApiDrillError::Unavailable(KILLED.to_owned()));
             }
-            "" if begin.elapsed() < ANSWERS => {
+            "" if begin.elapsed() < ANSWER_LIMIT => {
                 engine::pause("the temporary API server", PAUSE).await;
                 continue;
             }
@@ -227,7 +227,7 @@ fn describe_exit(log: &str) -> String {
 /// Keeps creating `api.alive`, so that [`SUPERVISE`] doesn't clean up.
 pub(super) async fn keep_alive(directory: &EtcdDirectory) -> Infallible {
     loop {
-        sleep(HEARTBEAT).await;
+        sleep(HEARTBEAT_INTERVAL).await;
         let _tried_again = directory.run_script(": >api.alive").await;
     }
 }

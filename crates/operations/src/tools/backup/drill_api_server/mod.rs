@@ -33,7 +33,7 @@ use std::path::Path;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-const CONNECT: Duration = Duration::from_secs(30);
+const CONNECT_LIMIT: Duration = Duration::from_secs(30);
 
 pub(super) struct ApiServerDrill<'a> {
     pub(super) site: &'a ClusterSite,
@@ -139,7 +139,7 @@ impl ApiServerDrill<'_> {
         if self.programs.configured.is_some() {
             control_plane_hosts.clear();
         }
-        let connect = |host| self.site.host_within(host, CONNECT);
+        let connect = |host| self.site.host_within(host, CONNECT_LIMIT);
         let remotes = join_all(control_plane_hosts.iter().map(String::as_str).map(connect)).await;
         for remote in remotes.into_iter().flatten().flatten() {
             if let Some(reads) = self.read_with_second_etcd(&remote, config, read).await? {
@@ -261,7 +261,7 @@ impl ApiServerDrill<'_> {
 
     async fn read_node_keys(&self) -> Option<EncryptionFile> {
         for host in groups::control_plane_hosts(self.site) {
-            if let Some(Ok(remote)) = self.site.host_within(&host, CONNECT).await
+            if let Some(Ok(remote)) = self.site.host_within(&host, CONNECT_LIMIT).await
                 && let Ok(NodeEncryption {
                     file: Some(file),
                     retired,

@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 /// Objects per page. An object has at most 1.5 MiB, so a page stays below the limit for a response.
-const PAGE: u64 = 100;
+const PAGE_SIZE: u64 = 100;
 /// The time limit for one page. The API server answers before it knows the custom resources.
-const PATIENCE: Duration = Duration::from_secs(180);
+const PAGE_LIMIT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(200);
 const WEBHOOKS: [&str; 2] = [
     "mutatingwebhookconfigurations",
@@ -106,8 +106,8 @@ pub(crate) async fn visit_pages(
 ) -> Result<u64, String> {
     let mut count = 0;
     let mut query = query.to_owned();
-    for _ in 0..most / PAGE + 2 {
-        let page = read_page(kube, &format!("{path}?limit={PAGE}&{query}")).await?;
+    for _ in 0..most / PAGE_SIZE + 2 {
+        let page = read_page(kube, &format!("{path}?limit={PAGE_SIZE}&{query}")).await?;
         for object in items(&page["items"]) {
             visit(object);
             count += 1;
@@ -131,7 +131,7 @@ async fn read_page(kube: &KubeClient, path: &str) -> Result<Json, String> {
             }
             Err(why) => why.to_string(),
         };
-        if begin.elapsed() > PATIENCE {
+        if begin.elapsed() > PAGE_LIMIT {
             return Err(why);
         }
         engine::pause("the temporary API server", PAUSE).await;

@@ -17,7 +17,7 @@ pub struct CalendarTiming {
 }
 
 /// The upper limit of the random delay, in seconds. A longer delay has no benefit.
-const MOST_JITTER: u64 = 1800;
+const MAX_JITTER: u64 = 1800;
 
 impl CalendarTiming {
     /// Parses an interval such as `15m`, `6h`, `1d` or `1w`. Minutes must divide an hour, and hours
@@ -61,7 +61,7 @@ impl CalendarTiming {
 
         Ok(Self {
             calendar,
-            jitter: (seconds / 10).min(MOST_JITTER),
+            jitter: (seconds / 10).min(MAX_JITTER),
             cron: Some(cron),
         })
     }

@@ -47,12 +47,12 @@ use std::time::{Duration, Instant};
 pub const NOT_SHOWN: &str = "a trial start can't show webhooks, aggregated APIs, identity providers, kubelets, or network and storage drivers";
 const PAUSE: Duration = Duration::from_millis(300);
 /// The time for the API server to become ready. One second per MiB of the snapshot is added.
-const START: Duration = Duration::from_secs(180);
+const START_LIMIT: Duration = Duration::from_secs(180);
 /// The time that the components must keep running after they begin to serve. A controller manager
 /// starts its controllers only then.
-const STAYS_UP: Duration = Duration::from_secs(5);
+const MIN_UPTIME: Duration = Duration::from_secs(5);
 /// The time for the API server to load the RBAC rules.
-const SETTLE: Duration = Duration::from_secs(5);
+const RBAC_LIMIT: Duration = Duration::from_secs(5);
 
 /// The differences from the running control plane.
 #[derive(Default)]
@@ -273,7 +273,7 @@ impl TrialStart {
         .await?;
 
         let version = self.write_files(etcd, &directory).await?;
-        let limit = START + Duration::from_secs(data.size >> 20);
+        let limit = START_LIMIT + Duration::from_secs(data.size >> 20);
         let trial = self.start_api_server(etcd, &directory, limit, wait).await?;
         directory
             .run_script(": >kube-controller-manager.go; : >kube-scheduler.go")
@@ -283,7 +283,7 @@ impl TrialStart {
         wait.until(
             "requests to the trial start",
             PAUSE,
-            SETTLE,
+            RBAC_LIMIT,
             probe,
             StepFailure::new,
         )
@@ -291,14 +291,14 @@ impl TrialStart {
 
         let mut waiting = wait.begin("the controller manager and the scheduler of the trial start");
         let mut serving: Option<Instant> = None;
-        while serving.is_none_or(|since| since.elapsed() < STAYS_UP) {
+        while serving.is_none_or(|since| since.elapsed() < MIN_UPTIME) {
             waiting.pause(PAUSE, "").await?;
             self.require_running(&directory).await?;
             let script = "grep -ls 'Serving securely' kube-controller-manager.log kube-scheduler.log | wc -l";
             // A component that serves no port never logs that line, so the wait has a limit.
             if serving.is_none()
                 && (directory.run_script(script).await?.trim() == "2"
-                    || waiting.duration() > STAYS_UP * 6)
+                    || waiting.duration() > MIN_UPTIME * 6)
             {
                 serving = Some(Instant::now());
             }

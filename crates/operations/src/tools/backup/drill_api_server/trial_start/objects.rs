@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
 
-const MOST_SHOWN: usize = 10;
+const MAX_SHOWN: usize = 10;
 /// The maximum size of an unpacked Helm release, in bytes.
-const LARGEST_RELEASE: u64 = 64 << 20;
+const MAX_RELEASE_BYTES: u64 = 64 << 20;
 /// Prefixes of Kubernetes' own field managers. They write with whichever API version they have.
 const OWN_MANAGERS: [&str; 3] = ["api-priority-and-fairness", "kube-", "kubelet"];
 
@@ -68,9 +68,9 @@ pub(super) async fn check(
         return Ok(count);
     }
 
-    let more = users.len().saturating_sub(MOST_SHOWN);
+    let more = users.len().saturating_sub(MAX_SHOWN);
     let why = StepFailure::new("the API server no longer serves API versions that are in use");
-    let mut why = users.iter().take(MOST_SHOWN).fold(why, StepFailure::hint);
+    let mut why = users.iter().take(MAX_SHOWN).fold(why, StepFailure::hint);
     if more > 0 {
         why = why.hint(format!("and {more} more"));
     }
@@ -126,7 +126,7 @@ fn list_helm_kinds(secret: &Json) -> Option<Vec<(String, String)>> {
     let packed = STANDARD
         .decode(STANDARD.decode(secret["data"]["release"].as_str()?).ok()?)
         .ok()?;
-    let unpacked = flate2::read::GzDecoder::new(packed.as_slice()).take(LARGEST_RELEASE);
+    let unpacked = flate2::read::GzDecoder::new(packed.as_slice()).take(MAX_RELEASE_BYTES);
     let release: Json = serde_json::from_reader(std::io::BufReader::new(unpacked)).ok()?;
     let documents =
         yaml::parse(release["manifest"].as_str()?, &Path::new("release").into()).ok()?;
