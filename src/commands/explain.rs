@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_hosts_do_is_found_by_its_message() {
+    fn ssh_errors_lead_to_their_help_section() {
         let host = "node1".to_owned();
         let address = "10.0.0.1:22".to_owned();
         let limit = Duration::from_secs(10);

@@ -119,7 +119,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
 
         let heal = async {
             let Some(settings) = healing else { return };
-            while let Err(why) = heal::heal_beside(
+            while let Err(why) = heal::heal_until_cancelled(
                 settings.clone(),
                 &site,
                 &args.operation,

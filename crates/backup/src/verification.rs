@@ -63,7 +63,7 @@ impl DrillVerification {
 
 impl BackupSet {
     /// Returns the set's verification, if it was made for this manifest and no file is missing or truncated.
-    pub fn mark(&self) -> Option<DrillVerification> {
+    pub fn read_verification(&self) -> Option<DrillVerification> {
         let (text, None) = read_signed(&self.directory, &self.manifest.set, FILE).ok()?? else {
             return None;
         };

@@ -75,7 +75,7 @@ impl BackupSummary {
             size: snapshot.map(|s| s.size),
             stored_size: manifest.stored.iter().map(|file| file.size).sum(),
             encrypted: manifest.encryption().is_some(),
-            verified: set.mark(),
+            verified: set.read_verification(),
             places: vec![place.to_owned()],
             missing: manifest
                 .missing

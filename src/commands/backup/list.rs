@@ -1,6 +1,6 @@
 //! `kopsrun backup list`, `show` and `fetch`: list backup sets, describe one, and extract one.
 
-use super::{find_set, open, report_damaged, set_not_found};
+use super::{fail_if_unlisted, find_set, report_damaged, set_not_found};
 use crate::backup::manifest::{SetRecipients, SnapshotManifest};
 use crate::backup::{BackupSet, DrillVerification};
 use crate::cli::block_on;
@@ -77,12 +77,12 @@ fn entries(listings: &[LocationListing]) -> Vec<CatalogueEntry<'_>> {
             match entries.iter_mut().find(same) {
                 Some(entry) => {
                     entry.places.push(location_listing.place());
-                    entry.mark = entry.mark.take().or_else(|| set.mark());
+                    entry.mark = entry.mark.take().or_else(|| set.read_verification());
                 }
                 None => entries.push(CatalogueEntry {
                     set,
                     places: vec![location_listing.place()],
-                    mark: set.mark(),
+                    mark: set.read_verification(),
                 }),
             }
         }
@@ -101,7 +101,7 @@ fn document(entry: &CatalogueEntry<'_>) -> Result<serde_json::Value, CliFailure>
 
 pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let places = args.operation.places(context)?;
-    let (listings, closed) = block_on(context, async {
+    let (listings, listing_errors) = block_on(context, async {
         Ok(backup_locations::list_locations(&places).await?)
     })?;
     let entries = entries(&listings);
@@ -112,7 +112,7 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
     } else {
         let mut report = draw_list(&entries);
         if entries.is_empty()
-            && closed.is_empty()
+            && listing_errors.is_empty()
             && listings
                 .iter()
                 .all(|listing| listing.found.damaged.is_empty())
@@ -140,7 +140,7 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
         .into_iter()
         .flat_map(|location_listing| location_listing.found.damaged);
     report_damaged(damaged.collect())?;
-    open(closed)
+    fail_if_unlisted(listing_errors)
 }
 
 fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
@@ -214,7 +214,7 @@ fn of_snapshot(set: &BackupSet, figure: impl Fn(&SnapshotManifest) -> String) ->
 
 pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let places = args.operation.places(context)?;
-    let (listings, closed) = block_on(context, async {
+    let (listings, listing_errors) = block_on(context, async {
         Ok(backup_locations::list_locations(&places).await?)
     })?;
     let entries = entries(&listings);
@@ -226,7 +226,7 @@ pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8
             .into_iter()
             .flat_map(|location_listing| location_listing.found.damaged);
         report_damaged(damaged.filter(|(name, _)| *name == args.set).collect())?;
-        open(closed)?;
+        fail_if_unlisted(listing_errors)?;
         return Err(set_not_found(&args.set));
     };
 

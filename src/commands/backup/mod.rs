@@ -288,11 +288,11 @@ fn set_not_found(name: &str) -> CliFailure {
 
 /// Fails with the errors of the stores that could not be listed, if there are any. Call it after
 /// the results of the other stores are printed.
-fn open(closed: Vec<engine::StepFailure>) -> Result<u8, CliFailure> {
-    if closed.is_empty() {
+fn fail_if_unlisted(listing_errors: Vec<engine::StepFailure>) -> Result<u8, CliFailure> {
+    if listing_errors.is_empty() {
         return Ok(0);
     }
-    let faults = closed
+    let faults = listing_errors
         .into_iter()
         .flat_map(|why| CliFailure::from(why).faults);
     Err(CliFailure {

@@ -1,6 +1,6 @@
 //! `kopsrun backup prune`: removes old sets.
 
-use super::{begin, open};
+use super::{begin, fail_if_unlisted};
 use crate::backup::retention::{RetentionDecision, RetentionPolicy};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
@@ -69,13 +69,13 @@ pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u
     };
 
     block_on(context, async {
-        let (all, closed) = prune::plan_prune(&site, &policy).await?;
+        let (all, listing_errors) = prune::plan_prune(&site, &policy).await?;
         show(&all, context)?;
         let nothing = all
             .iter()
             .all(|pruning| pruning.sets_to_remove().next().is_none());
         if args.dry_run || nothing {
-            return open(closed);
+            return fail_if_unlisted(listing_errors);
         }
 
         let record = begin("backup prune", &args.operation, context)?;
@@ -101,7 +101,7 @@ pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u
         record
             .emit_synced(finished)
             .map_err(run_record::unwritable)?;
-        open(closed)?;
+        fail_if_unlisted(listing_errors)?;
         Ok(exit_code)
     })
 }
@@ -147,7 +147,7 @@ fn show(all: &[PrunePlan], context: &CommandContext) -> Result<(), CliFailure> {
                     })
                 }
             };
-            let proof = match set.mark() {
+            let proof = match set.read_verification() {
                 Some(_) => "VERIFIED",
                 None => "unverified",
             };

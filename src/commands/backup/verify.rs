@@ -1,7 +1,7 @@
 //! `kopsrun backup verify`: compares the files of backup sets with their recorded checksums, on the
 //! controller and in the stores.
 
-use super::{open, report_damaged, set_not_found};
+use super::{fail_if_unlisted, report_damaged, set_not_found};
 use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
@@ -40,8 +40,8 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
     let sets = args.operation.resolve_sets(&args.sets, context)?;
     let wanted = |name: &str| sets.is_empty() || sets.iter().any(|set| set == name);
 
-    let (lines, damaged, closed) = block_on(context, async {
-        let (listings, mut closed) = backup_locations::list_locations(&places).await?;
+    let (lines, damaged, listing_errors) = block_on(context, async {
+        let (listings, mut listing_errors) = backup_locations::list_locations(&places).await?;
         let mut lines = Vec::new();
         let mut damaged = Vec::new();
         for location_listing in listings {
@@ -54,7 +54,7 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
                     Some(store) => match backup_locations::verify(store.as_ref(), set).await {
                         Ok(verdict) => verdict,
                         Err(why) => {
-                            closed.push(why);
+                            listing_errors.push(why);
                             continue;
                         }
                     },
@@ -76,21 +76,21 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
                     .filter(|(name, _)| wanted(name)),
             );
         }
-        Ok((lines, damaged, closed))
+        Ok((lines, damaged, listing_errors))
     })?;
 
     let known = |name: &String| {
         lines.iter().any(|line| line.set == *name) || damaged.iter().any(|(set, _)| set == name)
     };
     if let Some(name) = sets.iter().find(|name| !known(name)) {
-        open(closed)?;
+        fail_if_unlisted(listing_errors)?;
         return Err(set_not_found(name));
     }
 
     show(&lines, context)?;
     let bad = lines.iter().any(|line| !line.verdict.wrong.is_empty());
     report_damaged(damaged)?;
-    open(closed)?;
+    fail_if_unlisted(listing_errors)?;
     Ok(if bad { ExitKind::Failed.code() } else { 0 })
 }
 

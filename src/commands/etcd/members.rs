@@ -34,7 +34,7 @@ pub(super) struct AddMemberArgs {
 
 /// Name of a member, or its id as `etcd status` shows it.
 #[derive(Debug, Args)]
-pub(super) struct OfMember {
+pub(super) struct MemberNameArgs {
     /// Member name or id
     member: String,
     #[command(flatten)]
@@ -85,17 +85,20 @@ pub(super) fn add(args: &AddMemberArgs, context: &CommandContext) -> Result<u8, 
         .execute(MemberChange::Add(args.url.clone()), context)
 }
 
-pub(super) fn remove(args: &OfMember, context: &CommandContext) -> Result<u8, CliFailure> {
+pub(super) fn remove(args: &MemberNameArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let member_change = MemberChange::Remove(args.member.clone());
     args.common.execute(member_change, context)
 }
 
-pub(super) fn promote(args: &OfMember, context: &CommandContext) -> Result<u8, CliFailure> {
+pub(super) fn promote(args: &MemberNameArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let member_change = MemberChange::Promote(args.member.clone());
     args.common.execute(member_change, context)
 }
 
-pub(super) fn move_leader(args: &OfMember, context: &CommandContext) -> Result<u8, CliFailure> {
+pub(super) fn move_leader(
+    args: &MemberNameArgs,
+    context: &CommandContext,
+) -> Result<u8, CliFailure> {
     let member_change = MemberChange::MoveLeader(args.member.clone());
     args.common.execute(member_change, context)
 }

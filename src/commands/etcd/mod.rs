@@ -26,17 +26,17 @@ enum EtcdCommand {
     Add(members::AddMemberArgs),
     /// Promote a learner to a voter once it has caught up
     #[command(after_help = "Examples:\n  kopsrun etcd promote node4 -i inventory.yml")]
-    Promote(members::OfMember),
+    Promote(members::MemberNameArgs),
     /// Transfer the leadership to a member
     #[command(after_help = "Examples:\n  kopsrun etcd move-leader node2 -i inventory.yml")]
-    MoveLeader(members::OfMember),
+    MoveLeader(members::MemberNameArgs),
     /// Remove a member, if the quorum allows it
     ///
     /// The member's data stays on its disk.
     #[command(
         after_help = "Examples:\n  kopsrun etcd remove node3 -i inventory.yml\n  kopsrun etcd remove 8e9e05c52164694d -i inventory.yml"
     )]
-    Remove(members::OfMember),
+    Remove(members::MemberNameArgs),
     Compact(members::CompactArgs),
     Defrag(members::DefragArgs),
     /// Clear a NOSPACE alarm: compact, defragment and disarm

@@ -64,7 +64,7 @@ pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, Cl
     let site = args.operation.site_or_none(context)?;
     block_on(context, async {
         if !args.once {
-            heal_beside(settings, &site, &args.operation, None, None, context).await?;
+            heal_until_cancelled(settings, &site, &args.operation, None, None, context).await?;
             return Ok(0);
         }
 
@@ -94,7 +94,7 @@ pub(super) fn agent(args: &HealAgentArgs, context: &CommandContext) -> Result<u8
     let site = operation.site(context)?;
     let own = Some(args.node.clone());
     block_on(context, async {
-        heal_beside(settings, &site, &operation, own, None, context).await?;
+        heal_until_cancelled(settings, &site, &operation, own, None, context).await?;
         Ok(0)
     })
 }
@@ -128,7 +128,7 @@ fn first(names: &[&str], context: &CommandContext) -> Option<String> {
 
 /// Heals until cancelled, and can run concurrently with other work. If `own` is set, only that node
 /// is healed.
-pub(crate) async fn heal_beside(
+pub(crate) async fn heal_until_cancelled(
     settings: HealSettings,
     site: &ClusterSite,
     operation: &OperationArgs,

@@ -185,7 +185,7 @@ pub async fn sync_verification(
     let files = store.list(Some(name)).await.map_err(&failed)?;
     let is_stored = |name: &str| files.iter().any(|object| object.file == name);
 
-    let result = match set.mark() {
+    let result = match set.read_verification() {
         _ if !is_stored(MANIFEST) => Ok(()),
         Some(mark) => {
             upload_signature(store, name, verification::FILE, &mark.text(), signer).await?;

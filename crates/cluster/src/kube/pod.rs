@@ -228,7 +228,7 @@ impl KubeClient {
     ///
     /// # Errors
     /// No API server answers, or it refuses the request. A missing pod is no error.
-    pub async fn forget(&self, pod: &Pod) -> Result<(), KubeError> {
+    pub async fn force_delete_pod(&self, pod: &Pod) -> Result<(), KubeError> {
         let (namespace, name) = namespace_and_name(pod);
         let api: Api<Pod> = Api::namespaced(self.client.clone(), namespace);
         let params = DeleteParams {

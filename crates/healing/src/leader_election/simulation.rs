@@ -33,10 +33,10 @@ struct SimulatedLease {
 
 impl SimulatedLease {
     fn chance(&self, percent: u32) -> bool {
-        self.trouble.load(Ordering::Relaxed) && self.below(100) < u64::from(percent)
+        self.trouble.load(Ordering::Relaxed) && self.random_below(100) < u64::from(percent)
     }
 
-    fn below(&self, limit: u64) -> u64 {
+    fn random_below(&self, limit: u64) -> u64 {
         self.random
             .lock()
             .expect("unpoisoned")
@@ -45,7 +45,7 @@ impl SimulatedLease {
 
     async fn travel(&self) {
         let limit = if self.chance(25) { 8000 } else { 60 };
-        sleep(Duration::from_millis(self.below(limit))).await;
+        sleep(Duration::from_millis(self.random_below(limit))).await;
     }
 
     fn write(&self, mut lease: Lease) -> WriteResult<Lease> {
@@ -113,8 +113,8 @@ struct SimulatedCandidate {
 
 fn start(world: &Arc<SimulatedLease>, name: &str) -> SimulatedCandidate {
     // The clock runs up to 10% too fast or too slow.
-    let offset = world.below(100_000);
-    let speed = 90 + world.below(21);
+    let offset = world.random_below(100_000);
+    let speed = 90 + world.random_below(21);
     let begin = Instant::now();
     let clock: MonotonicClock = Arc::new(move || {
         let speed = u32::try_from(speed).expect("small");
@@ -133,12 +133,12 @@ fn start(world: &Arc<SimulatedLease>, name: &str) -> SimulatedCandidate {
     let running = tokio::spawn(async move {
         let mut run = pin!(run);
         // Simulate a paused process: the election makes no progress while it is not polled.
-        while timeout(Duration::from_secs(1 + world.below(30)), &mut run)
+        while timeout(Duration::from_secs(1 + world.random_below(30)), &mut run)
             .await
             .is_err()
         {
             if world.chance(50) {
-                sleep(Duration::from_secs(world.below(60))).await;
+                sleep(Duration::from_secs(world.random_below(60))).await;
             }
         }
     });

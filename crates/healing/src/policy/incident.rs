@@ -66,7 +66,7 @@ impl IncidentPhase {
     }
 
     /// Returns true if a step is being prepared or is running.
-    pub fn has_begun(&self) -> bool {
+    pub fn is_preparing_or_acting(&self) -> bool {
         matches!(
             self,
             Self::Isolating | Self::Climbing { .. } | Self::Acting { .. }

@@ -123,7 +123,7 @@ pub fn next_action(
     match verdict {
         Diagnosis::Gone => after_node_is_gone(rule, record, now),
         Diagnosis::Well | Diagnosis::Suspect(_) | Diagnosis::Unknown(_)
-            if record.asked && record.phase.has_begun() =>
+            if record.asked && record.phase.is_preparing_or_acting() =>
         {
             decide_for_unhealthy(rule, record, observation, FailureKind::Kubelet, now)
         }

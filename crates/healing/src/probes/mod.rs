@@ -206,7 +206,8 @@ impl NodeProber {
         rested: bool,
     ) -> NodeReading {
         let rule = &self.settings.rules[watched.rule];
-        let readiness = of_condition(watched.node.as_ref(), "Ready", &[], &["True".to_owned()]);
+        let readiness =
+            evaluate_condition(watched.node.as_ref(), "Ready", &[], &["True".to_owned()]);
         if !self.is_responsible_for(&watched.name) {
             return NodeReading {
                 observation: self.observation(watched, SshStatus::Unasked, None),
@@ -275,12 +276,12 @@ impl NodeProber {
                 (true, Some(ran)) => Some(ran),
                 (true, None) => Some(match &check.probe {
                     ProbeKind::Condition { condition, is, not } => {
-                        of_condition(watched.node.as_ref(), condition, is, not)
+                        evaluate_condition(watched.node.as_ref(), condition, is, not)
                     }
                     ProbeKind::Pods { stuck } => {
                         (self.pods.probe(kube, &watched.name, *stuck).await, None)
                     }
-                    ProbeKind::Etcd {} => (of_member(member), None),
+                    ProbeKind::Etcd {} => (evaluate_member(member), None),
                     ProbeKind::Http { .. } | ProbeKind::Tcp { .. } => {
                         let host = watched.host.as_deref();
                         let addresses = host.map(|host| self.site().addresses(host));
@@ -390,14 +391,14 @@ impl NodeProber {
             left_to: if watched.is_contested {
                 Some("another node reports the address of its host too".to_owned())
             } else {
-                node.and_then(left_to)
+                node.and_then(find_skip_reason)
             },
         }
     }
 }
 
 /// Returns why healing must leave the node alone, if a label, annotation or taint says so.
-fn left_to(node: &Node) -> Option<String> {
+fn find_skip_reason(node: &Node) -> Option<String> {
     let ignored = annotations(node)
         .take_for_own_node()
         .iter()
@@ -417,7 +418,7 @@ fn left_to(node: &Node) -> Option<String> {
 
 /// Evaluates the node condition `kind`. It fails if its status is in `is`, or is missing from a
 /// non-empty `not`. A failure comes with the time of the last transition.
-fn of_condition(
+fn evaluate_condition(
     node: Option<&Node>,
     kind: &str,
     is: &[String],
@@ -451,7 +452,7 @@ fn of_condition(
     }
 }
 
-fn of_member(member: Option<&Member>) -> CheckResult {
+fn evaluate_member(member: Option<&Member>) -> CheckResult {
     match member {
         Some(member) if member.healthy() => CheckResult::Fine,
         Some(member) => match &member.health {

@@ -65,10 +65,10 @@ impl PodStartProber {
 
         let pod = make_test_pod(namespace, node);
         // A daemon that was killed may have left its test pod behind.
-        kube.forget(&pod).await?;
+        kube.force_delete_pod(&pod).await?;
         kube.create_pod(&pod).await?;
         let has_started = wait_for_sandbox(kube, node, namespace).await;
-        kube.forget(&pod).await?;
+        kube.force_delete_pod(&pod).await?;
 
         let has_started = has_started?;
         results().insert(node.to_owned(), (Instant::now(), has_started));

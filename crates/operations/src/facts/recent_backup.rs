@@ -74,7 +74,10 @@ impl BackupAges {
         Ok(Self {
             read_at: Timestamp::now(),
             newest: all.last().map(describe),
-            verified: all.iter().rfind(|set| set.mark().is_some()).map(describe),
+            verified: all
+                .iter()
+                .rfind(|set| set.read_verification().is_some())
+                .map(describe),
         })
     }
 

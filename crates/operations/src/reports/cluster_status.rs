@@ -534,16 +534,22 @@ fn describe_etcd_problems(status: &EtcdStatus) -> Vec<String> {
 /// Summarises `sets`, which are ordered from oldest to newest. Returns `None` if there are none.
 fn newest(sets: &[BackupSet]) -> Option<BackupOverview> {
     let newest = sets.last()?;
-    let verified = sets.iter().rev().find(|set| set.mark().is_some());
+    let verified = sets
+        .iter()
+        .rev()
+        .find(|set| set.read_verification().is_some());
     Some(BackupOverview {
         newest: newest.manifest.set.clone(),
         taken: newest.manifest.taken,
         verified: verified.map(|set| set.manifest.set.clone()),
         verified_taken: verified.map(|set| set.manifest.taken),
-        etcd_only: verified.is_some_and(|set| set.mark().is_some_and(|m| set.lacks_api_check(&m))),
+        etcd_only: verified.is_some_and(|set| {
+            set.read_verification()
+                .is_some_and(|m| set.lacks_api_check(&m))
+        }),
         recovery: sets
             .iter()
-            .filter_map(|set| set.mark()?.recovery)
+            .filter_map(|set| set.read_verification()?.recovery)
             .max_by_key(|time| time.at),
     })
 }

@@ -180,7 +180,7 @@ impl PodProbe<'_> {
             manifest(target, &image, &mark).map_err(|error| StepFailure::new(error.to_string()))?;
 
         // Delete a test pod that a killed run may have left behind.
-        self.kube.forget(&pod).await?;
+        self.kube.force_delete_pod(&pod).await?;
         self.kube.create_pod(&pod).await?;
 
         let attempt = || async {
@@ -211,7 +211,7 @@ impl PodProbe<'_> {
             )
             .await;
 
-        self.kube.forget(&pod).await?;
+        self.kube.force_delete_pod(&pod).await?;
         let Err(mut why) = result else { return result };
 
         // One of the node's pods may have failed since the node was found healthy. Name it now,

@@ -224,7 +224,7 @@ impl RestoreHost {
         open
     }
 
-    pub(crate) fn place(&self) -> &FutureMember {
+    pub(crate) fn future_member(&self) -> &FutureMember {
         &self.machine.place
     }
 }

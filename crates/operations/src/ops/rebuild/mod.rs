@@ -181,7 +181,7 @@ fn describe_loss(set: &BackupSet, spec: &ClusterSpec, now: Timestamp) -> Vec<Str
         ));
     }
 
-    if set.mark().is_none() {
+    if set.read_verification().is_none() {
         notes.push("the backup set is intact, but has not passed a restore drill".to_owned());
     }
     notes

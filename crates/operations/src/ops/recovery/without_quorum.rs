@@ -103,8 +103,9 @@ impl DisasterFacts<'_> {
         let all = sets
             .iter()
             .filter_map(|set| Some((set, set.manifest.snapshot.as_ref()?)));
-        let best =
-            all.max_by_key(|(set, snapshot)| (snapshot.summary.revision, set.mark().is_some()));
+        let best = all.max_by_key(|(set, snapshot)| {
+            (snapshot.summary.revision, set.read_verification().is_some())
+        });
         let Some((set, snapshot)) =
             best.filter(|(_, snapshot)| Some(snapshot.summary.revision) > on_disk)
         else {
@@ -117,7 +118,7 @@ impl DisasterFacts<'_> {
             Some(_) => why.hint("or keep the data on a disk: kopsrun recover --from NODE --plan"),
             None => why,
         };
-        if set.mark().is_none() {
+        if set.read_verification().is_none() {
             let why = StepFailure::new(format!(
                 "backup set {name} has the newest data, but is not verified"
             ))

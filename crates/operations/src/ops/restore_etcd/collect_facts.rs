@@ -118,7 +118,7 @@ pub(super) async fn gather(
         set_keys: snapshot_manifest.summary.keys,
         set_cluster: u64::from_str_radix(&snapshot_manifest.cluster_id, 16).ok(),
         set_size: snapshot_manifest.size,
-        verified: set.mark().is_some(),
+        verified: set.read_verification().is_some(),
         foreign,
         quorum,
         machines: hosts.iter().map(|h| h.machine.clone()).collect(),
@@ -152,7 +152,7 @@ async fn add_disk_revisions(
     for host in hosts {
         let answers = alive
             .iter()
-            .any(|(member, ..)| *member == host.place().member);
+            .any(|(member, ..)| *member == host.future_member().member);
         let is_old = match host.data {
             Some(DataDirState::Of(identity)) => Some(identity.cluster) != restored_id,
             data => data == Some(DataDirState::Unreadable),

@@ -112,7 +112,7 @@ impl RestoreContext {
     /// Returns the variables of the step file. Text that comes from hosts is passed as data and is
     /// never templated.
     pub(super) fn vars(&self, host: &RestoreHost) -> Result<IndexMap<String, Value>, StepFailure> {
-        let place = host.place();
+        let place = host.future_member();
         let restoring = format!("{}/restoring-{}", host.data_dir, self.intent.token);
         let mut command = vec![
             host.restorer.clone(),
@@ -207,7 +207,7 @@ impl RestoreContext {
         let data = try_join_all(self.hosts.iter().map(RestoreHost::data_now)).await?;
         let all = self.hosts.iter().zip(data);
         Ok(all
-            .filter(|(host, data)| !self.intent.is_restored_member(host.place(), *data))
+            .filter(|(host, data)| !self.intent.is_restored_member(host.future_member(), *data))
             .collect())
     }
 

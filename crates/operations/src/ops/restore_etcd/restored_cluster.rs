@@ -29,7 +29,7 @@ impl RestoreContext {
             ));
         }
         for host in self.members() {
-            let id = self.intent.member_id(host.place());
+            let id = self.intent.member_id(host.future_member());
             if !view.by_id(id).is_some_and(ObservedMember::healthy) {
                 return Some(format!("{} is not healthy yet", host.remote.name));
             }

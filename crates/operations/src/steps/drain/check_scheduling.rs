@@ -125,7 +125,7 @@ pub(crate) async fn prove_scheduler(
         serde_json::from_value(pod).map_err(|error| StepFailure::new(error.to_string()))?;
 
     // A run that was killed may have left such a pod behind.
-    kube.forget(&pod).await?;
+    kube.force_delete_pod(&pod).await?;
     kube.create_pod(&pod).await?;
 
     let probe = async || {
@@ -148,7 +148,7 @@ pub(crate) async fn prove_scheduler(
         .until("the scheduler", PAUSE, SCHEDULER_LIMIT, probe, on_timeout)
         .await;
 
-    kube.forget(&pod).await?;
+    kube.force_delete_pod(&pod).await?;
     proof
 }
 

@@ -312,12 +312,12 @@ pub async fn drain(
     loop {
         control.check_cancelled()?;
         let survey = settings.survey(kube, node).await;
-        let Some(survey) = silence.or_later(survey).await? else {
+        let Some(survey) = silence.tolerate_outage(survey).await? else {
             continue;
         };
         survey.check_allowed_losses()?;
         let left = remaining_pods(kube, node, &survey.evict).await;
-        let Some(left) = silence.or_later(left).await? else {
+        let Some(left) = silence.tolerate_outage(left).await? else {
             continue;
         };
         if left.is_empty() {
@@ -355,7 +355,7 @@ pub async fn drain(
             let key = uid(pod);
             if asked.get(&key).is_none_or(due) {
                 let evicted = kube.evict(pod, settings.grace).await;
-                let why = match silence.or_later(evicted).await? {
+                let why = match silence.tolerate_outage(evicted).await? {
                     Some(EvictionResult::Yes) => None,
                     Some(EvictionResult::NotNow(why)) => Some(why),
                     None => break,
@@ -394,7 +394,7 @@ struct ApiSilence(Option<Instant>);
 impl ApiSilence {
     /// Returns the answer, or `None` after a short pause if the request should be repeated. Fails
     /// if the error is final, or no API server has answered for [`API_OUTAGE_LIMIT`].
-    async fn or_later<T>(
+    async fn tolerate_outage<T>(
         &mut self,
         answer: Result<T, KubeError>,
     ) -> Result<Option<T>, StepFailure> {

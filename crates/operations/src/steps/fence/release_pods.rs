@@ -78,7 +78,7 @@ async fn run(FencedNode { cx, name }: &FencedNode) -> Result<String, StepFailure
     let (staying, leaving): (Vec<&Pod>, Vec<&Pod>) =
         movable.partition(|pod| tolerates_taint(pod) && pod.metadata.deletion_timestamp.is_none());
     // Kubernetes would delete them too, but only once the node is NotReady, and then every 20 s.
-    try_join_all(leaving.iter().map(|pod| kube.forget(pod))).await?;
+    try_join_all(leaving.iter().map(|pod| kube.force_delete_pod(pod))).await?;
 
     // If some pods stay, don't wait: it is unknown which of the attached volumes are theirs.
     let probe = async || {

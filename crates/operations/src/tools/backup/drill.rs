@@ -131,7 +131,7 @@ pub async fn verify_set(
                 api_server,
                 // Keep the result of an earlier full drill: it has its own date, and the files are
                 // the same.
-                recovery: set.mark().and_then(|earlier| earlier.recovery),
+                recovery: set.read_verification().and_then(|earlier| earlier.recovery),
             };
             set.set_mark(&mark)?;
             backup_locations::sync_verification(&site.places(), set, sink).await;

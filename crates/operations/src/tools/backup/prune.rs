@@ -122,7 +122,7 @@ fn decide(
         let whose = cluster_identity::check_same_cluster(set, meant);
         candidates.push(PruneCandidate {
             taken: set.manifest.taken,
-            verified: set.mark().is_some(),
+            verified: set.read_verification().is_some(),
             complete: set.manifest.is_complete(),
             ours: whose.is_ok(),
         });

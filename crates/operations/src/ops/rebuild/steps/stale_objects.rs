@@ -95,7 +95,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
     kube.for_each_pod(None, |pod| keep_stale(pod.take_for_own_object()))
         .await?;
     for pod in &stale {
-        kube.forget(pod).await?;
+        kube.force_delete_pod(pod).await?;
     }
 
     let attachments = "/apis/storage.k8s.io/v1/volumeattachments";

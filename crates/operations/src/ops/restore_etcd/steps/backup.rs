@@ -24,7 +24,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
         snapshot.is_some_and(|s| s.cluster_id == id)
     };
     Ok(match all_sets.into_iter().rfind(is_of_restored_cluster) {
-        Some(set) if set.mark().is_some() => {
+        Some(set) if set.read_verification().is_some() => {
             StepCheck::Done(format!("{} is VERIFIED", set.manifest.set))
         }
         Some(set) => StepCheck::Done(format!("{} created, not verified", set.manifest.set)),

@@ -76,7 +76,9 @@ async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
         .zip(data)
         .filter(|(host, data)| {
             matches!(data, DataDirState::Of(_))
-                && !restore.intent.is_restored_member(host.place(), *data)
+                && !restore
+                    .intent
+                    .is_restored_member(host.future_member(), *data)
         })
         .map(|(host, _)| host)
         .collect();

@@ -27,7 +27,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 /// run the new minor version: the cluster then has that version, and the older program refuses the
 /// data without changing it.
 pub(super) async fn restore(of: &ReleaseStep) -> Result<(), StepFailure> {
-    let kept = of.kept_directory();
+    let kept = of.releases_directory();
     let host = &of.member().host;
     let before = format!("before-{}", of.version);
     of.run_tag(host, "back", &before).await?;

@@ -45,7 +45,7 @@ impl ReleaseStep {
 
     /// Returns the directory on the hosts in which `VERSION/` has the new programs, and
     /// `before-VERSION/` the programs and settings that this version replaced.
-    fn kept_directory(&self) -> &'static str {
+    fn releases_directory(&self) -> &'static str {
         match self.etcd_upgrade.cx.site.etcd_cluster {
             EtcdClusterKind::Main => "/var/lib/kopsrun/etcd",
             EtcdClusterKind::Events => "/var/lib/kopsrun/etcd-events",
@@ -80,7 +80,7 @@ impl ReleaseStep {
         }
     }
 
-    /// Runs one tag of `upgrade-etcd.yml`. `directory` is relative to [`Self::kept_directory`].
+    /// Runs one tag of `upgrade-etcd.yml`. `directory` is relative to [`Self::releases_directory`].
     async fn run_tag(
         &self,
         host: &RestoreHost,
@@ -95,7 +95,7 @@ impl ReleaseStep {
             ),
             (
                 "etcd_release_directory",
-                json!(format!("{}/{directory}", self.kept_directory())),
+                json!(format!("{}/{directory}", self.releases_directory())),
             ),
             ("etcd_release_settings", json!(host.settings.file)),
             ("etcd_release_program", json!(host.program)),
@@ -109,7 +109,7 @@ impl ReleaseStep {
             .await
     }
 
-    /// Installs the programs from `from`, below [`Self::kept_directory`], and restarts etcd. Does
+    /// Installs the programs from `from`, below [`Self::releases_directory`], and restarts etcd. Does
     /// nothing for a static pod, which restarts when its manifest changes.
     async fn install(&self, from: &str) -> Result<(), StepFailure> {
         let host = &self.member().host;

@@ -31,7 +31,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 }
 
 async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
-    let kept = of.kept_directory();
+    let kept = of.releases_directory();
     let release = &of.etcd_upgrade.releases[&of.version];
     let remote = &host.remote;
     let version = of.version.to_string();

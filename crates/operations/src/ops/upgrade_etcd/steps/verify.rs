@@ -46,7 +46,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 
     let cx = &of.etcd_upgrade.cx;
     crate::facts::cluster_identity::note_etcd_version(&cx.site, of.version, cx);
-    let kept = of.kept_directory();
+    let kept = of.releases_directory();
     for member in &of.etcd_upgrade.members {
         member.host.remote.remove(kept).await?;
     }

@@ -20,7 +20,7 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     let kube = removal.cx.kube().await?;
     let survey = removal.drain.survey(kube, &removal.node).await?;
     for pod in &survey.evict {
-        kube.forget(pod).await?;
+        kube.force_delete_pod(pod).await?;
     }
     Ok(())
 }
