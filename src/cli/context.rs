@@ -36,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct CommandContext {
     pub environment: Arc<BTreeMap<String, String>>,
     /// The arguments after the command's name, including the options that were typed before it.
-    pub typed: Vec<String>,
+    pub command_line: Vec<String>,
     /// True if kopsrun was called by the name of one of Ansible's programs.
     pub as_ansible: bool,
     /// The settings from ansible.cfg and from `ANSIBLE_*` variables.
@@ -77,7 +77,7 @@ pub(crate) struct CommandContext {
 impl CommandContext {
     pub(crate) fn new(
         output: &OutputArgs,
-        typed: Vec<String>,
+        command_line: Vec<String>,
         only_reads: bool,
     ) -> Result<Self, CliFailure> {
         let environment: BTreeMap<String, String> = std::env::vars_os()
@@ -126,7 +126,7 @@ impl CommandContext {
         let verbosity = output.verbose.max(configured.unwrap_or(0));
 
         Ok(Self {
-            typed,
+            command_line,
             as_ansible: false,
             home,
             directory,

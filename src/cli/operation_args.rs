@@ -171,7 +171,7 @@ impl OperationArgs {
         let sources = context.sources(&self.hosts)?;
         let mut meta = RunMeta::new(
             request.command(),
-            &context.typed,
+            &context.command_line,
             run_record::absolute(&sources),
         );
         meta.user = run_record::user(context);

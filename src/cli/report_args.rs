@@ -53,7 +53,7 @@ impl ReportArgs {
         // The run is about another cluster, so its record must not stay among ours.
         let runs = tempfile::tempdir().map_err(run_record::unwritable)?;
         let request = OperationRequest::from(options.clone());
-        let mut meta = RunMeta::new(request.command(), &context.typed, Vec::new());
+        let mut meta = RunMeta::new(request.command(), &context.command_line, Vec::new());
         meta.options = request.to_record(mode);
         let observer = run_record::observer(&meta, context)?;
         let run = RecordedRun::create(runs.path(), meta, Some(observer))?;

@@ -115,7 +115,7 @@ pub(super) fn run(args: &ExecArgs, context: &CommandContext) -> Result<u8, CliFa
 
     let record = run_record::create(
         "exec",
-        &context.typed,
+        &context.command_line,
         &context.named_sources(&args.hosts),
         &args.records,
         context,

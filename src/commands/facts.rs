@@ -175,7 +175,7 @@ fn gather(pattern: &str, args: &FactsArgs, context: &CommandContext) -> Result<u
     let pool = connection_pool::pool(&args.connection, context)?;
     let record = run_record::create(
         "facts",
-        &context.typed,
+        &context.command_line,
         &context.sources(&args.hosts)?,
         &args.records,
         context,

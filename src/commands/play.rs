@@ -178,7 +178,7 @@ pub(super) fn run(args: &PlayArgs, context: &CommandContext) -> Result<u8, CliFa
 
     let record = run_record::create(
         "play",
-        &context.typed,
+        &context.command_line,
         &context.named_sources(&args.play.hosts),
         &args.records,
         context,

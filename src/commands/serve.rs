@@ -71,7 +71,7 @@ pub(super) fn run(args: &ServeArgs, context: &CommandContext) -> Result<u8, CliF
     let healing = settings.heal.as_ref().map(|path| heal::read(path, context));
     let healing = healing.transpose()?;
 
-    let mut meta = RunMeta::new("serve", &context.typed, Vec::new());
+    let mut meta = RunMeta::new("serve", &context.command_line, Vec::new());
     meta.user = run_record::user(context);
     let commands = self_exec::commands(&args.operation, context)?;
     let (evaluated, evaluations) = tokio::sync::watch::channel(None);

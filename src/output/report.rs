@@ -89,10 +89,10 @@ fn wrap_sentence(text: &str, columns: usize) -> Vec<String> {
     for clause in clauses {
         let line = lines.pop().unwrap_or_default();
         let longer = format!("{line}{clause}");
-        let is_whole = width(clause.trim_end()) <= columns || clause.starts_with("kopsrun ");
-        if width(longer.trim_end()) <= columns || line.is_empty() && is_whole {
+        let must_stay_whole = width(clause.trim_end()) <= columns || clause.starts_with("kopsrun ");
+        if width(longer.trim_end()) <= columns || line.is_empty() && must_stay_whole {
             lines.push(longer);
-        } else if is_whole {
+        } else if must_stay_whole {
             lines.extend([line, clause.to_owned()]);
         } else {
             lines.extend(wrap_words(longer.trim_end(), columns));

@@ -9,7 +9,7 @@ use jiff::{SignedDuration, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The result of probing one node in one pass of the reconcile loop. `findings` and `unready` of
+/// The result of probing one node in one pass of the reconcile loop. `findings` and `is_long_unready` of
 /// the observation are not set yet, because they depend on earlier probes too.
 #[derive(Debug, Clone)]
 pub struct NodeReading {
@@ -19,7 +19,7 @@ pub struct NodeReading {
     pub ready: (CheckResult, Option<Timestamp>),
     /// One entry for each check of the rule: the result and, if known, the time at which that state
     /// began. An entry is `None` if the check was not due.
-    pub looks: Vec<Option<(CheckResult, Option<Timestamp>)>>,
+    pub check_results: Vec<Option<(CheckResult, Option<Timestamp>)>>,
 }
 
 /// Everything that was observed in one pass of the reconcile loop.

@@ -246,7 +246,7 @@ impl Environment for LiveEnvironment {
             || nodes.iter().any(|reading| {
                 let bad = |result: &CheckResult| *result != CheckResult::Fine;
                 reading
-                    .looks
+                    .check_results
                     .iter()
                     .flatten()
                     .any(|(result, _)| bad(result))

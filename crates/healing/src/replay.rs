@@ -212,7 +212,7 @@ impl NodeReplay {
             .rules
             .iter()
             .position(|rule| rule.name == node_snapshot.rule)?;
-        let looks = settings.rules[rule].checks.iter().map(|check| {
+        let check_results = settings.rules[rule].checks.iter().map(|check| {
             let recorded = node_snapshot.checks.get(&check.name);
             let look = recorded.map_or(CheckResult::Fine, |text| {
                 match text.strip_prefix("broken: ") {
@@ -233,7 +233,7 @@ impl NodeReplay {
 
         Some(NodeReading {
             ready: (ready, None),
-            looks: looks.collect(),
+            check_results: check_results.collect(),
             observation: NodeObservation {
                 node: node_snapshot.node.clone(),
                 rule,
@@ -247,7 +247,7 @@ impl NodeReplay {
                     "Gone" => ApiStatus::Gone,
                     _ => ApiStatus::Silent,
                 },
-                unready: false,
+                is_long_unready: false,
                 ssh: match node_snapshot.ssh.as_str() {
                     "open" => SshStatus::Open {
                         boot: String::new(),
@@ -263,8 +263,8 @@ impl NodeReplay {
                     None if ours => CordonStatus::Ours,
                     None => CordonStatus::None,
                 },
-                elsewhere: false,
-                left_to: None,
+                has_other_daemon: false,
+                skip_reason: None,
             },
         })
     }

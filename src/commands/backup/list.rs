@@ -65,7 +65,7 @@ pub(super) struct FetchBackupArgs {
 struct CatalogueEntry<'a> {
     set: &'a BackupSet,
     places: Vec<&'a str>,
-    mark: Option<DrillVerification>,
+    verification: Option<DrillVerification>,
 }
 
 /// Merges the listings into one entry per backup set, the oldest first.
@@ -77,12 +77,15 @@ fn entries(listings: &[LocationListing]) -> Vec<CatalogueEntry<'_>> {
             match entries.iter_mut().find(same) {
                 Some(entry) => {
                     entry.places.push(location_listing.place());
-                    entry.mark = entry.mark.take().or_else(|| set.read_verification());
+                    entry.verification = entry
+                        .verification
+                        .take()
+                        .or_else(|| set.read_verification());
                 }
                 None => entries.push(CatalogueEntry {
                     set,
                     places: vec![location_listing.place()],
-                    mark: set.read_verification(),
+                    verification: set.read_verification(),
                 }),
             }
         }
@@ -94,7 +97,8 @@ fn entries(listings: &[LocationListing]) -> Vec<CatalogueEntry<'_>> {
 /// Returns the set's manifest as JSON, with its verification and its locations added.
 fn document(entry: &CatalogueEntry<'_>) -> Result<serde_json::Value, CliFailure> {
     let mut document = serde_json::to_value(&entry.set.manifest).map_err(CliFailure::internal)?;
-    document["verified"] = serde_json::to_value(&entry.mark).map_err(CliFailure::internal)?;
+    document["verified"] =
+        serde_json::to_value(&entry.verification).map_err(CliFailure::internal)?;
     document["places"] = serde_json::to_value(&entry.places).map_err(CliFailure::internal)?;
     Ok(document)
 }
@@ -158,12 +162,17 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
         "STATE",
         "LOCATIONS",
     ]);
-    for CatalogueEntry { set, places, mark } in entries {
+    for CatalogueEntry {
+        set,
+        places,
+        verification,
+    } in entries
+    {
         let manifest = &set.manifest;
-        let (tone, state) = match (&manifest.snapshot, mark) {
+        let (tone, state) = match (&manifest.snapshot, verification) {
             (None, _) => (LineTone::Plain, String::new()),
             (Some(_), None) => (LineTone::ATTENTION, "unverified".to_owned()),
-            (Some(_), Some(mark)) => (LineTone::Good, describe_state(set, mark)),
+            (Some(_), Some(verification)) => (LineTone::Good, describe_state(set, verification)),
         };
         table.row([
             manifest.set.clone(),
@@ -195,10 +204,10 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
     report
 }
 
-fn describe_state(set: &BackupSet, mark: &DrillVerification) -> String {
-    match mark.recovery {
+fn describe_state(set: &BackupSet, verification: &DrillVerification) -> String {
+    match verification.recovery {
         Some(time) => format!("VERIFIED, recovery time {}", format_duration(time.seconds)),
-        None if set.lacks_api_check(mark) => "VERIFIED (etcd only)".to_owned(),
+        None if set.lacks_api_check(verification) => "VERIFIED (etcd only)".to_owned(),
         None => "VERIFIED".to_owned(),
     }
 }
@@ -264,12 +273,12 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
         },
     )?;
 
-    if let Some(print) = &manifest.cluster {
-        line(&mut out, "cluster", print.etcd_cluster_id.clone())?;
-        if let Some(uid) = &print.kube_system_uid {
+    if let Some(fingerprint) = &manifest.cluster {
+        line(&mut out, "cluster", fingerprint.etcd_cluster_id.clone())?;
+        if let Some(uid) = &fingerprint.kube_system_uid {
             line(&mut out, "kube-system", uid.clone())?;
         }
-        for (path, key) in &print.authorities {
+        for (path, key) in &fingerprint.authorities {
             line(&mut out, "CA", format!("{key} {path}"))?;
         }
     }
@@ -300,14 +309,14 @@ fn text(entry: &CatalogueEntry<'_>, here: &Path) -> Result<String, std::fmt::Err
         line(
             &mut out,
             "state",
-            match &entry.mark {
+            match &entry.verification {
                 None => "unverified, to verify it: kopsrun backup drill".to_owned(),
-                Some(mark) => format!(
+                Some(verification) => format!(
                     "VERIFIED {} with etcd {}, ready after {:.1} s{}",
-                    mark.at.strftime("%Y-%m-%d %H:%M:%S UTC"),
-                    mark.etcd_version,
-                    mark.seconds,
-                    super::drill::describe_depth(entry.set, mark)
+                    verification.at.strftime("%Y-%m-%d %H:%M:%S UTC"),
+                    verification.etcd_version,
+                    verification.seconds,
+                    super::drill::describe_depth(entry.set, verification)
                 ),
             },
         )?;

@@ -151,7 +151,13 @@ fn begin(
     context: &CommandContext,
 ) -> Result<RecordedRun, CliFailure> {
     let sources = context.named_sources(&operation.hosts);
-    run_record::create(verb, &context.typed, &sources, &operation.records, context)
+    run_record::create(
+        verb,
+        &context.command_line,
+        &sources,
+        &operation.records,
+        context,
+    )
 }
 
 /// Name of the file in the run record that holds the path of the backup set that the run created.

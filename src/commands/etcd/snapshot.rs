@@ -42,7 +42,7 @@ pub(super) fn run(args: &SnapshotArgs, context: &CommandContext) -> Result<u8, C
     let key = args.encryption.choose_key(operation, context)?;
     let run = run_record::create(
         "etcd snapshot",
-        &context.typed,
+        &context.command_line,
         &sources,
         &operation.records,
         context,

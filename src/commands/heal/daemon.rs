@@ -303,7 +303,7 @@ fn parts(
     settings: &HealSettings,
     context: &CommandContext,
 ) -> Result<HealerDependencies, CliFailure> {
-    let mut meta = RunMeta::new("heal", &context.typed, Vec::new());
+    let mut meta = RunMeta::new("heal", &context.command_line, Vec::new());
     meta.user = run_record::user(context);
     let tokens = settings.clouds.iter().filter_map(|(name, cloud)| {
         let names = match cloud["kind"].as_str()? {
@@ -352,8 +352,8 @@ fn launch(
                 .filter(|line| !line.trim().is_empty())
                 .collect();
             // The summary of an operation begins with the cause, above its next steps.
-            let cause = lines.iter().rposition(|line| *line == "Next steps:");
-            let from = cause.map_or(lines.len().saturating_sub(4), |at| at.saturating_sub(1));
+            let next_steps = lines.iter().rposition(|line| *line == "Next steps:");
+            let from = next_steps.map_or(lines.len().saturating_sub(4), |at| at.saturating_sub(1));
             let last = lines[from..].join("; ");
             Err(format!("kopsrun {}: {}: {last}", words[0], output.status))
         })

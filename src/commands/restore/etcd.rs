@@ -139,7 +139,13 @@ pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, 
 
         let operation = &args.operation;
         let verb = "restore commit";
-        let run = run_record::create(verb, &context.typed, &sources, &operation.records, context)?;
+        let run = run_record::create(
+            verb,
+            &context.command_line,
+            &sources,
+            &operation.records,
+            context,
+        )?;
         let removed =
             restore_etcd::commit(&site, &old_data, &LockHolder::from_run(run.meta())).await;
 

@@ -87,7 +87,7 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
         let sources = context.sources(&args.operation.hosts)?;
         let record = run_record::create(
             "restore",
-            &context.typed,
+            &context.command_line,
             &sources,
             &args.operation.records,
             context,

@@ -151,7 +151,7 @@ fn sources(args: &ManyFilesArgs, context: &CommandContext) -> Result<Vec<PathBuf
 
     // In ansible-vault, `--output yaml` names a file. If it were taken as a format, the input file
     // would be overwritten.
-    let mut options = context.typed.iter().take_while(|word| *word != "--");
+    let mut options = context.command_line.iter().take_while(|word| *word != "--");
     let has_format = options.any(|word| word.starts_with("-o") || word.starts_with("--output"));
     if has_format && output.is_none() && files.iter().any(|file| file != Path::new("-")) {
         return Err(CliFailure::new(

@@ -79,7 +79,7 @@ pub fn diagnose(observation: &NodeObservation) -> Diagnosis {
     if let Some(why) = reasons(|result, ripe| matches!(result, CheckResult::Bad(_)) && ripe) {
         return match fault(observation) {
             // The kubelet may only be restarting. It will soon be clear what the node needs.
-            FailureKind::Kubelet | FailureKind::Machine if !observation.unready => {
+            FailureKind::Kubelet | FailureKind::Machine if !observation.is_long_unready => {
                 Diagnosis::Suspect(why)
             }
             fault => Diagnosis::Sick { why, fault },

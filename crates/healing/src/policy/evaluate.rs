@@ -129,7 +129,7 @@ pub fn evaluate(
         let Some(rule) = settings.rules.get(observation.rule) else {
             continue;
         };
-        if observation.elsewhere || at_work.contains(&observation.node) {
+        if observation.has_other_daemon || at_work.contains(&observation.node) {
             continue;
         }
 

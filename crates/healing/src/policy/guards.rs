@@ -502,7 +502,7 @@ fn gate(case: &GuardInput<'_>) -> Option<String> {
 }
 
 fn cordoned_by_others(case: &GuardInput<'_>) -> Option<String> {
-    if let Some(why) = &case.observation.left_to {
+    if let Some(why) = &case.observation.skip_reason {
         return Some(why.clone());
     }
     if let CordonStatus::Others(by) = &case.observation.cordon {

@@ -46,7 +46,7 @@ impl TestFleet {
             member: control_plane.then_some(true),
             created: None,
             api: ApiStatus::Ready,
-            unready: false,
+            is_long_unready: false,
             ssh: SshStatus::Open {
                 boot: "1".to_owned(),
                 kubelet: true,
@@ -54,8 +54,8 @@ impl TestFleet {
             },
             findings: Vec::new(),
             cordon: CordonStatus::None,
-            elsewhere: false,
-            left_to: None,
+            has_other_daemon: false,
+            skip_reason: None,
         };
 
         Self {
@@ -94,7 +94,7 @@ impl TestFleet {
     fn sick(&mut self, node: &str) -> &mut NodeObservation {
         let observation = self.observation(node);
         observation.api = ApiStatus::Silent;
-        observation.unready = true;
+        observation.is_long_unready = true;
         observation.ssh = SshStatus::Open {
             boot: "1".to_owned(),
             kubelet: false,
@@ -380,12 +380,12 @@ fn lesson_19_what_does_not_last_is_not_tried_for_ever() {
 #[test]
 fn a_moment_without_a_kubelet_says_nothing_of_the_machine() {
     let mut fleet = TestFleet::new();
-    fleet.sick("worker1").unready = false;
+    fleet.sick("worker1").is_long_unready = false;
     fleet.incident("worker1", IncidentPhase::Climbing { next: 1 });
     let decision = fleet.decide("worker1");
     assert!(matches!(decision.verdict, Diagnosis::Suspect(_)));
     assert_eq!(decision.next_action, NextAction::Rest);
-    fleet.observation("worker1").unready = true;
+    fleet.observation("worker1").is_long_unready = true;
     assert_eq!(fleet.act("worker1"), Some(HealingAction::Step(1)));
     fleet.observation("worker1").api = ApiStatus::Ready;
     assert_eq!(fleet.act("worker1"), None);
@@ -494,7 +494,7 @@ fn lesson_29_the_next_node_waits_until_the_last_one_is_well() {
 #[test]
 fn others_who_act_are_respected() {
     let mut fleet = TestFleet::new();
-    fleet.sick("worker1").left_to = Some("an autoscaler removes it".to_owned());
+    fleet.sick("worker1").skip_reason = Some("an autoscaler removes it".to_owned());
     fleet.blocked("worker1", SafetyGuard::G12, "autoscaler");
     fleet.around.gate = Err("Prometheus can't be asked".to_owned());
     fleet.blocked("worker1", SafetyGuard::G11, "can't be asked");

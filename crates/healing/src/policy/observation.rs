@@ -17,15 +17,15 @@ pub struct NodeObservation {
     pub created: Option<Timestamp>,
     pub api: ApiStatus,
     /// True if the node has not been Ready for longer than a kubelet takes to restart.
-    pub unready: bool,
+    pub is_long_unready: bool,
     pub ssh: SshStatus,
     pub findings: Vec<CheckStatus>,
     pub cordon: CordonStatus,
     /// True if another daemon decides about this node. Here it only counts for the guards.
-    pub elsewhere: bool,
+    pub has_other_daemon: bool,
     /// The reason to leave the node alone: an autoscaler is removing it, its cloud has stopped it,
     /// or it is marked to be ignored.
-    pub left_to: Option<String>,
+    pub skip_reason: Option<String>,
 }
 
 /// The state of the node according to its Ready condition.

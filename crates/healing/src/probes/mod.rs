@@ -71,7 +71,7 @@ pub struct NodeProber {
     pods: stuck_pods::PodStartProber,
     silent: silent_hosts::SilentHosts,
     /// The time of each check's last run, by node and check index.
-    turns: Mutex<BTreeMap<(String, usize), Instant>>,
+    last_runs: Mutex<BTreeMap<(String, usize), Instant>>,
 }
 
 impl NodeProber {
@@ -92,7 +92,7 @@ impl NodeProber {
             alerts,
             web: http::HttpProber::default(),
             silent: silent_hosts::SilentHosts::default(),
-            turns: Mutex::default(),
+            last_runs: Mutex::default(),
         }
     }
 
@@ -182,18 +182,18 @@ impl NodeProber {
             .collect())
     }
 
-    /// Probes all nodes concurrently. If `rested` is true, runs only the checks that are due.
+    /// Probes all nodes concurrently. If `only_due` is true, runs only the checks that are due.
     pub async fn probe_all(
         &self,
         kube: &KubeClient,
         watched: &[WatchedNode],
         etcd: Option<&ClusterView>,
-        rested: bool,
+        only_due: bool,
     ) -> Vec<NodeReading> {
         let queries = self.web.queries(&self.settings).await;
         let probes = watched
             .iter()
-            .map(|node| self.probe_node(kube, node, etcd, &queries, rested));
+            .map(|node| self.probe_node(kube, node, etcd, &queries, only_due));
         join_all(probes).await
     }
 
@@ -203,7 +203,7 @@ impl NodeProber {
         watched: &WatchedNode,
         etcd: Option<&ClusterView>,
         queries: &http::PrometheusResults,
-        rested: bool,
+        only_due: bool,
     ) -> NodeReading {
         let rule = &self.settings.rules[watched.rule];
         let readiness =
@@ -212,18 +212,18 @@ impl NodeProber {
             return NodeReading {
                 observation: self.observation(watched, SshStatus::Unasked, None),
                 ready: readiness,
-                looks: vec![None; rule.checks.len()],
+                check_results: vec![None; rule.checks.len()],
             };
         }
 
         let due = rule.checks.iter().enumerate();
-        let due = due.map(|(index, check)| !rested || self.is_due(&watched.name, index, check));
+        let due = due.map(|(index, check)| !only_due || self.is_due(&watched.name, index, check));
         let due: Vec<bool> = due.collect();
 
         let begin = tokio::time::Instant::now();
         // The second check before an action contacts even a host that is known to hang.
         let silent = match &watched.host {
-            Some(host) if rested => self.silent.reason(host),
+            Some(host) if only_due => self.silent.reason(host),
             _ => None,
         };
         let remote = match &watched.host {
@@ -251,7 +251,7 @@ impl NodeProber {
             }
         };
         let open = remote.as_ref().and_then(|remote| remote.as_ref().ok());
-        let programs = join_all(rule.checks.iter().zip(&due).map(|(check, due)| async move {
+        let slow_checks = join_all(rule.checks.iter().zip(&due).map(|(check, due)| async move {
             match (due, &check.probe) {
                 (false, _) => None,
                 (true, ProbeKind::Script { .. }) => Some((ssh::script(open, check).await, None)),
@@ -261,7 +261,7 @@ impl NodeProber {
                 _ => None,
             }
         }));
-        let ((ssh, facts), programs) = join(host_probe, programs).await;
+        let ((ssh, facts), slow_checks) = join(host_probe, slow_checks).await;
 
         if let (Some(host), SshStatus::Closed(why)) = (&watched.host, &ssh)
             && silent_hosts::was_slow(begin)
@@ -269,9 +269,9 @@ impl NodeProber {
             self.silent.add(&self.site, host, why);
         }
 
-        let mut looks = Vec::new();
-        for ((check, due), ran) in rule.checks.iter().zip(&due).zip(programs) {
-            looks.push(match (due, ran) {
+        let mut check_results = Vec::new();
+        for ((check, due), ran) in rule.checks.iter().zip(&due).zip(slow_checks) {
+            check_results.push(match (due, ran) {
                 (false, _) => None,
                 (true, Some(ran)) => Some(ran),
                 (true, None) => Some(match &check.probe {
@@ -307,18 +307,23 @@ impl NodeProber {
         NodeReading {
             observation,
             ready: readiness,
-            looks,
+            check_results,
         }
     }
 
     /// Returns true if the check's interval has passed, and then records that it runs now.
     fn is_due(&self, node: &str, index: usize, check: &HealthCheck) -> bool {
         let every = Duration::try_from(check.every).unwrap_or_default();
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_runs = self
+            .last_runs
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let key = (node.to_owned(), index);
-        let due = turns.get(&key).is_none_or(|last| last.elapsed() >= every);
+        let due = last_runs
+            .get(&key)
+            .is_none_or(|last| last.elapsed() >= every);
         if due {
-            turns.insert(key, Instant::now());
+            last_runs.insert(key, Instant::now());
         }
         due
     }
@@ -357,7 +362,7 @@ impl NodeProber {
     ) -> NodeObservation {
         let node = watched.node.as_ref();
         let control_plane_hosts = groups::control_plane_hosts(&self.site);
-        let plane = watched
+        let is_control_plane_host = watched
             .host
             .as_ref()
             .is_some_and(|host| control_plane_hosts.contains(host));
@@ -366,7 +371,7 @@ impl NodeProber {
             node: watched.name.clone(),
             rule: watched.rule,
             zone: node.map(node::zone).unwrap_or_default(),
-            control_plane: plane || node.is_some_and(node::is_control_plane),
+            control_plane: is_control_plane_host || node.is_some_and(node::is_control_plane),
             member: member
                 .filter(|seen| !seen.member.learner)
                 .map(Member::healthy),
@@ -377,7 +382,7 @@ impl NodeProber {
                 Some("False") => ApiStatus::NotReady,
                 Some(_) => ApiStatus::Silent,
             },
-            unready: false,
+            is_long_unready: false,
             ssh,
             findings: Vec::new(),
             cordon: match node.and_then(cordoned_by) {
@@ -387,8 +392,8 @@ impl NodeProber {
                 }
                 Some(cordon) => CordonStatus::Others(cordon.by),
             },
-            elsewhere: !self.is_responsible_for(&watched.name),
-            left_to: if watched.is_contested {
+            has_other_daemon: !self.is_responsible_for(&watched.name),
+            skip_reason: if watched.is_contested {
                 Some("another node reports the address of its host too".to_owned())
             } else {
                 node.and_then(find_skip_reason)

@@ -247,7 +247,7 @@ impl<W: Environment> Reconciler<W> {
         counts
             .checks
             .resize(rule.checks.len(), FailureCounter::default());
-        for (tally, look) in counts.checks.iter_mut().zip(&seen.looks) {
+        for (tally, look) in counts.checks.iter_mut().zip(&seen.check_results) {
             if let Some((look, since)) = look {
                 tally.add(look.clone(), *since, now);
             }
@@ -265,7 +265,7 @@ impl<W: Environment> Reconciler<W> {
             let is_ready = matches!(&check.probe, ProbeKind::Condition { condition, .. } if condition == "Ready");
             is_ready && finding.ripe
         };
-        observation.unready = counts.unready.failing_for(now) >= KUBELET_RESTART_LIMIT
+        observation.is_long_unready = counts.unready.failing_for(now) >= KUBELET_RESTART_LIMIT
             || rule.checks.iter().zip(&observation.findings).any(says_so);
         observation
     }

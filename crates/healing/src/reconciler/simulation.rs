@@ -196,9 +196,9 @@ impl SimulatedEnvironment {
             (_, _, true) => CheckResult::Bad("exit code 1".to_owned()),
             _ => CheckResult::Fine,
         };
-        let mut looks = vec![Some((condition.clone(), None))];
+        let mut check_results = vec![Some((condition.clone(), None))];
         if !is_control_plane(name) {
-            looks.push(Some((script, None)));
+            check_results.push(Some((script, None)));
         }
 
         Some(NodeReading {
@@ -215,7 +215,7 @@ impl SimulatedEnvironment {
                 } else {
                     ApiStatus::Silent
                 },
-                unready: false,
+                is_long_unready: false,
                 ssh,
                 findings: Vec::new(),
                 cordon: match node.cordon {
@@ -223,10 +223,10 @@ impl SimulatedEnvironment {
                     Some(OURS) => CordonStatus::Ours,
                     Some(by) => CordonStatus::Others(by.to_owned()),
                 },
-                elsewhere: false,
-                left_to: None,
+                has_other_daemon: false,
+                skip_reason: None,
             },
-            looks,
+            check_results,
         })
     }
 

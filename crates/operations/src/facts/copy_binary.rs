@@ -46,7 +46,7 @@ pub(crate) fn clear(cx: &RunContext) {
 pub(crate) struct EtcdPrograms {
     pub(crate) programs: EtcdBinaries,
     /// True if the restore tool can raise the revision (`--bump-revision`).
-    pub(crate) bumps: bool,
+    pub(crate) can_bump_revision: bool,
 }
 
 /// The file that records what the source host reported about the programs, because they are not
@@ -57,8 +57,11 @@ impl EtcdPrograms {
     /// Returns the programs in a directory that the operator named, or `None` if it lacks them.
     pub(crate) async fn from_directory(dir: &Path) -> Option<Self> {
         let programs = EtcdBinaries::find(dir).await?;
-        let bumps = programs.can_raise_revision().await;
-        Some(Self { programs, bumps })
+        let can_bump_revision = programs.can_raise_revision().await;
+        Some(Self {
+            programs,
+            can_bump_revision,
+        })
     }
 
     /// Returns the programs that were copied to `into` earlier, or `None` if there are none.
@@ -74,7 +77,7 @@ impl EtcdPrograms {
                 restorer: into.entry(restorer),
                 version: ReleaseVersion::parse(description["version"].as_str()?)?,
             },
-            bumps: description["bumps"] == true,
+            can_bump_revision: description["bumps"] == true,
         })
     }
 
@@ -93,7 +96,7 @@ impl EtcdPrograms {
         let output = remote.script(&script).await?;
 
         let lines: Vec<&str> = output.lines().map(str::trim).collect();
-        let [dir, restorer, version, bumps] = lines[..] else {
+        let [dir, restorer, version, can_bump_revision] = lines[..] else {
             return Ok(None);
         };
         if !["etcdutl", "etcdctl"].contains(&restorer) {
@@ -126,7 +129,8 @@ impl EtcdPrograms {
         }
         downloaded?;
 
-        let output = json!({ "restorer": restorer, "version": version, "bumps": bumps != "0" });
+        let output =
+            json!({ "restorer": restorer, "version": version, "bumps": can_bump_revision != "0" });
         let path = into.join(DESCRIPTION_FILE);
         fs::write(&path, output.to_string())
             .map_err(|error| StepFailure::new(format!("{}: {error}", path.display())))?;

@@ -27,7 +27,7 @@ pub(crate) struct RestoreHost {
     /// The version of the etcd that is installed or runs on the host.
     pub(crate) version: Option<ReleaseVersion>,
     /// The directory of the restore programs on the host.
-    pub(crate) beside: String,
+    pub(crate) tools_dir: String,
     /// The path of `etcdutl` or `etcdctl` on the host. Empty if neither is available.
     pub(crate) restorer: String,
     /// The programs to upload, as pairs of a path on the controller and a path on the host.
@@ -88,13 +88,13 @@ pub(crate) async fn read_member_host(
 
     // The programs in a pod's image can't be used while the pod is stopped, so they are uploaded
     // as for a host that lacks them.
-    let beside = if service.pod {
+    let tools_dir = if service.pod {
         MANIFESTS_ASIDE
     } else {
         program.rsplit_once('/').map_or("", |(dir, _)| dir)
     }
     .to_owned();
-    let tools = find_tools(remote, &beside, &data_dir).await?;
+    let tools = find_tools(remote, &tools_dir, &data_dir).await?;
 
     let member = settings.name().unwrap_or(&remote.name).to_owned();
     let peer_urls = settings.peer_urls();
@@ -123,7 +123,7 @@ pub(crate) async fn read_member_host(
             } else {
                 version
             },
-            bumps: tools.bumps,
+            can_bump_revision: tools.can_bump_revision,
             can_run: inspection.has_runtime,
             free: tools.free,
             data: inspection.data,
@@ -132,7 +132,7 @@ pub(crate) async fn read_member_host(
         remote: remote.clone(),
         service,
         version,
-        beside,
+        tools_dir,
         restorer: tools.restorer,
         bring: Vec::new(),
         settings,
@@ -145,14 +145,14 @@ pub(crate) async fn read_member_host(
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RestoreTools {
     restorer: String,
-    bumps: bool,
+    can_bump_revision: bool,
     free: Option<u64>,
 }
 
-/// Finds the program in `beside` that restores a snapshot, and the free space for `data_dir`.
+/// Finds the program in `tools_dir` that restores a snapshot, and the free space for `data_dir`.
 async fn find_tools(
     remote: &RemoteHost,
-    beside: &str,
+    tools_dir: &str,
     data_dir: &str,
 ) -> Result<RestoreTools, RemoteHostError> {
     let script = format!(
@@ -166,7 +166,7 @@ done
 while [ ! -d "$d" ]; do d=$(dirname "$d"); done
 echo "free $(df -Pk "$d" | awk 'NR == 2 {{ print $4 }}')"
 exit 0"#,
-        quote(beside),
+        quote(tools_dir),
         quote(data_dir)
     );
     remote.script(&script).await.map(|text| read_tools(&text))
@@ -177,7 +177,7 @@ fn read_tools(text: &str) -> RestoreTools {
     for line in text.lines().map(str::trim) {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("restorer", path) => tools.restorer = path.to_owned(),
-            ("bumps", _) => tools.bumps = true,
+            ("bumps", _) => tools.can_bump_revision = true,
             ("free", kib) => tools.free = kib.parse().ok().map(|kib: u64| kib * 1024),
             _ => {}
         }
@@ -317,7 +317,7 @@ pub struct RestoreMachine {
     pub version: Option<ReleaseVersion>,
     /// True if the host's restore program, or the one that will be uploaded, can raise the
     /// revision.
-    pub bumps: bool,
+    pub can_bump_revision: bool,
     /// True if the host has the runtime that etcd needs, such as a kubelet for a static pod.
     pub can_run: bool,
     /// The free bytes on the file system of the data directory, or `None` if unknown.
@@ -337,7 +337,7 @@ mod tests {
             tools,
             RestoreTools {
                 restorer: "/usr/local/bin/etcdutl".to_owned(),
-                bumps: true,
+                can_bump_revision: true,
                 free: Some(1 << 20),
             }
         );

@@ -25,7 +25,7 @@ const MISSING: &str = "missing";
 /// The properties of a node that are compared.
 #[derive(Clone)]
 pub(crate) struct NodeSoftware<'a> {
-    pub(crate) who: &'a NodeNames,
+    pub(crate) identity: &'a NodeNames,
     pub(crate) system: &'a NodeSystem,
     pub(crate) files: &'a BTreeMap<String, HostFile>,
     pub(crate) is_control_plane: bool,
@@ -41,7 +41,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
     fn from(peer: &'a TemplateNode) -> Self {
         // No `..` in this pattern, so that a new field doesn't compile until it is compared.
         let TemplateNode {
-            who,
+            identity,
             remote: _,
             services,
             units,
@@ -60,7 +60,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
         } = peer;
 
         Self {
-            who,
+            identity,
             system,
             files,
             is_control_plane: *is_control_plane,
@@ -133,8 +133,8 @@ impl NodeSoftware<'_> {
     /// Returns the differences in system facts, the kubelet's cluster access, and files.
     fn differing_settings(&self, other: &Self) -> Vec<NodeDifference> {
         let names = HostSubstitution {
-            from: self.who.clone(),
-            to: other.who.clone(),
+            from: self.identity.clone(),
+            to: other.identity.clone(),
         };
 
         let mut facts = [(self, other), (other, self)].map(|(node, peer)| {
@@ -332,7 +332,7 @@ mod tests {
     use kopsrun_safe_types::secret::Secret;
 
     struct ProgramOrigin {
-        who: NodeNames,
+        identity: NodeNames,
         system: NodeSystem,
         files: BTreeMap<String, HostFile>,
         kubeconfig: String,
@@ -347,7 +347,7 @@ mod tests {
             bytes: Secret::new(unit.into_bytes()),
         };
         ProgramOrigin {
-            who: NodeNames {
+            identity: NodeNames {
                 second_address: String::new(),
                 name: name.to_owned(),
                 address: address.to_owned(),
@@ -365,7 +365,7 @@ mod tests {
     impl ProgramOrigin {
         fn witness(&self) -> NodeSoftware<'_> {
             NodeSoftware {
-                who: &self.who,
+                identity: &self.identity,
                 system: &self.system,
                 files: &self.files,
                 is_control_plane: false,

@@ -59,7 +59,7 @@ const OWN: &[&str] = &[
 
 /// A healthy node, read once.
 pub(crate) struct TemplateNode {
-    pub(crate) who: NodeNames,
+    pub(crate) identity: NodeNames,
     pub(crate) remote: RemoteHost,
     pub(crate) services: Vec<String>,
     /// The systemd units that start before the kubelet: those of the container runtime in the order
@@ -213,7 +213,7 @@ impl TemplateNode {
             swaps: machine.kernel().has_swap,
             kubeconfig_path,
             files,
-            who: read_node_names(node),
+            identity: read_node_names(node),
             remote,
         })
     }

@@ -42,7 +42,7 @@ pub(crate) struct EndpointContext {
     /// The node name of each host.
     nodes: BTreeMap<String, String>,
     /// The control-plane hosts that are nodes, each with the port of its API server.
-    planes: BTreeMap<String, u16>,
+    control_plane_ports: BTreeMap<String, u16>,
     /// The result of the check that the old address is unused, for the final report.
     proof: OnceLock<String>,
 }
@@ -62,13 +62,14 @@ impl EndpointContext {
     /// Returns true if `server` is the address of the API server on `host`.
     fn is_control_plane_address(&self, host: &str, server: &ServerAddress) -> bool {
         let (address, port) = server;
-        self.planes.get(host) == Some(port) && names_of(&self.cx.site, host).contains(address)
+        self.control_plane_ports.get(host) == Some(port)
+            && names_of(&self.cx.site, host).contains(address)
     }
 
     fn list_workers(&self) -> Vec<String> {
         self.nodes
             .keys()
-            .filter(|host| !self.planes.contains_key(*host))
+            .filter(|host| !self.control_plane_ports.contains_key(*host))
             .cloned()
             .collect()
     }
@@ -126,7 +127,7 @@ impl Operation for EndpointOptions {
         drift.former.remove(&new);
 
         let nodes = node::map_all_hosts(site, &addresses::list_nodes(site, &kube).await?)?;
-        let mut planes = BTreeMap::new();
+        let mut control_plane_ports = BTreeMap::new();
         let mut served = Vec::new();
         for host in nodes.keys().filter(|host| spec.is_control_plane(host)) {
             let remote = site.host(host).await.map_err(StepFailure::from)?;
@@ -135,7 +136,7 @@ impl Operation for EndpointOptions {
                 StepFailure::new(format!("the API server on {host} is not running"))
                     .hint("see what to do: kopsrun doctor")
             };
-            planes.insert(
+            control_plane_ports.insert(
                 host.clone(),
                 control_plane::api_address(&machine).ok_or_else(down)?.1,
             );
@@ -153,7 +154,7 @@ impl Operation for EndpointOptions {
             new,
             former: drift.former,
             nodes,
-            planes,
+            control_plane_ports,
             proof: OnceLock::new(),
         };
         let files = try_join_hosts(

@@ -56,7 +56,7 @@ pub(super) fn replace_servers(
 
 pub(super) fn plan_nodes(context: &Arc<EndpointContext>) -> PlanPart {
     let planes = context
-        .planes
+        .control_plane_ports
         .keys()
         .map(|host| (host.as_str(), host.as_str(), vec![host.clone()]));
     let workers =
@@ -112,7 +112,7 @@ impl EndpointContext {
     /// Returns the updates of the host's kubeconfigs, and the components that read those files.
     fn list_updates(&self, host: &HostCredentials) -> (Vec<FileUpdate>, BTreeSet<ComponentKind>) {
         let name = &host.remote.name;
-        let own_port = self.planes.get(name).copied();
+        let own_port = self.control_plane_ports.get(name).copied();
         let of_kubelet = host.find_named(&host.machine.kubelet_kubeconfig());
 
         let mut updates = Vec::new();
@@ -131,18 +131,18 @@ impl EndpointContext {
             }
 
             let choose = |server: &ServerAddress| {
-                let is_own = self.is_control_plane_address(name, server)
+                let is_on_this_node = self.is_control_plane_address(name, server)
                     || is_loopback(&server.0) && own_port == Some(server.1);
-                let is_ours = self.former.contains(server)
+                let is_in_this_cluster = self.former.contains(server)
                     || self
-                        .planes
+                        .control_plane_ports
                         .keys()
                         .any(|plane| self.is_control_plane_address(plane, server));
                 match own_port {
                     // Components keep using their own node's API server, as with kubeadm: during an
                     // upgrade, the other API servers may be too old for them.
-                    _ if is_own && !readers.is_empty() => None,
-                    _ if !is_ours && readers.is_empty() => None,
+                    _ if is_on_this_node && !readers.is_empty() => None,
+                    _ if !is_in_this_cluster && readers.is_empty() => None,
                     // kopsrun takes the port of the API servers from this file.
                     Some(port) if path == ADMIN_KUBECONFIG && port != self.new.1 => {
                         Some(("127.0.0.1".to_owned(), port))
@@ -222,7 +222,11 @@ impl EndpointContext {
     /// Returns the image of the local load balancer, or `None` if the host needs no such balancer.
     fn find_balancer_image(&self, host: &str) -> Option<&str> {
         match &self.spec.endpoint {
-            ApiEndpoint::LocalBalancer { image } if !self.planes.contains_key(host) => Some(image),
+            ApiEndpoint::LocalBalancer { image }
+                if !self.control_plane_ports.contains_key(host) =>
+            {
+                Some(image)
+            }
             _ => None,
         }
     }
@@ -237,7 +241,7 @@ impl EndpointContext {
                 _ => Err(StepFailure::new(why)),
             }
         };
-        self.planes.iter().map(address).collect()
+        self.control_plane_ports.iter().map(address).collect()
     }
 
     fn has_names(&self, certificate: Option<CertificateInfo>) -> bool {
@@ -250,7 +254,7 @@ impl EndpointContext {
         &self,
         host: &HostCredentials,
     ) -> Result<Option<FileUpdate>, StepFailure> {
-        if !self.planes.contains_key(&host.remote.name) {
+        if !self.control_plane_ports.contains_key(&host.remote.name) {
             return Ok(None);
         }
 
@@ -266,7 +270,7 @@ impl EndpointContext {
     }
 
     pub(super) async fn check_names(&self) -> Result<StepCheck, StepFailure> {
-        for host in self.planes.keys() {
+        for host in self.control_plane_ports.keys() {
             let remote = self.cx.site.host(host).await?;
             let served =
                 control_plane::served_certificate(&remote, &read_machine(&remote).await?).await;
@@ -283,7 +287,7 @@ impl EndpointContext {
     }
 
     pub(super) async fn add_names(&self) -> Result<(), StepFailure> {
-        for name in self.planes.keys() {
+        for name in self.control_plane_ports.keys() {
             let host = Box::pin(HostCredentials::read(&self.cx.site, name)).await?;
             if let Some(update) = self.sign_certificate(&host).await? {
                 self.prepare_replacement(&host.remote)

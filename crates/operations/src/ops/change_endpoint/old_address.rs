@@ -92,13 +92,13 @@ impl EndpointContext {
             // A control-plane node keeps using its own API server, and load balancers use all of
             // them.
             if self.is_control_plane_address(host, old)
-                || is_loopback(&old.0) && self.planes.contains_key(host)
+                || is_loopback(&old.0) && self.control_plane_ports.contains_key(host)
             {
                 continue;
             }
 
             let is_backend = self
-                .planes
+                .control_plane_ports
                 .keys()
                 .any(|plane| self.is_control_plane_address(plane, old));
             let old_host = quote(&old.0);

@@ -243,11 +243,14 @@ impl RestoreHost {
     /// version fits. A container needs no etcd binary, because its image has one.
     fn take(
         &mut self,
-        EtcdPrograms { programs, bumps }: &EtcdPrograms,
+        EtcdPrograms {
+            programs,
+            can_bump_revision,
+        }: &EtcdPrograms,
         data_version: Option<ReleaseVersion>,
     ) {
         let name = programs.restorer.file_name().unwrap_or_default();
-        self.restorer = format!("{}/{}", self.beside, name.to_string_lossy());
+        self.restorer = format!("{}/{}", self.tools_dir, name.to_string_lossy());
         self.bring = vec![(programs.restorer.clone(), self.restorer.clone())];
 
         let keeps_own = self.service.image().is_some()
@@ -260,7 +263,7 @@ impl RestoreHost {
             let client = programs.etcd.with_file_name("etcdctl");
             if client != programs.restorer && client.is_file() {
                 self.bring
-                    .push((client, format!("{}/etcdctl", self.beside)));
+                    .push((client, format!("{}/etcdctl", self.tools_dir)));
             }
             self.bring
                 .push((programs.etcd.clone(), self.program.clone()));
@@ -270,6 +273,6 @@ impl RestoreHost {
             Some(own) if keeps_own => Some(own),
             _ => Some(programs.version),
         };
-        self.machine.bumps = *bumps;
+        self.machine.can_bump_revision = *can_bump_revision;
     }
 }

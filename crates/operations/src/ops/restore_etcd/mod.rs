@@ -204,7 +204,7 @@ pub(crate) async fn preview_restore(
         "the control plane and all kubelets are restarted, and the new etcd cluster will have {}",
         count_of(machines.len(), "member")
     )];
-    if !machines.iter().all(|machine| machine.bumps) {
+    if !machines.iter().all(|machine| machine.can_bump_revision) {
         notes.push("the etcd tools on the hosts are older than 3.5.13: clients that connect before the control plane starts may see stale data".to_owned());
     }
     notes.extend(plan::describe_members(machines.len(), &options.overrides));

@@ -304,7 +304,7 @@ fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
     let can_bump = facts
         .machines
         .iter()
-        .all(|machine: &RestoreMachine| machine.bumps);
+        .all(|machine: &RestoreMachine| machine.can_bump_revision);
     let (bump, revision) = if can_bump {
         let seen = facts.seen_revision.max(facts.set_revision);
         let revision = raised_revision(seen, facts.clock);

@@ -12,7 +12,7 @@ fn machine(host: &str) -> RestoreMachine {
             peer_urls: vec![format!("https://{host}:2380")],
         },
         version: ReleaseVersion::parse("3.5.16"),
-        bumps: true,
+        can_bump_revision: true,
         can_run: true,
         free: Some(10 << 30),
         data: Some(DataDirState::None),
@@ -98,7 +98,7 @@ fn the_same_set_is_restored_further_each_time() {
 #[test]
 fn without_the_tool_the_revision_is_raised_by_writing() {
     let mut facts = lost();
-    facts.machines[1].bumps = false;
+    facts.machines[1].can_bump_revision = false;
     let decided = plan(&facts, &RestoreOverrides::default(), "t").expect("a plan");
     assert_eq!(decided.intent.bump, None, "all members or none");
     assert_eq!(decided.intent.revision, 130 + 1_071);

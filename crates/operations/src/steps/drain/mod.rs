@@ -306,7 +306,7 @@ pub async fn drain(
 ) -> Result<(), StepFailure> {
     let mut wait = control.begin("the drain");
     let limit = Duration::from_secs(settings.timeout);
-    let mut asked: BTreeMap<String, (Instant, Option<String>)> = BTreeMap::new();
+    let mut eviction_requests: BTreeMap<String, (Instant, Option<String>)> = BTreeMap::new();
     let mut silence = ApiSilence::default();
 
     loop {
@@ -335,7 +335,9 @@ pub async fn drain(
                 .map(|pod| {
                     (
                         pod,
-                        asked.get(&uid(pod)).and_then(|(_, why)| why.as_deref()),
+                        eviction_requests
+                            .get(&uid(pod))
+                            .and_then(|(_, why)| why.as_deref()),
                     )
                 })
                 .collect();
@@ -353,20 +355,20 @@ pub async fn drain(
                     }
             };
             let key = uid(pod);
-            if asked.get(&key).is_none_or(due) {
+            if eviction_requests.get(&key).is_none_or(due) {
                 let evicted = kube.evict(pod, settings.grace).await;
                 let why = match silence.tolerate_outage(evicted).await? {
                     Some(EvictionResult::Yes) => None,
                     Some(EvictionResult::NotNow(why)) => Some(why),
                     None => break,
                 };
-                asked.insert(key, (Instant::now(), why));
+                eviction_requests.insert(key, (Instant::now(), why));
             }
         }
 
         let blocked = left
             .iter()
-            .find_map(|pod| Some((*pod, asked.get(&uid(pod))?.1.as_deref()?)));
+            .find_map(|pod| Some((*pod, eviction_requests.get(&uid(pod))?.1.as_deref()?)));
         let (pod, why) = blocked.unwrap_or((left[0], "it has not ended yet"));
         let reason = format!(
             "pods left on {node}: {}; {}: {why:.200}",

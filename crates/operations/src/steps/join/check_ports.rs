@@ -42,7 +42,7 @@ impl JoinContext {
         refuse_closed(&closed).await.map_err(|why| {
             why.hint(format!(
                 "{} ({}) needs the same rules as {}",
-                new_node.host, new_node.who.address, self.peer.remote.name
+                new_node.host, new_node.identity.address, self.peer.remote.name
             ))
         })
     }
@@ -71,9 +71,9 @@ impl JoinContext {
             .map(|port| {
                 (
                     &remote,
-                    new_node.who.address.as_str(),
+                    new_node.identity.address.as_str(),
                     &remote,
-                    template.who.address.as_str(),
+                    template.identity.address.as_str(),
                     *port,
                     &new_node.remote,
                 )

@@ -76,7 +76,7 @@ pub(super) async fn read_machine(
     let new_node = NewNode {
         host_entries: endpoint_access::find_missing_entries(peer, &remote).await?,
         host: host.to_owned(),
-        who: node_names::of_new_machine(site, &remote, all, peer, provisioner).await?,
+        identity: node_names::of_new_machine(site, &remote, all, peer, provisioner).await?,
         remote,
         inspection: look.clone(),
         plan: MachinePlan::default(),
@@ -89,15 +89,15 @@ pub(super) async fn read_machine(
     // disk, which would reset a healthy node.
     let is_this_machine = |other: &&Node| {
         machine_id(other).take_to_confirm() == Some(&look.id)
-            && node::name(other) != new_node.who.name
+            && node::name(other) != new_node.identity.name
             && node::internal_addresses(other)
                 .take_to_hold_up()
-                .any(|address| address == new_node.who.address)
+                .any(|address| address == new_node.identity.address)
     };
     if let Some(other) = all.iter().find(is_this_machine) {
         return Err(StepFailure::new(format!(
             "{} is the address of the node {}",
-            new_node.who.address,
+            new_node.identity.address,
             node::name(other)
         ))
         .hint(format!("correct the address of {host} in the inventory"))
@@ -128,7 +128,7 @@ pub(super) async fn read_machine(
 
     let node = node::find(site, all, host);
     let facts = MachineFacts {
-        name: new_node.who.name.clone(),
+        name: new_node.identity.name.clone(),
         is_of_another_cluster: look.is_of_another(&peer.kubeconfig),
         name_is_in_use: node.is_some_and(|node| !is_on(node, &look.id) && is_ready(node)),
         look,

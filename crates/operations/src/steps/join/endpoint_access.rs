@@ -46,7 +46,7 @@ pub(super) async fn find_missing_entries(
         let address = adapt_address(
             &name,
             look_up(&known, &name)?,
-            &template.who,
+            &template.identity,
             template.has_same_role,
         )?;
         Some((name, address))
@@ -113,8 +113,8 @@ impl JoinContext {
             return Ok(());
         }
 
-        let template = &self.peer.who.address;
-        let own = &new_node.who.address;
+        let template = &self.peer.identity.address;
+        let own = &new_node.identity.address;
         let interfaces = tokio::try_join!(
             find_interface(&self.peer.remote, template),
             find_interface(&new_node.remote, own)

@@ -11,7 +11,7 @@ impl JoinFindings {
     /// With `etcd_pod`, the hosts are control-plane nodes whose kubelets run etcd.
     pub(crate) fn for_test(cluster: &TestCluster, hosts: &[&str], etcd_pod: bool) -> Self {
         let peer = TemplateNode {
-            who: Default::default(),
+            identity: Default::default(),
             remote: cluster.remote(if etcd_pod { "node1" } else { "node5" }),
             services: Vec::new(),
             units: Vec::new(),

@@ -32,7 +32,7 @@ pub(super) const SOCKET: &str = "kubeadm.alpha.kubernetes.io/cri-socket";
 pub(super) struct NewNode {
     pub(super) host: String,
     /// The name and address of the node in Kubernetes.
-    pub(super) who: NodeNames,
+    pub(super) identity: NodeNames,
     pub(super) remote: RemoteHost,
     pub(super) inspection: NewMachineInspection,
     pub(super) marks: NodeMarks,
@@ -108,8 +108,8 @@ impl JoinContext {
     /// Returns the substitution of the template's names and addresses by those of the new node.
     pub(super) fn adoption(&self, new_node: &NewNode) -> HostSubstitution {
         HostSubstitution {
-            from: self.peer.who.clone(),
-            to: new_node.who.clone(),
+            from: self.peer.identity.clone(),
+            to: new_node.identity.clone(),
         }
     }
 
@@ -136,7 +136,7 @@ impl JoinContext {
 
     /// Returns the node with the machine's name, or `None` if none runs on this very machine.
     pub(super) async fn node_of(&self, new_node: &NewNode) -> Result<Option<Node>, StepFailure> {
-        let node = self.kube.node(&new_node.who.name).await?;
+        let node = self.kube.node(&new_node.identity.name).await?;
         Ok(node.filter(|node| is_on(node, &new_node.inspection.id)))
     }
 
@@ -158,7 +158,7 @@ impl JoinContext {
         let text = if has_own {
             text.as_str()
         } else {
-            kubeconfig::of_worker(&self.peer.kubeconfig, &text, &new_node.who.address)
+            kubeconfig::of_worker(&self.peer.kubeconfig, &text, &new_node.identity.address)
         };
 
         let read = |path: &str| {

@@ -300,14 +300,14 @@ impl JoinContext {
 
         let from_old = HostSubstitution {
             from: saved.names.clone(),
-            to: new_node.who.clone(),
+            to: new_node.identity.clone(),
         };
         let to_witness = self.witness.as_ref().map(|witness| {
             (
                 witness,
                 HostSubstitution {
-                    from: self.peer.who.clone(),
-                    to: witness.who.clone(),
+                    from: self.peer.identity.clone(),
+                    to: witness.identity.clone(),
                 },
             )
         });
@@ -382,8 +382,8 @@ impl JoinContext {
         // kubeadm joins the node under this name and address, whatever flags the template has.
         if self.provisioner == NodeProvisioner::Kubeadm && path == KUBEADM_FLAGS {
             for (flag, value) in [
-                ("--node-ip", &new_node.who.address),
-                ("--hostname-override", &new_node.who.name),
+                ("--node-ip", &new_node.identity.address),
+                ("--hostname-override", &new_node.identity.name),
             ] {
                 if !text.contains(flag) {
                     text = text.replacen("=\"", &format!("=\"{flag}={value} "), 1);

@@ -28,10 +28,10 @@ pub(super) async fn of_new_machine(
     })?;
     // kubespray chooses the address itself.
     if !matches!(provisioner, NodeProvisioner::Kubespray(_)) {
-        check_network(&peer.who, address_by_same_rule(site, host, peer))?;
+        check_network(&peer.identity, address_by_same_rule(site, host, peer))?;
     }
 
-    let of_peer = &peer.who.second_address;
+    let of_peer = &peer.identity.second_address;
     let mut second_address = String::new();
     if !of_peer.is_empty()
         && peer
@@ -44,7 +44,7 @@ pub(super) async fn of_new_machine(
             .ok_or_else(|| {
                 StepFailure::new(format!(
                     "the cluster is dual-stack ({} also has {of_peer}), but this host's second address is unknown",
-                    peer.who.name
+                    peer.identity.name
                 ))
                 .hint("set `ip6` in the inventory")
             })?;
@@ -52,8 +52,8 @@ pub(super) async fn of_new_machine(
 
     let name = match node::find(site, all, host) {
         Some(node) => node::name(node).to_owned(),
-        None if peer.who.name != peer.remote.name
-            && read_hostname(&peer.remote).await? == peer.who.name =>
+        None if peer.identity.name != peer.remote.name
+            && read_hostname(&peer.remote).await? == peer.identity.name =>
         {
             hostname(site, machine, all).await?
         }
@@ -116,8 +116,8 @@ pub(super) async fn check_hostname(
 
     let (own, of_peer) =
         tokio::try_join!(read_hostname(&new_node.remote), read_hostname(&peer.remote))?;
-    let name = &new_node.who.name;
-    if of_peer == peer.who.name && own != *name {
+    let name = &new_node.identity.name;
+    if of_peer == peer.identity.name && own != *name {
         Err(StepFailure::new(format!(
             "its kubelet would register under the hostname {own:?} instead of {name}"
         ))

@@ -90,7 +90,7 @@ impl SavedSettings {
         });
         let names = HostSubstitution {
             from: old.names(site),
-            to: template.who.clone(),
+            to: template.identity.clone(),
         };
         let usual = usual?;
         let mut files = select_own_files(own?, [&usual, &template.files], &names);

@@ -20,13 +20,13 @@ impl JoinContext {
         }
 
         let host = &new_node.host;
-        let who = &new_node.who;
+        let identity = &new_node.identity;
         if let Err(why) = serving_certificate::approve(
             &self.cx,
             &self.kube,
             &new_node.remote,
-            &who.name,
-            &who.address,
+            &identity.name,
+            &identity.address,
         )
         .await
         {

@@ -36,7 +36,7 @@ impl JoinContext {
     /// pods. Returns the outcome for the operator.
     async fn leave(&self, new_node: &NewNode, is_member: bool) -> Result<String, StepFailure> {
         let host = &new_node.host;
-        let name = &new_node.who.name;
+        let name = &new_node.identity.name;
         let node = self.node_of(new_node).await?;
         if let Some(node) = &node {
             if !is_joining(node) {

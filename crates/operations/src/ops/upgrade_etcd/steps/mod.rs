@@ -99,7 +99,7 @@ impl ReleaseStep {
             ),
             ("etcd_release_settings", json!(host.settings.file)),
             ("etcd_release_program", json!(host.program)),
-            ("etcd_release_tools", json!(host.beside)),
+            ("etcd_release_tools", json!(host.tools_dir)),
             ("etcd_release_unit", json!(host.service.unit())),
         ]);
         self.etcd_upgrade
@@ -176,7 +176,7 @@ pub(super) fn upgrade_members(
     etcd_upgrade: &Arc<EtcdUpgrade>,
     version: ReleaseVersion,
 ) -> Vec<SharedStep> {
-    let with = |member| ReleaseStep::new(etcd_upgrade, version, member);
+    let step_for_member = |member| ReleaseStep::new(etcd_upgrade, version, member);
     let members = || etcd_upgrade.members.iter();
 
     // No drill if a member is down in the middle of its upgrade: it can't wait that long. The
@@ -185,19 +185,19 @@ pub(super) fn upgrade_members(
         && !members().any(|member| member.is_restarting_with(version));
     let mut steps = Vec::new();
     if has_drill {
-        steps.push(drill::step(&with(0)));
+        steps.push(drill::step(&step_for_member(0)));
     }
 
     let behind = members()
         .enumerate()
         .filter(|(_, member)| member.running < Some(version));
-    steps.extend(behind.map(|(index, _)| upgrade_member::step(&with(index))));
+    steps.extend(behind.map(|(index, _)| upgrade_member::step(&step_for_member(index))));
     steps
 }
 
 pub(super) fn finish(etcd_upgrade: &Arc<EtcdUpgrade>, goal: ReleaseVersion) -> Vec<SharedStep> {
-    let of = ReleaseStep::new(etcd_upgrade, goal, 0);
-    let is_kubeadms = etcd_upgrade.cx.site.etcd_cluster == EtcdClusterKind::Main
+    let release_step = ReleaseStep::new(etcd_upgrade, goal, 0);
+    let is_managed_by_kubeadm = etcd_upgrade.cx.site.etcd_cluster == EtcdClusterKind::Main
         && etcd_upgrade
             .releases
             .get(&goal)
@@ -208,10 +208,10 @@ pub(super) fn finish(etcd_upgrade: &Arc<EtcdUpgrade>, goal: ReleaseVersion) -> V
             .any(|member| member.host.service.is_in_docker());
 
     let mut steps = Vec::new();
-    if is_kubeadms {
-        steps.push(kubeadm_config::step(&of));
+    if is_managed_by_kubeadm {
+        steps.push(kubeadm_config::step(&release_step));
     }
-    steps.push(verify::step(&of));
+    steps.push(verify::step(&release_step));
     steps
 }
 

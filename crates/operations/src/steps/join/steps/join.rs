@@ -24,12 +24,12 @@ use std::time::{Duration, Instant};
 struct JoiningNodes {
     node_join: Arc<JoinContext>,
     /// The indices of these nodes in `new_nodes`.
-    who: Range<usize>,
+    indexes: Range<usize>,
 }
 
 impl JoiningNodes {
     fn new_nodes(&self) -> &[NewNode] {
-        &self.node_join.new_nodes[self.who.clone()]
+        &self.node_join.new_nodes[self.indexes.clone()]
     }
 }
 
@@ -37,7 +37,7 @@ pub(super) fn step(
     id: &str,
     hosts: &[String],
     node_join: &Arc<JoinContext>,
-    who: Range<usize>,
+    indexes: Range<usize>,
 ) -> SharedStep {
     let how = match node_join.provisioner {
         NodeProvisioner::Kubeadm => "run kubeadm join with a temporary token",
@@ -49,7 +49,7 @@ pub(super) fn step(
     StepDefinition::new(id, check, run)
         .title(format!(
             "Join {} to the cluster",
-            hosts[who.clone()].join(", ")
+            hosts[indexes.clone()].join(", ")
         ))
         .sentence(format!(
             "{how}, set labels and taints, wait until it is healthy"
@@ -57,7 +57,7 @@ pub(super) fn step(
         .undo(undo)
         .bind_context(&Arc::new(JoiningNodes {
             node_join: Arc::clone(node_join),
-            who,
+            indexes,
         }))
 }
 
@@ -96,7 +96,7 @@ async fn undo(nodes: &JoiningNodes) -> Result<String, StepFailure> {
 impl JoinContext {
     /// Returns why the node can't take pods yet, or `None` if it can.
     async fn unmet_condition(&self, new_node: &NewNode) -> Result<Option<String>, StepFailure> {
-        let name = &new_node.who.name;
+        let name = &new_node.identity.name;
         let Some(node) = self.node_of(new_node).await? else {
             return Ok(Some(format!(
                 "the machine has not registered as {name} yet"
@@ -138,7 +138,7 @@ impl JoinContext {
             self.turn_to(new_node, &server).await?;
         }
 
-        let name = &new_node.who.name;
+        let name = &new_node.identity.name;
         let gone = || StepFailure::new(format!("the node {name} no longer exists"));
         let node = self.kube.node(name).await?.ok_or_else(gone)?;
         let is_new = maintenance_cordon::is_joining(&node);
@@ -218,7 +218,7 @@ impl JoinContext {
     ) -> Result<Option<(MessageLevel, String)>, StepFailure> {
         let host = new_node.host.as_str();
         let peer = self.peer.remote.name.as_str();
-        let template = match self.kube.node(&self.peer.who.name).await? {
+        let template = match self.kube.node(&self.peer.identity.name).await? {
             Some(template) if self.peer.has_same_role => template,
             _ => return Ok(None),
         };

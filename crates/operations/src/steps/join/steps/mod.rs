@@ -39,6 +39,6 @@ impl JoinFindings {
 }
 
 fn names(new_nodes: &[NewNode]) -> String {
-    let names: Vec<&str> = new_nodes.iter().map(|n| n.who.name.as_str()).collect();
+    let names: Vec<&str> = new_nodes.iter().map(|n| n.identity.name.as_str()).collect();
     names.join(", ")
 }

@@ -76,7 +76,7 @@ impl JoinContext {
     }
 
     async fn register(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let name = &new_node.who.name;
+        let name = &new_node.identity.name;
         let node = self.node_of(new_node).await?;
         // A run that was killed just after the kubelet's start has set no cordon.
         let is_new =
@@ -167,7 +167,7 @@ impl JoinContext {
     }
 
     async fn wait_for_registration(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let name = &new_node.who.name;
+        let name = &new_node.identity.name;
         let limit = REGISTER_LIMIT.min(self.patience);
         let probe = async || Ok(self.node_of(new_node).await?.map(drop).ok_or(String::new()));
         let on_timeout = |_| {
@@ -206,7 +206,7 @@ impl JoinContext {
     /// and stays there.
     async fn certify(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let remote = &new_node.remote;
-        let name = &new_node.who.name;
+        let name = &new_node.identity.name;
         let dir = "/var/lib/kubelet/pki";
         self.run_part(new_node, "kubelet-key", [("node_kubelet_pki", json!(dir))])
             .await?;
@@ -249,7 +249,7 @@ impl JoinContext {
         }
         let token = self
             .kube
-            .create_bootstrap_token(&new_node.who.name, TOKEN_LIFETIME)
+            .create_bootstrap_token(&new_node.identity.name, TOKEN_LIFETIME)
             .await?;
         let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
 
@@ -262,10 +262,13 @@ impl JoinContext {
         let socket = instance.and_then(|text| kubeconfig::value(&text, "containerRuntimeEndpoint"));
         let configuration = kubeconfig::join_configuration(
             &self.version,
-            &new_node.who.name,
-            [new_node.who.address.as_str(), &new_node.who.second_address]
-                .join(",")
-                .trim_end_matches(','),
+            &new_node.identity.name,
+            [
+                new_node.identity.address.as_str(),
+                &new_node.identity.second_address,
+            ]
+            .join(",")
+            .trim_end_matches(','),
             socket.as_deref().or(self.socket.as_deref()),
             JOIN_ACCESS,
         );
@@ -294,8 +297,8 @@ impl JoinContext {
         let written =
             host_files::files(&new_node.remote, &[KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG]).await?;
         let names = HostSubstitution {
-            from: new_node.who.clone(),
-            to: new_node.who.clone(),
+            from: new_node.identity.clone(),
+            to: new_node.identity.clone(),
         };
         let mut files = new_node.plan.files.clone();
         files.retain(|file| written.contains_key(file.path()) || file.path().ends_with("/ca.crt"));
@@ -324,7 +327,10 @@ impl JoinContext {
         if self.provisioner != NodeProvisioner::Kubeadm {
             return Ok(());
         }
-        let revoked = self.kube.revoke_bootstrap_token(&new_node.who.name).await;
+        let revoked = self
+            .kube
+            .revoke_bootstrap_token(&new_node.identity.name)
+            .await;
         for path in [JOIN_ACCESS, JOIN] {
             new_node.remote.remove(path).await?;
         }
