@@ -90,6 +90,7 @@ fn wrap_sentence(text: &str, columns: usize) -> Vec<String> {
         let line = lines.pop().unwrap_or_default();
         let longer = format!("{line}{clause}");
         let must_stay_whole = width(clause.trim_end()) <= columns || clause.starts_with("kopsrun ");
+        // Continue the line, or begin a new one, or else break the clause between its words.
         if width(longer.trim_end()) <= columns || line.is_empty() && must_stay_whole {
             lines.push(longer);
         } else if must_stay_whole {
@@ -97,6 +98,7 @@ fn wrap_sentence(text: &str, columns: usize) -> Vec<String> {
         } else {
             lines.extend(wrap_words(longer.trim_end(), columns));
             if let Some(last) = lines.last_mut() {
+                // Restore the space before the next clause.
                 last.push(' ');
             }
         }

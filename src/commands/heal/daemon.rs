@@ -30,8 +30,8 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Environment variables for DigitalOcean's token and, below, its cluster ID. Digital Mobius has
-/// both spellings.
+/// Environment variables for DigitalOcean's token and, below, its cluster ID. Both spellings
+/// are accepted, as in Digital Mobius, a node healer for DigitalOcean.
 const TOKENS: [&str; 2] = ["DIGITALOCEAN_TOKEN", "DIGITAL_OCEAN_TOKEN"];
 const CLUSTERS: [&str; 2] = ["DIGITALOCEAN_CLUSTER_ID", "DIGITAL_OCEAN_CLUSTER_ID"];
 const PASSWORDS: [&str; 2] = ["OS_PASSWORD", "OS_APPLICATION_CREDENTIAL_SECRET"];
@@ -88,7 +88,7 @@ pub(super) fn agent(args: &HealAgentArgs, context: &CommandContext) -> Result<u8
     let settings = read(&args.config, context)?;
     log(context);
     let mut operation = args.operation.clone();
-    // The agent reaches its own machine without SSH.
+    // The agent reaches its own machine without SSH. The comma makes the name an inline host list.
     operation.hosts.inventory = vec![format!("{},", args.node).into()];
     operation.connection.connection = Some("local".to_owned());
     let site = operation.site(context)?;
@@ -137,7 +137,8 @@ pub(crate) async fn heal_until_cancelled(
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
     tokio::select! {
-        // `restart_api_servers` returns only if it has nothing to do, which must not stop healing.
+        // `restart_api_servers` restarts control-plane services during an API outage. It returns at
+        // once if the settings don't ask for that, which must not stop healing.
         () = async { restart_api_servers(site, &settings).await; std::future::pending().await } => Ok(()),
         ended = heal(&settings, site, operation, own, evaluations, context) => ended,
     }
@@ -351,7 +352,8 @@ fn launch(
                 .lines()
                 .filter(|line| !line.trim().is_empty())
                 .collect();
-            // The summary of an operation begins with the cause, above its next steps.
+            // Keep the cause, which is the line above "Next steps:", and all that follows. Without that
+            // heading, keep the last four lines.
             let next_steps = lines.iter().rposition(|line| *line == "Next steps:");
             let from = next_steps.map_or(lines.len().saturating_sub(4), |at| at.saturating_sub(1));
             let last = lines[from..].join("; ");
@@ -486,6 +488,7 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
         _ => text
             .push_str("next      no automatic action; for the reason, see kopsrun heal status\n"),
     }
+    // The evaluation has overwritten `settings.mode`, so the configured mode is read again.
     if settings.mode == HealMode::Plan && read(&args.config, context)?.mode == HealMode::Plan {
         text.push_str("mode      plan: nothing is healed until you set `mode: act`\n");
     }

@@ -22,7 +22,7 @@ const CHECKSUM: u64 = 4;
 static CASTAGNOLI: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
 /// The size limit in bytes for the first records of a log, which name its member.
 const MAX_HEADER_RECORD_BYTES: usize = 1 << 16;
-/// etcd's own limit for a record (wal `frameSizeBytes` and requests of up to some MiB).
+/// The size limit in bytes for any record. It is far above etcd's requests of a few MiB.
 const MAX_RECORD_BYTES: usize = 1 << 30;
 
 /// The end of a log. Positions are ordered as in a raft election: by term, then by index.
@@ -249,6 +249,8 @@ mod tests {
 
     #[test]
     fn position_is_that_of_the_last_entry() {
+        // Record 2 is an entry, with its term in field 2 and its index in field 3. Record 3 is
+        // the state, with its term in field 1 and its commit index in field 3.
         let first = [
             numbers(2, &[(2, 3), (3, 100)]),
             numbers(3, &[(1, 3), (3, 99)]),

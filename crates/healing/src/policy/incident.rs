@@ -37,7 +37,7 @@ pub struct NodeIncident {
 #[serde(rename_all = "kebab-case", tag = "is")]
 pub enum IncidentPhase {
     Isolating,
-    /// The next step is to be chosen from the rule's steps, starting at index `next`.
+    /// Healing escalates: it chooses the next of the rule's steps, starting at index `next`.
     Climbing {
         next: usize,
     },
@@ -141,10 +141,12 @@ impl NodeIncident {
             return Some(self);
         }
 
+        // An operator's request covers only the first step, so it outlasts only the isolation.
         self.asked &= self.phase == IncidentPhase::Isolating;
         self.replaced |= *ended == ActionResult::Replaced;
         self.phase = match (self.phase, ended) {
             (IncidentPhase::Undoing, ActionResult::Done) => return None,
+            // After a veto, the only action is to undo healing's remaining changes.
             (IncidentPhase::Vetoed, ActionResult::Done) => {
                 self.ours = AppliedChanges::default();
                 IncidentPhase::Vetoed

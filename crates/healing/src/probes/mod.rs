@@ -129,6 +129,8 @@ impl NodeProber {
                     continue;
                 };
                 watched.push(WatchedNode {
+                    // A rule with `hosts` yields a node without a host only if several nodes report
+                    // that host's address.
                     is_contested: rule.hosts.is_some() && host.is_none(),
                     name,
                     host,
@@ -221,7 +223,8 @@ impl NodeProber {
         let due: Vec<bool> = due.collect();
 
         let begin = tokio::time::Instant::now();
-        // The second check before an action contacts even a host that is known to hang.
+        // A regular pass skips a host that is known to hang. The check just before an action
+        // (`only_due` is false) contacts it anyway.
         let silent = match &watched.host {
             Some(host) if only_due => self.silent.reason(host),
             _ => None,
@@ -382,11 +385,13 @@ impl NodeProber {
                 Some("False") => ApiStatus::NotReady,
                 Some(_) => ApiStatus::Silent,
             },
+            // The reconciler sets this, because it knows for how long the node has failed.
             is_long_unready: false,
             ssh,
             findings: Vec::new(),
             cordon: match node.and_then(cordoned_by) {
                 None => CordonStatus::None,
+                // A cordon of another kopsrun operation is not healing's own.
                 Some(cordon) if cordon.ours && cordon.by.starts_with(CORDON_PREFIX) => {
                     CordonStatus::Ours
                 }

@@ -197,6 +197,7 @@ impl HostPower {
             .read_uuid()
             .await
             .map_err(|error| self.describe_error(&error))?;
+        // If a UUID is configured, a device that reports none counts as another machine.
         let found = found.or_else(|| self.device.uuid.as_ref().map(|_| "none".to_owned()));
 
         match found.zip(self.device.uuid.as_ref().or(self.node_uuid.as_ref())) {

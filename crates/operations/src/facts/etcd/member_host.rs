@@ -18,7 +18,7 @@ use std::path::PathBuf;
 pub(crate) struct RestoreHost {
     pub(crate) remote: RemoteHost,
     pub(crate) settings: EtcdSettings,
-    /// True if the host has no etcd settings. They then come from the backup set, like all else.
+    /// True if the host has no etcd settings. They then come from the backup set.
     pub(crate) bare: bool,
     pub(crate) data_dir: String,
     pub(crate) service: EtcdService,
@@ -34,6 +34,7 @@ pub(crate) struct RestoreHost {
     pub(crate) bring: Vec<(PathBuf, String)>,
     /// The content of the data directory.
     pub(crate) data: Option<DataDirState>,
+    /// The plain facts for the plan, which has no connection to the host. Steps use the fields above.
     pub(crate) machine: RestoreMachine,
 }
 
@@ -99,6 +100,7 @@ pub(crate) async fn read_member_host(
     let member = settings.name().unwrap_or(&remote.name).to_owned();
     let peer_urls = settings.peer_urls();
     if peer_urls.is_empty() {
+        // If etcd can't be restarted at all, that is the more useful error.
         service.check_restart(&remote.name)?;
         return Err(StepFailure::new(format!(
             "{}: {} doesn't set ETCD_INITIAL_ADVERTISE_PEER_URLS",
@@ -118,6 +120,7 @@ pub(crate) async fn read_member_host(
                 member,
                 peer_urls,
             },
+            // Without a restore program, the host counts as one that has no etcd.
             version: if tools.restorer.is_empty() {
                 None
             } else {
@@ -145,6 +148,7 @@ pub(crate) async fn read_member_host(
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RestoreTools {
     restorer: String,
+    /// True if the restore program has the option `--bump-revision`.
     can_bump_revision: bool,
     free: Option<u64>,
 }
@@ -229,8 +233,8 @@ impl RestoreHost {
     }
 }
 
-/// Returns `Done` if no control-plane component is still disabled by a restore, and all that should
-/// run do. A component that another tool has set up again in the meantime is not disabled.
+/// Returns `Done` if no control-plane component is still disabled by a restore, and every
+/// expected component runs. A component that another tool has set up again counts as enabled.
 pub(crate) async fn check_control_plane(remotes: &[RemoteHost]) -> Result<StepCheck, StepFailure> {
     for remote in remotes {
         if has_stopped_components(remote).await?
@@ -312,6 +316,7 @@ pub struct FutureMember {
 /// The facts about a host that decide whether a member can be restored on it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreMachine {
+    /// The name and peer URLs that the member on this host will have.
     pub place: FutureMember,
     /// The version of the etcd on the host, or of the one that will be uploaded.
     pub version: Option<ReleaseVersion>,

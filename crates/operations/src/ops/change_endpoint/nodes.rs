@@ -142,6 +142,7 @@ impl EndpointContext {
                     // Components keep using their own node's API server, as with kubeadm: during an
                     // upgrade, the other API servers may be too old for them.
                     _ if is_on_this_node && !readers.is_empty() => None,
+                    // No component reads this file, and it points to some other server.
                     _ if !is_in_this_cluster && readers.is_empty() => None,
                     // kopsrun takes the port of the API servers from this file.
                     Some(port) if path == ADMIN_KUBECONFIG && port != self.new.1 => {
@@ -176,6 +177,7 @@ impl EndpointContext {
         let remote = &host.remote;
         let new = format_address(&self.new);
         check_restarts(name, &host.machine, &self.list_updates(&host).1)?;
+        // A dry run: the certificate is dropped, only a failure matters.
         self.sign_certificate(&host).await?;
 
         let kubeconfig = host.machine.kubelet_kubeconfig();
@@ -198,6 +200,7 @@ impl EndpointContext {
                     .hint("the load balancer must pass TCP through, and not end TLS"));
             }
             None if self.find_balancer_image(name).is_some() => {
+                // Only a failure matters here.
                 self.list_backends()?;
                 local_balancer::refuse_other_nginx(remote).await?;
             }

@@ -66,7 +66,8 @@ pub(crate) async fn check_admission(
     check.await.map_err(offer_downtime)
 }
 
-/// Does the check of [`check_admission`] in an observed state, and gives a refusal for each workload.
+/// Does the check of [`check_admission`] on a cluster state that the caller has already read. Gives
+/// one refusal for each workload that fails it.
 pub(crate) fn check_successors(
     pods: &[Pod],
     settings: &DrainSettings,

@@ -306,6 +306,7 @@ pub async fn drain(
 ) -> Result<(), StepFailure> {
     let mut wait = control.begin("the drain");
     let limit = Duration::from_secs(settings.timeout);
+    // By pod UID: the time of the last request, and why it was refused (`None` if it was granted).
     let mut eviction_requests: BTreeMap<String, (Instant, Option<String>)> = BTreeMap::new();
     let mut silence = ApiSilence::default();
 
@@ -377,7 +378,8 @@ pub async fn drain(
         );
         wait.pause(PAUSE, &reason).await?;
 
-        // Before Kubernetes 1.31, each list of one node's pods makes etcd read all pods.
+        // Watch for a change, so as to list less often: before Kubernetes 1.31, each list of one
+        // node's pods makes etcd read all pods. A refused eviction must be repeated sooner.
         let longest = if left.iter().all(|pod| is_terminating(pod)) {
             WATCH_LIMIT
         } else {

@@ -23,7 +23,7 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
     let host = &power.host;
     let device = power.device_name();
 
-    // A replacement reaches this step minutes after its plan, so the node may have recovered.
+    // `replace-node` reaches this step minutes after its plan, so the node may have recovered.
     if !fence.was_ready()
         && let Some(node) = fence.node_name()
         && fence
@@ -153,6 +153,8 @@ impl HostFence {
                 .filter(|name| now.get(*name) == at_switch.get(*name))
                 .collect();
             match silent[..] {
+                // All witnesses have renewed their Leases. If the node was Ready, also wait one
+                // renewal period, in which its own kubelet would show that it still runs.
                 [] if !self.was_ready() || wait.duration() > RENEWAL_LIMIT => return Ok(None),
                 // A kubelet whose API server was on that machine takes almost a minute to find
                 // another one.

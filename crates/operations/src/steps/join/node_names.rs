@@ -52,6 +52,7 @@ pub(super) async fn of_new_machine(
 
     let name = match node::find(site, all, host) {
         Some(node) => node::name(node).to_owned(),
+        // The peer's Node is named after its hostname, not its inventory name. Follow that rule.
         None if peer.identity.name != peer.remote.name
             && read_hostname(&peer.remote).await? == peer.identity.name =>
         {
@@ -77,12 +78,14 @@ fn address_by_same_rule(site: &ClusterSite, host: &str, peer: &TemplateNode) -> 
     }
 
     let of_peer = site.addresses(&peer.remote.name);
+    // `kind` is an index into `by_kind`. If several variables hold the address, the last one counts.
     let kind = own
         .by_kind()
         .iter()
         .rposition(|candidate| *candidate == address.as_deref());
     let same_kind = kind.and_then(|kind| of_peer.by_kind()[kind]);
     let same_kind = same_kind.filter(|text| text.parse::<IpAddr>().is_ok());
+    // The peer may lack that variable, or have a DNS name in it.
     same_kind
         .map(str::to_owned)
         .or_else(|| of_peer.in_cluster())

@@ -179,12 +179,13 @@ pub(super) fn upgrade_members(
     let step_for_member = |member| ReleaseStep::new(etcd_upgrade, version, member);
     let members = || etcd_upgrade.members.iter();
 
-    // No drill if a member is down in the middle of its upgrade: it can't wait that long. The
-    // cluster for events has no drill either, because it is in no backup.
+    // The drill is a test restore of a backup. A member that is down in the middle of its upgrade
+    // can't wait for it. The cluster for events has no drill either, because it is in no backup.
     let has_drill = etcd_upgrade.cx.site.etcd_cluster == EtcdClusterKind::Main
         && !members().any(|member| member.is_restarting_with(version));
     let mut steps = Vec::new();
     if has_drill {
+        // The drill concerns no single member, so any index will do.
         steps.push(drill::step(&step_for_member(0)));
     }
 
@@ -196,6 +197,7 @@ pub(super) fn upgrade_members(
 }
 
 pub(super) fn finish(etcd_upgrade: &Arc<EtcdUpgrade>, goal: ReleaseVersion) -> Vec<SharedStep> {
+    // These steps concern no single member, so any index will do.
     let release_step = ReleaseStep::new(etcd_upgrade, goal, 0);
     let is_managed_by_kubeadm = etcd_upgrade.cx.site.etcd_cluster == EtcdClusterKind::Main
         && etcd_upgrade
