@@ -8,7 +8,7 @@ use crate::journal::{RecordedRun, RunMeta};
 use crate::operations::OperationRequest;
 use crate::operations::engine::{RunContext, RunMode};
 use crate::operations::ops::recorded_plans;
-use crate::operations::state::RecordedCluster;
+use crate::operations::state::StateRecording;
 use crate::operations::steps::remove::RemoveOptions;
 use clap::Args;
 use serde::Deserialize;
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 #[derive(Debug, Args)]
-pub(crate) struct ReportArgs {
+pub(crate) struct FromReportArgs {
     /// Make the plan from a file of `doctor --report`, without the cluster
     #[arg(long, value_name = "FILE", requires = "plan")]
     from_report: Option<PathBuf>,
@@ -25,10 +25,10 @@ pub(crate) struct ReportArgs {
 /// The part of a report that plans need.
 #[derive(Deserialize)]
 struct ReportFile {
-    cluster: RecordedCluster,
+    cluster: StateRecording,
 }
 
-impl ReportArgs {
+impl FromReportArgs {
     /// Runs the operation on the cluster, or shows its plan from the report. Returns the exit code.
     pub(crate) fn execute(
         &self,
@@ -64,7 +64,7 @@ impl ReportArgs {
     }
 }
 
-fn read_report(path: &Path, context: &CommandContext) -> Result<RecordedCluster, CliFailure> {
+fn read_report(path: &Path, context: &CommandContext) -> Result<StateRecording, CliFailure> {
     let text = std::fs::read(context.path(path));
     let text = text.map_err(|error| file_failure(path, &error.to_string()))?;
     let report: ReportFile = serde_json::from_slice(&text).map_err(|error| {

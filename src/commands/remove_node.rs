@@ -5,7 +5,7 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::SafetyArgs;
 use crate::cli::operation_args::OperationArgs;
-use crate::cli::report_args::ReportArgs;
+use crate::cli::report_args::FromReportArgs;
 use crate::operations::engine::RunMode;
 use crate::operations::steps::remove::{RemoveGoal, RemoveOptions};
 use clap::Args;
@@ -41,7 +41,7 @@ pub(crate) struct RemoveNode {
     #[arg(long)]
     abandon_volumes: bool,
     #[command(flatten)]
-    report: ReportArgs,
+    report: FromReportArgs,
     #[command(flatten)]
     draining: DrainFlags,
     #[command(flatten)]

@@ -9,7 +9,7 @@ use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::{RunContext, RunMode};
 use crate::operations::ops::recorded_plans;
 use crate::operations::reports::doctor::{CLUSTER, DoctorFinding, FindingState};
-use crate::operations::state::RecordedCluster;
+use crate::operations::state::StateRecording;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -26,7 +26,7 @@ pub(super) fn write_report(
     path: &Path,
     site: &ClusterSite,
     findings: &[DoctorFinding],
-    recording: &RecordedCluster,
+    recording: &StateRecording,
 ) -> Result<(), CliFailure> {
     let text = format!("{:#}\n", build_report(site, findings, recording));
     let written =
@@ -49,7 +49,7 @@ pub(super) fn write_report(
 pub(super) async fn record_cluster(
     site: &ClusterSite,
     context: &CommandContext,
-) -> Result<RecordedCluster, CliFailure> {
+) -> Result<StateRecording, CliFailure> {
     // Plans need a run, but `doctor` leaves no record.
     let runs = tempfile::tempdir().map_err(run_record::unwritable)?;
     let run = RecordedRun::create(runs.path(), RunMeta::new("doctor", &[], Vec::new()), None)?;
@@ -66,7 +66,7 @@ pub(super) async fn record_cluster(
 fn build_report(
     site: &ClusterSite,
     findings: &[DoctorFinding],
-    recording: &RecordedCluster,
+    recording: &StateRecording,
 ) -> Json {
     let mut variables = BTreeSet::new();
     for host in site.inventory.hosts().iter() {

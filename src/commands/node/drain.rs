@@ -4,7 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::operation_args::OperationArgs;
-use crate::cli::report_args::ReportArgs;
+use crate::cli::report_args::FromReportArgs;
 use crate::operations::engine::RunMode;
 use crate::operations::steps::remove::{RemoveGoal, RemoveOptions};
 use clap::Args;
@@ -33,7 +33,7 @@ pub(crate) struct DrainArgs {
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
-    report: ReportArgs,
+    report: FromReportArgs,
     #[command(flatten)]
     draining: DrainFlags,
     #[command(flatten)]

@@ -17,7 +17,7 @@ pub type EtcdCount = VoterCount;
 
 /// The cluster-wide inputs of the guards.
 #[derive(Debug, Clone)]
-pub struct ClusterState {
+pub struct PolicyInput {
     pub now: Timestamp,
     /// The time for which this daemon is certain to stay the leader, or `None` if it doesn't lead.
     pub leads: Option<SignedDuration>,
@@ -96,7 +96,7 @@ pub struct Evaluation {
 /// they get no decision.
 pub fn evaluate(
     settings: &HealSettings,
-    around: &ClusterState,
+    around: &PolicyInput,
     observations: &[NodeObservation],
     records: &BTreeMap<String, NodeIncident>,
     fleet_state: &FleetState,

@@ -2,7 +2,7 @@
 //! `heal explain`, events and metrics.
 
 use super::diagnosis::Diagnosis;
-use super::evaluate::ClusterState;
+use super::evaluate::PolicyInput;
 use super::fleet_state::FleetState;
 use super::incident::NodeIncident;
 use super::next_action::HealingAction;
@@ -61,7 +61,7 @@ pub struct BlockedByGuard {
 /// A proposed action, and all that the guards need to decide about it.
 pub(super) struct GuardInput<'a> {
     pub settings: &'a HealSettings,
-    pub around: &'a ClusterState,
+    pub around: &'a PolicyInput,
     pub rule: &'a HealingRule,
     pub observation: &'a NodeObservation,
     pub seen: &'a [(&'a NodeObservation, Diagnosis)],

@@ -17,7 +17,7 @@ const SETTINGS: &str = r#"{"mode": "act", "brake": {"sick": "30%", "cooldown": "
 /// Ten worker nodes and three control-plane nodes with etcd, all healthy.
 struct TestFleet {
     settings: HealSettings,
-    around: ClusterState,
+    around: PolicyInput,
     observations: Vec<NodeObservation>,
     records: BTreeMap<String, NodeIncident>,
     fleet_state: FleetState,
@@ -60,7 +60,7 @@ impl TestFleet {
 
         Self {
             settings: serde_json::from_str(SETTINGS).expect("settings"),
-            around: ClusterState {
+            around: PolicyInput {
                 now: now(),
                 leads: Some(SignedDuration::from_secs(15)),
                 busy: None,

@@ -14,7 +14,7 @@ mod observation;
 mod reconnect_grace;
 
 pub use diagnosis::{Diagnosis, FailureKind, diagnose};
-pub use evaluate::{ClusterState, EtcdCount, Evaluation, NodeDecision, evaluate};
+pub use evaluate::{EtcdCount, Evaluation, NodeDecision, PolicyInput, evaluate};
 pub use failure_counter::FailureCounter;
 pub use fleet_state::{FleetState, HealRequest, HealingPause, HostHistory, PauseScope};
 pub use guards::{BlockedByGuard, SafetyGuard, describe_closed_window, describe_pause};

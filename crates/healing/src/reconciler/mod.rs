@@ -2,9 +2,9 @@
 
 use super::environment::{ClusterReading, Environment, HealingEvent, NodeReading};
 use super::policy::{
-    ActionResult, BlockedByGuard, CheckStatus, ClusterState, Diagnosis, Evaluation, FailureCounter,
-    FailureKind, FleetState, HealingAction, IncidentPhase, NextAction, NodeDecision, NodeIncident,
-    NodeObservation, ReconnectGrace, SafetyGuard, can_help, diagnose, evaluate,
+    ActionResult, BlockedByGuard, CheckStatus, Diagnosis, Evaluation, FailureCounter, FailureKind,
+    FleetState, HealingAction, IncidentPhase, NextAction, NodeDecision, NodeIncident,
+    NodeObservation, PolicyInput, ReconnectGrace, SafetyGuard, can_help, diagnose, evaluate,
 };
 use super::settings::{HealMode, HealSettings, HealingRule, HealthCheck, ProbeKind, RemedyStep};
 use jiff::{SignedDuration, Timestamp};
@@ -172,7 +172,7 @@ impl<W: Environment> Reconciler<W> {
         let now = self.world.now();
         self.reset_after_blackout(now);
         let observations = self.observe_nodes(&view, now);
-        let around = ClusterState {
+        let around = PolicyInput {
             now,
             leads: self.world.leadership_left(),
             busy: view.busy.clone(),

@@ -6,14 +6,14 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{Operation, RunContext, groups};
 use crate::facts::{addresses, node, recent_backup};
 use crate::ops::request::finish_run;
-use crate::state::{ClusterState, PlanResult, PlanStop, RecordedCluster, StateReader, collect_all};
+use crate::state::{ClusterState, PlanResult, PlanStop, StateReader, StateRecording, collect_all};
 use crate::steps::remove::{self, RemoveGoal, RemoveOptions};
 use kopsrun_cluster::kube::is_ready;
 use kopsrun_journal::{EventSink, RunEvent};
 
 /// Reads what a drain and a removal of each host would read. In a big cluster, only 20 workers are
 /// included, first those that are not Ready. Changes nothing.
-pub async fn record_cluster(cx: &RunContext) -> RecordedCluster {
+pub async fn record_cluster(cx: &RunContext) -> StateRecording {
     addresses::observe(&cx.site, None).await;
     let reader = StateReader::new(cx);
 
@@ -24,7 +24,7 @@ pub async fn record_cluster(cx: &RunContext) -> RecordedCluster {
             .decide(|state| try_all_plans(cx, &hosts, state))
             .await;
     }
-    RecordedCluster::new(&cx.site, reader)
+    StateRecording::new(&cx.site, reader)
 }
 
 fn select_hosts(cx: &RunContext, state: &ClusterState) -> PlanResult<Vec<String>> {
@@ -57,13 +57,13 @@ fn try_all_plans(cx: &RunContext, hosts: &[String], state: &ClusterState) -> Pla
 }
 
 /// Shows the plan or the refusals that the recorded cluster would have given. The site of `cx` must
-/// come from [`RecordedCluster::to_site`].
+/// come from [`StateRecording::to_site`].
 ///
 /// # Errors
 /// The run record can't be written.
 pub fn show_plan(
     options: &RemoveOptions,
-    recording: &RecordedCluster,
+    recording: &StateRecording,
     cx: &RunContext,
 ) -> std::io::Result<OperationReport> {
     let show = || -> Result<OperationReport, OperationStop> {

@@ -17,7 +17,7 @@ use std::sync::LazyLock;
 /// The facts of one host. The methods of [`ClusterHost`] say what each means.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct HostState {
+pub(super) struct ObservedHost {
     pub(super) connection: Known<()>,
     pub(super) machine_id: Known<String>,
     pub(super) addresses: Known<Vec<String>>,
@@ -58,12 +58,12 @@ pub(crate) enum HostNeed {
 #[derive(Clone, Copy)]
 pub(crate) struct ClusterHost<'a> {
     pub(crate) name: &'a str,
-    state: &'a HostState,
+    state: &'a ObservedHost,
 }
 
 impl<'a> ClusterHost<'a> {
-    pub(super) fn new(name: &'a str, state: Option<&'a HostState>) -> Self {
-        static UNREAD: LazyLock<HostState> = LazyLock::new(HostState::default);
+    pub(super) fn new(name: &'a str, state: Option<&'a ObservedHost>) -> Self {
+        static UNREAD: LazyLock<ObservedHost> = LazyLock::new(ObservedHost::default);
         Self {
             name,
             state: state.unwrap_or(&UNREAD),

@@ -16,7 +16,7 @@ mod recording;
 pub(crate) use host::{ClusterHost, HostComponents, HostNeed};
 pub(crate) use known::{PlanChecks, PlanResult, PlanStop, collect_all};
 pub(crate) use reader::StateReader;
-pub use recording::RecordedCluster;
+pub use recording::StateRecording;
 
 use crate::engine::StepFailure;
 use crate::facts::admission::AdmissionFault;
@@ -26,7 +26,7 @@ use crate::facts::pod_census::PodCensus;
 use crate::facts::recent_backup::BackupAges;
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::pod_label;
-use host::HostState;
+use host::ObservedHost;
 use known::Known;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::kube::{DisruptionBudget, Node, Pod, Redacted, cordoned_by};
@@ -39,7 +39,7 @@ use std::collections::BTreeMap;
 #[serde(default)]
 pub(crate) struct ClusterState {
     /// By inventory name.
-    hosts: BTreeMap<String, HostState>,
+    hosts: BTreeMap<String, ObservedHost>,
 
     nodes: Known<Redacted<Vec<Node>>>,
     named_nodes: BTreeMap<String, Known<Redacted<Option<Node>>>>,

@@ -1,7 +1,7 @@
 //! The one reader of a [`ClusterState`]. It changes nothing, and it refuses nothing: a fact that
 //! can't be read is stored as failed, and the plan decides what follows from that.
 
-use super::host::{HostComponents, HostState};
+use super::host::{HostComponents, ObservedHost};
 use super::known::Known;
 use super::recording::EtcdView;
 use super::{ClusterState, HostNeed, PlanResult, PlanStop, PodSelection, StateNeed};
@@ -211,7 +211,7 @@ impl StateReader<'_> {
     fn store_of_host<'f, T: 'f>(
         &'f self,
         host: &'f str,
-        field: fn(&mut HostState) -> &mut Known<T>,
+        field: fn(&mut ObservedHost) -> &mut Known<T>,
         read: impl Future<Output = Result<T, StepFailure>> + 'f,
     ) -> LocalBoxFuture<'f, ()> {
         self.store(

@@ -32,7 +32,7 @@ const ADDRESS_VARIABLES: [Variable<String>; 8] = [
 
 /// An observed state, and as much of the inventory as plans read.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct RecordedCluster {
+pub struct StateRecording {
     /// The hosts of the groups that give a role, in the order of the inventory.
     groups: BTreeMap<String, Vec<String>>,
     hosts: BTreeMap<String, RecordedHost>,
@@ -50,7 +50,7 @@ struct RecordedHost {
     fence_device: Option<String>,
 }
 
-impl RecordedCluster {
+impl StateRecording {
     pub(crate) fn new(site: &ClusterSite, reader: StateReader<'_>) -> Self {
         let groups = [
             (groups::CONTROL_PLANE[0], groups::control_plane_hosts(site)),
