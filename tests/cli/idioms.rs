@@ -23,7 +23,7 @@ const TRICKS: [(&str, &str); 4] = [
     (r"\.filter\(\|_\| ", "an `if`"),
     (r"::from_iter\(", "`.collect()` or `vec![]`"),
     (
-        r"\([\w, ]+, \w+\): &?\([^|\n]*\n",
+        r"(?m)(fn \w+\(|^ +)\([\w, ]+\): ",
         "separate parameters, or a struct",
     ),
 ];

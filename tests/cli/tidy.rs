@@ -101,10 +101,8 @@ fn fields_that_a_kubelet_writes_are_not_read_directly() {
             .next()
             .unwrap_or_default();
         // A Node that is made up for a plan may be written.
-        let code: String = code
-            .replace("labels.get_or_insert", "")
-            .split_whitespace()
-            .collect();
+        let code: String = code.split_whitespace().collect();
+        let code = code.replace("labels.get_or_insert", "");
         let read = fields.iter().filter(|field| code.contains(**field));
         wrong.extend(read.map(|field| format!("{}: {field}", path.display())));
     }
