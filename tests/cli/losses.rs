@@ -97,3 +97,10 @@ fn delegated_facts_of_a_task_that_runs_once_belong_to_one_host() {
         case.play().says(0, &[]);
     }
 }
+
+#[test]
+fn a_home_that_names_itself_is_no_endless_loop() {
+    let config = "[defaults]\nhome = {{ANSIBLE_HOME}}/more\n";
+    let case = tasks("    - ping:\n").add("ansible.cfg", config);
+    case.play().says(0, &[]);
+}

@@ -293,15 +293,23 @@ impl AnsibleConfig {
 
     /// Expands variables and `~` in a configured path, and resolves it relative to `base`.
     fn resolve(&self, text: &str, base: &Path) -> PathBuf {
-        let text = strip_quotes(text).replace("{{CWD}}", &self.directory.to_string_lossy());
-        let text = expand(&text, &self.environment);
-        let text = match strip_home(&text) {
-            Some(rest) => {
-                let home = self.path("ANSIBLE_HOME").unwrap_or_default();
-                format!("{}{rest}", home.display())
-            }
-            None => text,
+        let text = self.expand_path(text);
+        let Some(rest) = strip_home(&text) else {
+            return self.make_absolute(&text, base);
         };
+
+        // The placeholder is not replaced in the home itself, because that would never end.
+        let home = self.expand_path(&self.text("ANSIBLE_HOME"));
+        let home = self.make_absolute(&home, &self.base("ANSIBLE_HOME"));
+        self.make_absolute(&format!("{}{rest}", home.display()), base)
+    }
+
+    fn expand_path(&self, text: &str) -> String {
+        let text = strip_quotes(text).replace("{{CWD}}", &self.directory.to_string_lossy());
+        expand(&text, &self.environment)
+    }
+
+    fn make_absolute(&self, text: &str, base: &Path) -> PathBuf {
         let path = match text.strip_prefix('~') {
             Some(rest) if rest.is_empty() || rest.starts_with('/') => {
                 self.home.join(rest.trim_start_matches('/'))
