@@ -248,11 +248,9 @@ fn always_ends_well(
 ) {
     let first = plan(&model.facts(), overrides).expect("a plan");
     assert_eq!(first.branch, branch);
-    let before = model.peers.len();
     let mut worst = i64::MAX;
     model.clone().finish(overrides, 2, &mut worst);
     assert_eq!(worst, least);
-    assert_eq!(model.peers.len(), before);
 }
 
 #[test]
