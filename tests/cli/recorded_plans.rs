@@ -43,8 +43,10 @@ fn every_recorded_cluster_has_its_plans() {
                 format!("remove-node {host}"),
                 format!("remove-node {host} --fenced {CONSENTS}"),
             ] {
-                let plan = plan_from(&report, &command);
-                writeln!(text, "$ kopsrun {command}\n{}", plan.text).expect("written");
+                let output = plan_from(&report, &command).text;
+                // The first line has the run's ID.
+                let (_, plan) = output.split_once('\n').expect("several lines");
+                writeln!(text, "$ kopsrun {command}\n{plan}").expect("written");
             }
         }
 

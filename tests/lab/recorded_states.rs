@@ -36,6 +36,23 @@ fn outline_plan(ran: &FinishedCommand) -> (i32, Vec<Value>) {
     (ran.code, steps.map(|step| step["id"].clone()).collect())
 }
 
+#[allow(clippy::disallowed_methods, reason = "insta reads the same variable")]
+fn is_update_requested() -> bool {
+    std::env::var_os("INSTA_UPDATE").is_some_and(|mode| mode == "always")
+}
+
+/// Saves the state in a report, without the kernel version: the lab has that of the computer.
+fn save_recording(report: &str, path: &str) {
+    let mut cluster = serde_json::from_str::<Value>(report).expect("JSON")["cluster"].take();
+    for node in cluster["state"]["nodes"]["read"]
+        .as_array_mut()
+        .expect("nodes")
+    {
+        node["status"]["nodeInfo"]["kernelVersion"] = "".into();
+    }
+    fs::write(path, format!("{}\n", json!({ "cluster": cluster }))).expect("written");
+}
+
 fn check_recording(lab: &TestLab, name: &str) {
     let report = format!("{name}.json");
     let doctor = lab.kopsrun(&["doctor", "--report", &report]);
@@ -49,10 +66,8 @@ fn check_recording(lab: &TestLab, name: &str) {
         "{}/tests/vectors/states/{report}",
         env!("CARGO_MANIFEST_DIR")
     );
-    if std::env::var_os("INSTA_UPDATE").is_some_and(|mode| mode == "always") {
-        let report: Value = serde_json::from_str(&text).expect("JSON");
-        let kept = json!({ "cluster": report["cluster"] });
-        fs::write(&recording, format!("{kept}\n")).expect("written");
+    if is_update_requested() {
+        save_recording(&text, &recording);
     }
 
     let mut steps = 0;
