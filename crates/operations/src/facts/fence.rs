@@ -22,7 +22,7 @@ pub(crate) struct HostPower {
     node_uuid: Option<String>,
 }
 
-/// What a fence device reports about the machine that it controls.
+/// The report of a fence device about the machine that it controls.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DeviceReading {
     pub(crate) name: String,

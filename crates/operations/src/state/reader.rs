@@ -249,6 +249,7 @@ impl StateReader<'_> {
                     is_of_other_cluster(&site.host(name).await?, cx.kube().await?).await
                 })
             }
+
             HostNeed::Components => {
                 self.store_of_host(name, |host| &mut host.components, async move {
                     Ok(HostComponents::new(
@@ -262,6 +263,7 @@ impl StateReader<'_> {
                 })
             }
             HostNeed::HasData(paths) => self.search_data(name, paths).boxed_local(),
+
             HostNeed::IsApiServerReady => self.store_of_host(
                 name,
                 |host| &mut host.is_api_server_ready,
@@ -285,6 +287,7 @@ impl StateReader<'_> {
                     virtual_ip::is_set_up(&site.host(name).await?).await
                 })
             }
+
             HostNeed::FenceDevice => self.store_of_host(
                 name,
                 |host| &mut host.fence_device,

@@ -28,7 +28,7 @@ pub(crate) struct HostFence {
     host: String,
     /// The host's Node object, or `None` if the host is no node or Kubernetes doesn't answer.
     node: Option<Node>,
-    /// What the device reported when the plan was made.
+    /// The device's report from the time when the plan was made.
     device: DeviceReading,
     /// True if the caller has found that etcd has no quorum, so there is none to protect.
     is_cluster_down: bool,

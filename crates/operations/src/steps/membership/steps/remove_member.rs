@@ -136,8 +136,8 @@ impl MemberRemoval for MembershipContext {
     ) -> Result<(), StepFailure> {
         step_rules::removal(&self.node.host, self.branch, view, member)?;
 
-        // Prove that the old member can't come back: kopsrun controls the machine at its address,
-        // and that machine has neither an etcd process nor its data.
+        // Prove that the old member can't come back: the machine at its address is reachable, and
+        // has neither an etcd process nor its data.
         if self.branch == MembershipOrder::RemoveFirst && self.target.host == self.node.host {
             match super::stop_old::check(self).await? {
                 StepCheck::Done(_) => {}
