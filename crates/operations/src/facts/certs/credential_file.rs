@@ -154,7 +154,9 @@ pub(crate) const JWT_START: &str = "eyJhbGci";
 /// Returns true if `text` has the key `token` of a kubeconfig, in YAML or in JSON.
 pub(crate) fn has_kubeconfig_token(text: &str) -> bool {
     let mut lines = text.lines().map(|line| line.trim_start_matches([' ', '-']));
-    lines.any(|line| line.starts_with("token: ")) || text.contains(" token: ") || text.contains("\"token\":")
+    lines.any(|line| line.starts_with("token: "))
+        || text.contains(" token: ")
+        || text.contains("\"token\":")
 }
 
 /// Returns the sections of a PEM file or a kubeconfig, in the order of the file. A kubeconfig may be

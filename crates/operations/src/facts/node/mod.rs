@@ -10,7 +10,6 @@ pub(crate) mod selector;
 pub mod api;
 pub mod parse_labels;
 
-use kopsrun_cluster::machine::MachineModel;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{CONTROL_PLANE, control_plane_hosts};
 use crate::engine::{RunContext, StepFailure};
@@ -343,7 +342,10 @@ pub(crate) async fn is_node(remote: &RemoteHost) -> Result<bool, StepFailure> {
 }
 
 /// Does the check of [`is_node`] with a machine model that the caller has already read.
-pub(crate) async fn has_kubeconfig(remote: &RemoteHost, machine: &MachineModel) -> Result<bool, StepFailure> {
+pub(crate) async fn has_kubeconfig(
+    remote: &RemoteHost,
+    machine: &MachineModel,
+) -> Result<bool, StepFailure> {
     Ok(remote.stat(&machine.kubelet_kubeconfig()).await?.is_some())
 }
 

@@ -2,7 +2,6 @@
 //! configuration names. A new node copies it, so kopsrun need not know how the cluster was
 //! installed.
 
-use crate::facts::certs::credential_file::{has_kubeconfig_token, JWT_START, PemBlock, parse_sections};
 use super::container_runtime::{
     ContainerRuntime, belongs_to_machine, list_paths, list_shims, list_words,
 };
@@ -10,6 +9,9 @@ use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups, host_files};
 use crate::facts::api_route::endpoint_change::EndpointChange;
+use crate::facts::certs::credential_file::{
+    JWT_START, PemBlock, has_kubeconfig_token, parse_sections,
+};
 use crate::facts::host::has_path;
 use crate::facts::machine::{check_node_layout, list_named_files};
 use crate::facts::node::rewrite_settings::{NodeNames, read_node_names};
@@ -311,7 +313,9 @@ fn remove_credentials(files: &mut BTreeMap<String, HostFile>) -> Vec<String> {
 /// Returns true if `text` has a JWT, the token of a kubeconfig, or the keys with which an API
 /// server encrypts Secrets.
 fn has_token(text: &str) -> bool {
-    has_kubeconfig_token(text) || text.contains(JWT_START) || text.contains("EncryptionConfiguration")
+    has_kubeconfig_token(text)
+        || text.contains(JWT_START)
+        || text.contains("EncryptionConfiguration")
 }
 
 /// Returns true if `path` is the static pod manifest of etcd or of a control-plane component.
