@@ -2,12 +2,13 @@
 //! All input is untrusted text from a host.
 
 use kopsrun_language::yaml::{self, YamlNode};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 /// The command, environment and mounts with which a component is started.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentConfig {
     /// The image, if the component runs in a container.
     pub image: Option<String>,

@@ -11,6 +11,7 @@ mod processes;
 pub mod programs;
 mod read;
 mod recognise;
+mod redact;
 mod script;
 #[cfg(test)]
 mod tests;
@@ -19,12 +20,14 @@ pub use config::ComponentConfig;
 pub use host::modules::inspect::{KernelState, ProcessSelector, ProcessSignal};
 pub use obstacles::LayoutObstacle;
 pub use processes::process_root;
+pub use redact::is_plain_text;
 
 use host::modules::inspect::{HostInspection, InspectedProcess, InspectedUnit};
 use kopsrun_safe_types::foreign::HostPath;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ComponentKind {
     Etcd,
     ApiServer,
@@ -75,7 +78,7 @@ impl ComponentKind {
 }
 
 /// The systemd unit or static pod that starts a component.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ComponentSupervisor {
     Unit(String),
     /// A static pod, with the path of its manifest.
@@ -112,7 +115,7 @@ impl fmt::Display for ComponentSupervisor {
 }
 
 /// One component on one host.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComponentState {
     pub kind: ComponentKind,
     pub supervisor: ComponentSupervisor,
@@ -219,7 +222,7 @@ impl ComponentState {
 }
 
 /// The components of a host at one moment.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineModel {
     pub components: Vec<ComponentState>,
     /// Processes that are named like a component but have no supervisor. Only those of system users on the host's network count. They are a

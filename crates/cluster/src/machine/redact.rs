@@ -1,0 +1,188 @@
+//! Removes the secrets from a machine model, so that it can go into a bug report.
+//!
+//! Flags and settings keep their names. A value is kept only if it is plain, and if its name doesn't
+//! sound secret. Units, scripts, environment files and manifests lose their whole text.
+
+use super::{ComponentConfig, ComponentState, MachineModel, config};
+use crate::kube::Redact;
+use host::modules::inspect::{HostInspection, InspectedProcess};
+use serde_json::Value as Json;
+use std::collections::BTreeMap;
+
+const HIDDEN: &str = "hidden";
+const SECRET_WORDS: [&str; 8] = [
+    "pass",
+    "secret",
+    "token",
+    "credential",
+    "header",
+    "discovery",
+    "key",
+    "data",
+];
+const PATH_WORDS: [&str; 4] = ["file", "dir", "path", "config"];
+
+/// Returns true for text that consists of names, numbers, paths, and URLs without a login or a
+/// query.
+pub fn is_plain_text(text: &str) -> bool {
+    text.chars()
+        .all(|c| c.is_ascii_alphanumeric() || "-_./:,=[]*<%".contains(c))
+}
+
+fn redact_value(name: &str, value: &str) -> String {
+    let name = name.to_ascii_lowercase();
+    let is_path = value.starts_with('/')
+        && (name.ends_with("key") || PATH_WORDS.iter().any(|word| name.contains(word)))
+        && (value.contains('.') || !name.ends_with("key"));
+    let is_switch = matches!(value, "" | "true" | "false");
+    let sounds_secret = SECRET_WORDS.iter().any(|word| name.contains(word));
+
+    if is_plain_text(value) && (is_path || is_switch || !sounds_secret) {
+        value.to_owned()
+    } else {
+        HIDDEN.to_owned()
+    }
+}
+
+/// Keeps only the values of etcd's own variables. Other programs get credentials that way.
+fn redact_environment(environment: &mut BTreeMap<String, String>) {
+    for (name, value) in environment {
+        *value = if name.starts_with("ETCD_") {
+            redact_value(name, value)
+        } else {
+            HIDDEN.to_owned()
+        };
+    }
+}
+
+fn redact_process(process: &mut InspectedProcess) {
+    // A word that is no flag may be the value of the flag before it.
+    let mut flag = String::new();
+    for word in &mut process.argv {
+        if !word.starts_with('-') {
+            *word = redact_value(&flag, word);
+        } else if let Some((name, value)) = word.split_once('=') {
+            *word = format!("{name}={}", redact_value(name, value));
+        } else {
+            flag.clone_from(word);
+        }
+    }
+    redact_environment(&mut process.environment);
+}
+
+fn redact_config(config: &mut ComponentConfig) {
+    for (name, value) in &mut config.flags {
+        *value = redact_value(name, value);
+    }
+    redact_environment(&mut config.environment);
+}
+
+/// `path` has the keys that lead to `setting`.
+fn redact_setting(path: &str, setting: &mut Json) {
+    match setting {
+        Json::String(value) => *value = redact_value(path, value),
+        Json::Array(items) => {
+            for item in items {
+                redact_setting(path, item);
+            }
+        }
+        Json::Object(fields) => {
+            for (name, field) in fields {
+                redact_setting(&format!("{path}.{name}"), field);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Returns the settings as JSON, which is YAML too, or an empty text if the file has none.
+fn redact_config_file(text: &str) -> String {
+    let document = config::parse_yaml(text).and_then(|document| document.value().ok());
+    match document.map(|document| document.to_json()) {
+        Some(mut settings) if settings.is_object() => {
+            redact_setting("", &mut settings);
+            settings.to_string()
+        }
+        _ => String::new(),
+    }
+}
+
+fn redact_component(component: &mut ComponentState) {
+    redact_config(&mut component.config);
+    component.process.iter_mut().for_each(redact_process);
+    if let Some(line) = &mut component.unresolved {
+        HIDDEN.clone_into(line);
+    }
+
+    for (path, text) in &mut component.files {
+        *text = if component.config_file.as_ref() == Some(path) {
+            redact_config_file(text)
+        } else {
+            String::new()
+        };
+    }
+}
+
+impl Redact for MachineModel {
+    fn redact(mut self) -> Self {
+        self.components.iter_mut().for_each(redact_component);
+        self.unsupervised.iter_mut().for_each(redact_process);
+        self.inspection
+            .processes
+            .iter_mut()
+            .for_each(redact_process);
+        self.inspection = HostInspection {
+            files: BTreeMap::new(),
+            ..self.inspection
+        };
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_that_may_be_secret_are_hidden() {
+        for (name, value) in [
+            ("ETCD_INITIAL_CLUSTER_TOKEN", "hunter2"),
+            ("discovery", "https://discovery.etcd.io/hunter2"),
+            ("server", "https://admin:hunter2@example.org"),
+            ("url", "https://example.org/?key=hunter2"),
+            ("client-key", "/hunter2AbC"),
+            (".staticPodURLHeader.Authorization", "hunter2"),
+        ] {
+            assert_eq!(redact_value(name, value), HIDDEN, "{name}");
+        }
+
+        for (name, value) in [
+            ("ETCD_DATA_DIR", "/var/lib/etcd"),
+            ("token-auth-file", "/etc/kubernetes/tokens"),
+            ("kubelet-client-key", "/etc/kubernetes/pki/client.key"),
+            ("enable-bootstrap-token-auth", "true"),
+            (
+                "initial-cluster",
+                "a=https://[fd00::1]:2380,b=https://b:2380",
+            ),
+        ] {
+            assert_eq!(redact_value(name, value), value);
+        }
+    }
+
+    #[test]
+    fn a_value_in_a_word_of_its_own_is_hidden_too() {
+        let mut process = InspectedProcess {
+            argv: ["kubelet", "--v", "2", "--password", "hunter2"]
+                .map(str::to_owned)
+                .into(),
+            environment: [("KUBELET_LOGIN".to_owned(), "hunter2".to_owned())].into(),
+            ..InspectedProcess::default()
+        };
+
+        redact_process(&mut process);
+
+        assert_eq!(process.argv.join(" "), "kubelet --v 2 --password hidden");
+        assert_eq!(process.environment["KUBELET_LOGIN"], HIDDEN);
+    }
+}
