@@ -1,7 +1,7 @@
 //! Chooses the client URL of a member, and the hosts through which it may be reached.
 
 use crate::error::EtcdError;
-use crate::etcd::etcd_client::EtcdHost;
+use crate::etcd::etcd_host::EtcdHost;
 use crate::etcd::etcd_settings::host_of;
 use std::net::IpAddr;
 

@@ -59,6 +59,11 @@ impl ClusterLock {
         })
     }
 
+    /// Returns the value that this run has written into the lock.
+    pub fn value(&self) -> &str {
+        &self.value
+    }
+
     /// Checks that this process still holds the lock, after the cluster may have been unavailable.
     /// An expired lock is taken again.
     ///

@@ -4,7 +4,9 @@
 //! configured that way. Its answers say nothing about the real cluster, so it is not asked.
 
 use crate::etcd::client_route::ClientRoute;
-use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH_LIMIT, connect, list};
+use crate::etcd::cluster_view::list;
+use crate::etcd::etcd_client::{EtcdCluster, HEALTH_LIMIT};
+use crate::etcd::etcd_host::{EtcdHost, connect};
 use crate::etcd::member::EtcdMember;
 use futures::future::join_all;
 use std::sync::Arc;

@@ -2,17 +2,20 @@
 
 mod client_route;
 pub(crate) mod cluster_lock;
+mod cluster_view;
 pub(crate) mod compare_and_swap;
 pub(crate) mod compare_data;
 pub(crate) mod etcd_client;
 pub(crate) mod etcd_endpoint;
 pub mod etcd_flags;
+pub(crate) mod etcd_host;
 pub mod etcd_instance;
 pub mod etcd_settings;
 pub mod fact_store;
 pub(crate) mod foreign_cluster;
 pub mod hex_id;
 pub mod ids;
+mod keys;
 pub mod kube_object;
 pub(crate) mod leader_key;
 pub(crate) mod maintenance;

@@ -1,7 +1,9 @@
 //! Detects a split etcd cluster. A member that starts with `force-new-cluster` keeps the cluster's
 //! id, forgets the other members, and accepts writes alone.
 
-use crate::etcd::etcd_client::{EtcdCluster, EtcdHost, HEALTH_LIMIT, read_member};
+use crate::etcd::cluster_view::read_member;
+use crate::etcd::etcd_client::{EtcdCluster, HEALTH_LIMIT};
+use crate::etcd::etcd_host::EtcdHost;
 use crate::etcd::member::{ClusterView, EtcdMember};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};

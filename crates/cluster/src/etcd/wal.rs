@@ -4,9 +4,10 @@
 //! (etcd server/storage/wal: `Create`, `encoder.encode`; walpb.Record, etcdserverpb.Metadata).
 
 use crate::etcd::protobuf::{Message, RaftEntry, RaftHardState, WalMetadata, WalRecord};
+use serde::{Deserialize, Serialize};
 
 /// The member that wrote a data directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WalIdentity {
     pub member: u64,
     pub cluster: u64,
@@ -26,7 +27,7 @@ const MAX_HEADER_RECORD_BYTES: usize = 1 << 16;
 const MAX_RECORD_BYTES: usize = 1 << 30;
 
 /// The end of a log. Positions are ordered as in a raft election: by term, then by index.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WalPosition {
     /// The term of the last entry.
     pub term: u64,
