@@ -1,9 +1,10 @@
 //! The version of a release of Kubernetes, etcd, containerd or Linux.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A version such as `3.5.16`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ReleaseVersion {
     pub major: u32,
     pub minor: u32,

@@ -4,14 +4,12 @@
 use crate::engine::cluster_site::{ClusterSite, JobDirectory, NoConfirmation};
 use crate::engine::host_variables::HostVariables;
 use crate::engine::playbook_path::StepFiles;
-use crate::engine::{Operation, OperationPlan, RunContext, RunMode, groups};
+use crate::engine::{OperationPlan, RunContext, RunMode, groups};
+use crate::ops::Operation;
 use crate::steps::rolling::{NodeChange, RollingContext, RollingTarget};
 use kopsrun_backup::SetDirectory;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
-use kopsrun_cluster::kube::KubeClient;
-use kopsrun_cluster::{
-    ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember, RemoteHost,
-};
+use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember};
 use kopsrun_connection::{ConnectionPool, ConnectionSettings, ConnectionTarget};
 use kopsrun_journal::{RecordedRun, RunMeta};
 use kopsrun_language::inventory::Inventory;
@@ -28,8 +26,6 @@ const INVENTORY: &str =
 /// spare. The host `nodeN` has the address 10.0.0.N.
 pub(crate) struct TestCluster {
     pub(crate) cx: RunContext,
-    pub(crate) kube: KubeClient,
-    _runtime: tokio::runtime::Runtime,
     _directory: tempfile::TempDir,
 }
 
@@ -72,6 +68,7 @@ fn make_site(dir: &Path) -> ClusterSite {
         pending: Default::default(),
         down: Default::default(),
         is_for_report: false,
+        recording: None,
         etcd_cluster: EtcdClusterKind::Main,
         model_caches: Arc::default(),
         on_change: None,
@@ -83,29 +80,13 @@ fn make_site(dir: &Path) -> ClusterSite {
 impl TestCluster {
     pub(crate) fn new() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        let runtime = tokio::runtime::Builder::new_current_thread()
-            .build()
-            .expect("a runtime");
+
         let site = make_site(directory.path());
         let meta = RunMeta::new("test", &[], Vec::new());
         let run = Arc::new(RecordedRun::create(&site.runs, meta, None).expect("a run"));
         Self {
             cx: RunContext::new(site, run, RunMode::default(), Default::default()),
-            kube: runtime.block_on(async { KubeClient::without_server() }),
-            _runtime: runtime,
             _directory: directory,
-        }
-    }
-
-    pub(crate) fn remote(&self, host: &str) -> RemoteHost {
-        let site = &self.cx.site;
-        RemoteHost {
-            name: host.to_owned(),
-            link: site.pool.lazy_link(&(site.target)(host).expect("a target")),
-            escalate: None,
-            etcd_cluster: site.etcd_cluster,
-            model_cache: None,
-            on_change: None,
         }
     }
 
@@ -114,7 +95,7 @@ impl TestCluster {
             name: host.to_owned(),
             host: host.to_owned(),
             is_node: true,
-            plane: groups::is_member(&self.cx.site, host),
+            is_control_plane: groups::is_member(&self.cx.site, host),
             ready: Default::default(),
         }
     }
@@ -129,7 +110,6 @@ impl TestCluster {
             command,
             step_suffix: step_suffix.to_owned(),
             cx: self.cx.clone(),
-            kube: self.kube.clone(),
             options: Default::default(),
             change,
             progress: Arc::default(),

@@ -142,7 +142,8 @@ impl KubeClient {
 
     /// Returns a client whose every call fails, for plans that are tested without a cluster. It
     /// needs a tokio runtime.
-    pub fn without_server() -> Self {
+    #[cfg(test)]
+    fn without_server() -> Self {
         let refuse = tower::service_fn(|_: http::Request<kube::client::Body>| {
             let refused = std::io::Error::from(std::io::ErrorKind::NotConnected);
             std::future::ready(Err::<http::Response<kube::client::Body>, _>(refused))

@@ -89,6 +89,17 @@ pub struct ClusterSite {
     /// The callback that journals the changes that are not made by a step file. Set by
     /// [`RunContext::new`](crate::engine::RunContext::new).
     pub on_change: Option<Arc<ChangeObserver>>,
+    /// If set, plans take their facts from here, and no host is reached.
+    pub recording: Option<Arc<RecordedFacts>>,
+}
+
+/// The facts in the file of `doctor --report`.
+pub struct RecordedFacts {
+    /// The time at which they were read.
+    pub(crate) at: jiff::Timestamp,
+    pub(crate) facts: serde_json::Value,
+    /// The directory of run records. A run about another cluster must not stay among ours.
+    pub(crate) runs: tempfile::TempDir,
 }
 
 /// Asks the operator for confirmation. Called on a blocking thread.
@@ -138,6 +149,12 @@ impl ClusterSite {
     /// # Errors
     /// Fails if [`Self::check_addresses`] does.
     pub fn with_inventory(&self, inventory: Arc<Inventory>) -> Result<Self, StepFailure> {
+        if self.recording.is_some() {
+            return Err(StepFailure::new(
+                "this plan needs more hosts than the report has",
+            ));
+        }
+
         let lookups = (self.make_lookups)(&inventory);
         let mut site = Self {
             target: lookups.target,

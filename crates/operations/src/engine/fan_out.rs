@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 /// The limit of concurrency. Hosts share a bastion, a package mirror or a hypervisor, so thousands
 /// at once would all miss their time limits.
-const HOSTS_AT_ONCE: usize = 64;
+pub(crate) const HOSTS_AT_ONCE: usize = 64;
 
 /// Yields each result with its index as soon as it is ready, so a slow host delays no other.
 fn run_numbered<F: Future>(work: Vec<F>) -> impl Stream<Item = (usize, F::Output)> {

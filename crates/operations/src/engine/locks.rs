@@ -29,6 +29,14 @@ impl RunContext {
         Ok(locks)
     }
 
+    /// Like [`Self::lock_controller`], for a run that learns only from the hosts that it needs
+    /// these locks. They are released with the cluster lock.
+    pub(crate) async fn hold_controller_locks(&self) -> Result<(), OperationStop> {
+        let locks = self.lock_controller()?;
+        self.held_locks.lock().await.extend(locks);
+        Ok(())
+    }
+
     /// Takes the cluster lock in `etcd`, and returns the value of its key. The driver releases it.
     pub(crate) async fn lock_etcd(&self, etcd: &Arc<EtcdCluster>) -> Result<String, OperationStop> {
         let value = serde_json::to_string(&LockHolder::from_run(self.run.meta()));
@@ -58,6 +66,20 @@ impl RunContext {
         }
     }
 
+    /// Like [`Self::lock_etcd`], for a step: a lock that another run holds is the step's failure.
+    pub(crate) async fn lock_etcd_in_step(&self, etcd: EtcdCluster) -> Result<(), StepFailure> {
+        let locked = self.lock_etcd(&Arc::new(etcd)).await;
+        locked.map(drop).map_err(|stop| match stop.into_report() {
+            Ok(report) => report.to_failure(),
+            Err(error) => StepFailure::new(error.to_string()),
+        })
+    }
+
+    /// Returns true if this run has taken the cluster lock. It may have lost it since.
+    pub(crate) async fn has_cluster_lock(&self) -> bool {
+        self.lease.lock().await.is_some()
+    }
+
     /// Verifies that this run still holds the cluster lock, and takes it again if it was lost. Call
     /// this before anything that can't be undone.
     pub(crate) async fn verify_cluster_lock(&self) -> Result<(), StepFailure> {
@@ -71,10 +93,17 @@ impl RunContext {
         }
     }
 
+    /// Returns the value of the cluster lock, or `None` if this run doesn't hold it.
+    pub(crate) async fn read_lock_value(&self) -> Option<String> {
+        let lease = self.lease.lock().await;
+        lease.as_ref().map(|lease| lease.value().to_owned())
+    }
+
     pub(crate) async fn unlock_cluster(&self) {
         if let Some(lease) = self.lease.lock().await.take() {
             lease.release().await;
         }
+        self.held_locks.lock().await.clear();
     }
 }
 

@@ -41,6 +41,8 @@ pub(crate) struct PlanPart {
 pub(crate) struct PlanEffects {
     /// Nodes that must be gone.
     pub(crate) removed_nodes: Vec<String>,
+    /// Nodes whose machine is gone, but that may still count as Ready when the steps begin.
+    pub(crate) dead_nodes: Vec<String>,
     /// Hosts whose etcd and control plane stop.
     pub(crate) retired_hosts: Vec<String>,
     /// Hosts that get an API server, and aren't in the inventory's group yet.
@@ -124,6 +126,7 @@ impl PlanPart {
         let effects = &mut self.effects;
         let more = other.effects;
         effects.removed_nodes.extend(more.removed_nodes);
+        effects.dead_nodes.extend(more.dead_nodes);
         effects.retired_hosts.extend(more.retired_hosts);
         effects.new_planes.extend(more.new_planes);
         effects.stranded_workloads.extend(more.stranded_workloads);

@@ -24,6 +24,10 @@ impl OperationReport {
         Self::with_end(RunEnd::Failed, 2, why)
     }
 
+    pub(crate) fn from_refusal(why: StepFailure) -> Self {
+        Self::with_end(RunEnd::Refused, 5, why)
+    }
+
     pub(crate) fn from_interruption(why: StepFailure) -> Self {
         Self::with_end(RunEnd::Interrupted, 99, why)
     }
@@ -75,7 +79,7 @@ impl OperationStop {
     /// Fails for [`Self::Record`]: if the record can't be written, the report can't be either.
     pub(crate) fn into_report(self) -> std::io::Result<OperationReport> {
         match self {
-            Self::Refused(why) => Ok(OperationReport::with_end(RunEnd::Refused, 5, why)),
+            Self::Refused(why) => Ok(OperationReport::from_refusal(why)),
             Self::Locked(why) => Ok(OperationReport::with_end(RunEnd::Refused, 6, why)),
             Self::Ended(report) => Ok(report),
             Self::Record(error) => Err(error),

@@ -8,7 +8,7 @@ use super::tagged_playbook::StepFileRun;
 use super::wait::WaitControl;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::{ClusterLock, EtcdCluster};
-use kopsrun_journal::{EventSink, RecordedRun, RunEvent, TaskStatus};
+use kopsrun_journal::{EventSink, FileLock, RecordedRun, RunEvent, TaskStatus};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tokio::sync::{Mutex, OnceCell};
@@ -33,6 +33,8 @@ pub struct RunContext {
     /// Cancelled by Ctrl-C.
     pub(crate) stop: CancellationToken,
     pub(super) lease: Arc<Mutex<Option<ClusterLock>>>,
+    /// The locks of [`Self::hold_controller_locks`].
+    pub(super) held_locks: Arc<Mutex<Vec<FileLock>>>,
     pub(super) intents: Arc<Mutex<IntentStore>>,
     pub(crate) clients: Arc<RunClients>,
     /// True if the context was made by [`Self::for_preview`]. Its events are then dropped.
@@ -46,6 +48,8 @@ pub(crate) struct RunClients {
     pub(crate) etcd: OnceCell<Arc<EtcdCluster>>,
     /// Holds `None` if the cluster has no etcd for events.
     pub(crate) events_etcd: OnceCell<Option<Arc<EtcdCluster>>>,
+    /// Hosts through which etcd is reached too, even if they are not in the group `etcd`.
+    pub(crate) more_etcd_hosts: std::sync::OnceLock<Vec<String>>,
 }
 
 impl RunContext {
@@ -72,6 +76,7 @@ impl RunContext {
             mode,
             stop,
             lease: Arc::default(),
+            held_locks: Arc::default(),
             intents: Arc::default(),
             clients: Arc::default(),
             is_preview: false,
@@ -95,20 +100,6 @@ impl RunContext {
     pub(crate) fn with_kube(&self, kube: &KubeClient) -> Self {
         self.with_clients(RunClients {
             kube: kube.clone().into(),
-            ..RunClients::default()
-        })
-    }
-
-    /// Returns the same run with etcd clients that the caller has opened. Without `events`, the run
-    /// leaves the etcd for events alone.
-    pub(crate) fn with_etcd(
-        &self,
-        main: Arc<EtcdCluster>,
-        events: Option<Arc<EtcdCluster>>,
-    ) -> Self {
-        self.with_clients(RunClients {
-            etcd: main.into(),
-            events_etcd: events.into(),
             ..RunClients::default()
         })
     }

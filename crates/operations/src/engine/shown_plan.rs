@@ -5,6 +5,9 @@ use crate::engine::StepFailure;
 use kopsrun_journal::{PlannedStep, RunEvent};
 use std::path::Path;
 
+/// The id of a step that changes nothing, and that leaves the plan by itself within a minute.
+pub(crate) const WAIT_FOR_KUBELET: &str = "wait-unreachable";
+
 /// Refuses unless these steps are those that the run `shown` has planned.
 pub(crate) fn require_same_steps(
     runs: &Path,
@@ -29,10 +32,12 @@ pub(crate) fn require_same_steps(
     }
 }
 
-/// Returns the id and title of each step that is not done. Sentences are left out, because they
-/// contain numbers that change all the time.
+/// Returns the id and title of each step that is not done, other than [`WAIT_FOR_KUBELET`].
+/// Sentences are left out, because they contain numbers that change all the time.
 fn open_steps(steps: &[PlannedStep]) -> Vec<(&str, &str)> {
-    let open = steps.iter().filter(|step| !step.done);
+    let open = steps
+        .iter()
+        .filter(|step| !step.done && step.id != WAIT_FOR_KUBELET);
     open.map(|step| (step.id.as_str(), step.title.as_str()))
         .collect()
 }

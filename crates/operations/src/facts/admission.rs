@@ -1,11 +1,12 @@
 //! Finds out with a dry run whether a pod would get a successor. Changes nothing.
 
 use crate::engine::StepFailure;
+use crate::facts::workloads::workload_name;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use kopsrun_cluster::kube::{KubeClient, KubeError, Pod};
+use kopsrun_cluster::kube::{KubeClient, KubeError, Pod, pod_is_ready};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of pods that are tried at the same time.
 pub(crate) const AT_ONCE: usize = 16;
@@ -44,6 +45,14 @@ impl AdmissionFault {
             }),
         }
     }
+}
+
+/// Returns one Ready pod of each workload, by the workload's name.
+pub(crate) fn choose_samples(pods: &[Pod]) -> BTreeMap<String, &Pod> {
+    let ready = pods.iter().filter(|pod| pod_is_ready(pod));
+    ready
+        .filter_map(|pod| Some((workload_name(pod)?, pod)))
+        .collect()
 }
 
 /// Returns why a copy of the pod would not start, or `None` if it would.

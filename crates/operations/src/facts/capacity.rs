@@ -1,6 +1,7 @@
 //! The resource requests of pods, and the allocatable resources of nodes.
 
 use crate::facts::workloads::has_finished;
+use k8s_openapi::api::core::v1::Container;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use kopsrun_cluster::kube::{Node, Pod};
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,13 @@ impl ResourceAmount {
         self.pods += more.pods;
     }
 
+    /// Raises each resource that is less than in `other`.
+    fn raise_to(&mut self, other: Self) {
+        self.cpu = self.cpu.max(other.cpu);
+        self.memory = self.memory.max(other.memory);
+        self.pods = self.pods.max(other.pods);
+    }
+
     pub(crate) fn subtract(&mut self, taken: Self) {
         self.cpu -= taken.cpu;
         self.memory -= taken.memory;
@@ -47,29 +55,40 @@ pub fn allocatable(node: &Node) -> ResourceAmount {
         .map_or_else(ResourceAmount::default, amount)
 }
 
-/// Returns the pod's requests as the scheduler counts them: the sum of all containers, or the
-/// largest init container if that is more.
+/// Returns the pod's requests as the scheduler counts them: the most that its containers need at one
+/// time, and the overhead of its runtime class
+/// (<https://kubernetes.io/docs/concepts/workloads/pods/sidecar-containers/#resource-sharing-within-containers>).
 pub(crate) fn resource_requests(pod: &Pod) -> ResourceAmount {
     let Some(spec) = &pod.spec else {
         return ResourceAmount::default();
     };
-    let requests_of = |container: &k8s_openapi::api::core::v1::Container| {
-        let resources = container.resources.as_ref();
-        resources
-            .and_then(|r| r.requests.as_ref())
-            .map_or_else(ResourceAmount::default, amount)
-    };
 
-    let mut sum = ResourceAmount::default();
-    for needs in spec.containers.iter().map(requests_of) {
-        sum.cpu += needs.cpu;
-        sum.memory += needs.memory;
+    // An init container runs beside the sidecars that were started before it.
+    let mut running = ResourceAmount::default();
+    let mut most = ResourceAmount::default();
+    for container in spec.init_containers.iter().flatten() {
+        let mut needs = running;
+        needs.add(container_requests(container));
+        most.raise_to(needs);
+        if container.restart_policy.as_deref() == Some("Always") {
+            running = needs;
+        }
     }
-    for needs in spec.init_containers.iter().flatten().map(requests_of) {
-        sum.cpu = sum.cpu.max(needs.cpu);
-        sum.memory = sum.memory.max(needs.memory);
+
+    for container in &spec.containers {
+        running.add(container_requests(container));
     }
-    ResourceAmount { pods: 1.0, ..sum }
+    most.raise_to(running);
+    if let Some(overhead) = &spec.overhead {
+        most.add(amount(overhead));
+    }
+    ResourceAmount { pods: 1.0, ..most }
+}
+
+fn container_requests(container: &Container) -> ResourceAmount {
+    let resources = container.resources.as_ref();
+    let requests = resources.and_then(|resources| resources.requests.as_ref());
+    requests.map_or_else(ResourceAmount::default, amount)
 }
 
 fn amount(resources: &BTreeMap<String, Quantity>) -> ResourceAmount {
@@ -110,6 +129,35 @@ fn number(text: &str) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_objects::make_pod;
+    use kopsrun_cluster::kube::Redacted;
+    use serde_json::{Value, json};
+
+    #[test]
+    fn sidecars_and_overhead_count_also_in_a_redacted_pod() {
+        let plain = |cpu: &str| json!({ "name": "c", "resources": { "requests": { "cpu": cpu } } });
+        let mut sidecar = plain("2");
+        sidecar["restartPolicy"] = json!("Always");
+
+        for (init, overhead, cores) in [
+            (json!([plain("5")]), Value::Null, 5.0),
+            (json!([sidecar]), Value::Null, 3.0),
+            (json!([sidecar, plain("5")]), Value::Null, 7.0),
+            (json!([plain("5"), sidecar]), Value::Null, 5.0),
+            (json!([plain("5")]), json!({ "cpu": "4" }), 9.0),
+        ] {
+            let spec =
+                json!({ "containers": [plain("1")], "initContainers": init, "overhead": overhead });
+            let pod = Redacted::new(make_pod("web", "a", spec));
+
+            let expected = ResourceAmount {
+                cpu: cores * 1000.0,
+                memory: 0.0,
+                pods: 1.0,
+            };
+            assert_eq!(resource_requests(&pod), expected, "{init}");
+        }
+    }
 
     #[test]
     fn numbers_are_written_in_many_ways() {

@@ -173,19 +173,21 @@ pub async fn of_live(
 /// Returns the fingerprints on the machines of a cluster that is down: their CAs, and the cluster
 /// ids in their etcd data.
 pub(crate) async fn on_disks(remotes: &[RemoteHost]) -> Vec<ClusterFingerprint> {
-    let read = |remote| async move {
-        let mut print = ClusterFingerprint::default();
-        if let Ok(Some((_, identity))) = stored_data::member_with_data(remote).await {
-            print.etcd_cluster_id = format!("{:x}", identity.cluster);
-        }
-        for path in AUTHORITIES {
-            add_authority(&mut print, remote, path).await;
-        }
-        print
-    };
-    let mut prints = join_all(remotes.iter().map(read)).await;
+    let mut prints = join_all(remotes.iter().map(read_disk)).await;
     prints.retain(|print| *print != ClusterFingerprint::default());
     prints
+}
+
+/// Returns one of the fingerprints of [`on_disks`]. It is empty if nothing can be read.
+pub(crate) async fn read_disk(remote: &RemoteHost) -> ClusterFingerprint {
+    let mut print = ClusterFingerprint::default();
+    if let Ok(Some(identity)) = stored_data::read_identity(remote).await {
+        print.etcd_cluster_id = format!("{:x}", identity.cluster);
+    }
+    for path in AUTHORITIES {
+        add_authority(&mut print, remote, path).await;
+    }
+    print
 }
 
 /// Returns the last known state of the cluster that is on these disks, if any. A match by the
@@ -297,17 +299,21 @@ pub(crate) async fn newest(
     )?)
 }
 
+/// Returns the fingerprint of the set's cluster, or `None` for a set with only certificates.
+pub(crate) fn find_fingerprint(set: &BackupSet) -> Option<ClusterFingerprint> {
+    if let Some(print) = &set.manifest.cluster {
+        return Some(print.clone());
+    }
+    Some(ClusterFingerprint {
+        etcd_cluster_id: set.manifest.snapshot.as_ref()?.cluster_id.clone(),
+        ..ClusterFingerprint::default()
+    })
+}
+
 /// Checks that `set` belongs to the cluster `meant`. The error says why it does not, or that this
 /// is unknown.
 pub(crate) fn check_same_cluster(set: &BackupSet, meant: &KnownCluster) -> Result<(), String> {
-    let print = match (&set.manifest.cluster, &set.manifest.snapshot) {
-        (Some(print), _) => print.clone(),
-        (None, Some(snapshot)) => ClusterFingerprint {
-            etcd_cluster_id: snapshot.cluster_id.clone(),
-            ..ClusterFingerprint::default()
-        },
-        (None, None) => return Err("the set has no cluster identity".to_owned()),
-    };
+    let print = find_fingerprint(set).ok_or("the set has no cluster identity")?;
     match print.compare(&meant.fingerprint, &meant.earlier) {
         FingerprintMatch::Same => Ok(()),
         FingerprintMatch::Other(why) => Err(why),

@@ -1,35 +1,106 @@
 //! The clients of a run. Each is opened when it is first needed, and then shared by the reader and
 //! the steps. So a plan holds no connection.
 
-use crate::engine::{RunContext, StepFailure};
-use crate::facts::etcd::{events, status};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::run_context::RunClients;
+use crate::engine::{RunContext, StepFailure, groups};
+use crate::facts::etcd::{connect_hosts, events, status};
 use crate::facts::node;
-use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::{ClusterView, EtcdCluster};
 use std::sync::Arc;
+use std::time::Duration;
 
-impl RunContext {
-    pub(crate) async fn kube(&self) -> Result<&KubeClient, StepFailure> {
-        let open = || Box::pin(node::open(&self.site));
-        self.clients.kube.get_or_try_init(open).await
+impl RunClients {
+    pub(crate) async fn open_kube(&self, site: &ClusterSite) -> Result<&KubeClient, StepFailure> {
+        let open = || Box::pin(node::open(site));
+        self.kube.get_or_try_init(open).await
     }
 
-    pub(crate) async fn etcd(&self) -> Result<&EtcdCluster, StepFailure> {
+    /// Returns `None` in the cases of [`node::open_if_there`].
+    pub(crate) async fn open_kube_if_there(
+        &self,
+        site: &ClusterSite,
+    ) -> Result<Option<&KubeClient>, StepFailure> {
+        // The cell must stay empty without Kubernetes, so that case is an error without a failure.
+        let open = || async { Box::pin(node::open_if_there(site)).await?.ok_or(None) };
+        match self.kube.get_or_try_init(open).await {
+            Ok(kube) => Ok(Some(kube)),
+            Err(None) => Ok(None),
+            Err(Some(failure)) => Err(failure),
+        }
+    }
+
+    fn add_more_etcd_hosts(&self, mut hosts: Vec<String>) -> Vec<String> {
+        for host in self.more_etcd_hosts.get().into_iter().flatten() {
+            if !hosts.contains(host) {
+                hosts.push(host.clone());
+            }
+        }
+        hosts
+    }
+
+    /// Reads the members of etcd, and opens its client if necessary.
+    pub(crate) async fn read_etcd_view(
+        &self,
+        site: &ClusterSite,
+    ) -> Result<ClusterView, StepFailure> {
+        if let Some(etcd) = self.etcd.get() {
+            return status::after_election(etcd).await;
+        }
+        let (early, etcd) = tokio::join!(status::EarlyView::read(site), self.open_etcd(site));
+        status::read_view(etcd?, early).await
+    }
+
+    pub(crate) async fn open_etcd(
+        &self,
+        site: &ClusterSite,
+    ) -> Result<&Arc<EtcdCluster>, StepFailure> {
         let open = || async {
-            let (etcd, _) = Box::pin(status::open(&self.site)).await?;
+            let hosts = self.add_more_etcd_hosts(groups::require_etcd_hosts(site)?);
+            let etcd = Box::pin(status::open_through_hosts(site, hosts, Duration::MAX)).await?;
             Ok::<_, StepFailure>(Arc::new(etcd))
         };
-        Ok(self.clients.etcd.get_or_try_init(open).await?)
+        self.etcd.get_or_try_init(open).await
     }
 
-    /// Returns `None` if the cluster has no etcd for events.
-    pub(crate) async fn events_etcd(&self) -> Result<Option<&EtcdCluster>, StepFailure> {
+    pub(crate) async fn open_events_etcd(
+        &self,
+        site: &ClusterSite,
+    ) -> Result<Option<&Arc<EtcdCluster>>, StepFailure> {
         let open = || async {
-            let remotes = status::remotes(&self.site).await;
+            let hosts = self.add_more_etcd_hosts(groups::etcd_hosts(site));
+            let (remotes, _) = connect_hosts(site, hosts).await;
             let etcd = Box::pin(events::open_through(&remotes)).await?;
             Ok::<_, StepFailure>(etcd.map(Arc::new))
         };
-        let etcd = self.clients.events_etcd.get_or_try_init(open).await?;
-        Ok(etcd.as_deref())
+        Ok(self.events_etcd.get_or_try_init(open).await?.as_ref())
+    }
+}
+
+impl RunContext {
+    /// Returns the same run with the etcd for events in place of the main etcd. It shares the
+    /// client of that etcd, if one is open.
+    pub(crate) fn select_events(&self) -> Self {
+        let client = self.clients.events_etcd.get().cloned().flatten();
+        let mut cx = self.with_site(events::select_site(&self.site));
+        cx.clients = Arc::new(RunClients {
+            etcd: tokio::sync::OnceCell::new_with(client),
+            ..RunClients::default()
+        });
+        cx
+    }
+
+    pub(crate) async fn kube(&self) -> Result<&KubeClient, StepFailure> {
+        self.clients.open_kube(&self.site).await
+    }
+
+    pub(crate) async fn etcd(&self) -> Result<&Arc<EtcdCluster>, StepFailure> {
+        self.clients.open_etcd(&self.site).await
+    }
+
+    /// Returns `None` if the cluster has no etcd for events.
+    pub(crate) async fn events_etcd(&self) -> Result<Option<&Arc<EtcdCluster>>, StepFailure> {
+        self.clients.open_events_etcd(&self.site).await
     }
 }

@@ -1,6 +1,7 @@
 //! The control-plane components of one host, whether they run as systemd units or as static pods.
 
-use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, WaitControl};
 use crate::facts::machine::{read_machine, refuse_obstacles};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
@@ -8,10 +9,14 @@ use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::pki::port_certificate;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_health::api_server;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 pub(crate) const API_SERVER: &str = "kube-apiserver";
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time after which a process is assumed to have read its flags and files.
+const MIN_UPTIME: Duration = Duration::from_secs(3);
 
 /// Returns the components that don't run now, but that a reboot would start.
 pub(crate) fn list_stopped(machine: &MachineModel) -> Vec<&ComponentState> {
@@ -63,12 +68,8 @@ pub(crate) async fn served_certificate(
 }
 
 /// Refuses a host whose control-plane components a restore couldn't stop, and names the obstacle.
-pub(crate) async fn check_stop(remote: &RemoteHost) -> Result<(), StepFailure> {
-    let machine = read_machine(remote).await?;
-    refuse_obstacles(
-        &remote.name,
-        machine.obstacles(&ComponentKind::CONTROL_PLANE),
-    )
+pub(crate) fn check_stop(host: &str, machine: &MachineModel) -> Result<(), StepFailure> {
+    refuse_obstacles(host, machine.obstacles(&ComponentKind::CONTROL_PLANE))
 }
 
 async fn readyz_as_admin(remote: &RemoteHost) -> Result<(), KubeError> {
@@ -112,6 +113,66 @@ pub(crate) async fn find_fault(remote: &RemoteHost, machine: &MachineModel) -> O
         api_server::why_not_ready(status)
     };
     why.map(|why| format!("the API server on port {port} {why}"))
+}
+
+/// Waits until every control-plane component of the host has been running for some seconds, because
+/// one with a wrong flag runs for a moment after each start.
+///
+/// Returns `None` once that is true, or the reason why it isn't after `limit`. The limit is raised
+/// to at least twice [`MIN_UPTIME`].
+///
+/// # Errors
+/// The run was stopped.
+pub(crate) async fn find_unstable(
+    site: &ClusterSite,
+    host: &str,
+    limit: Duration,
+    wait: WaitControl<'_>,
+) -> Result<Option<String>, StepFailure> {
+    let mut wait = wait.begin(&format!("the control plane of {host}"));
+    let mut first_seen = BTreeMap::new();
+    loop {
+        let read = async {
+            let mut remote = site.host(host).await?;
+            // With a report's cache, every check would see the same process.
+            remote.model_cache = None;
+            read_machine(&remote).await
+        };
+
+        let why = read.await.map_or_else(
+            |why| Some(why.message),
+            |machine| {
+                let running = ComponentKind::CONTROL_PLANE.into_iter();
+                let running = running.filter_map(|kind| {
+                    Some((kind, machine.component(kind)?.process.as_ref()?.pid))
+                });
+                let young = running.filter(|key| {
+                    first_seen
+                        .entry(*key)
+                        .or_insert_with(Instant::now)
+                        .elapsed()
+                        < MIN_UPTIME
+                });
+                let young = young.fold(None, |first, (kind, _)| first.or(Some(kind)));
+                find_stopped(&machine).or(young.map(|kind| {
+                    let starts = first_seen.keys().filter(|(seen, _)| *seen == kind).count();
+                    // Of two processes, the first may be the one from before a planned restart.
+                    if starts > 2 {
+                        format!("{} keeps restarting", kind.program())
+                    } else {
+                        format!("{} has just started, and has to stay up", kind.program())
+                    }
+                }))
+            },
+        );
+
+        match why {
+            Some(why) if wait.duration() <= limit.max(MIN_UPTIME * 2) => {
+                wait.pause(PAUSE, &why).await?;
+            }
+            last => return Ok(last),
+        }
+    }
 }
 
 #[cfg(test)]

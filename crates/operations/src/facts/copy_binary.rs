@@ -45,6 +45,8 @@ pub(crate) fn clear(cx: &RunContext) {
 /// etcd and its restore tool (`etcdutl` or `etcdctl`), for hosts that lack them.
 pub(crate) struct EtcdPrograms {
     pub(crate) programs: EtcdBinaries,
+    /// The path of `etcdctl`, or `None` if it is missing or is the restore tool itself.
+    pub(crate) client: Option<PathBuf>,
     /// True if the restore tool can raise the revision (`--bump-revision`).
     pub(crate) can_bump_revision: bool,
 }
@@ -54,14 +56,20 @@ pub(crate) struct EtcdPrograms {
 const DESCRIPTION_FILE: &str = "etcd-programs.json";
 
 impl EtcdPrograms {
+    fn new(programs: EtcdBinaries, can_bump_revision: bool) -> Self {
+        let client = programs.etcd.with_file_name("etcdctl");
+        Self {
+            client: (client != programs.restorer && client.is_file()).then_some(client),
+            programs,
+            can_bump_revision,
+        }
+    }
+
     /// Returns the programs in a directory that the operator named, or `None` if it lacks them.
     pub(crate) async fn from_directory(dir: &Path) -> Option<Self> {
         let programs = EtcdBinaries::find(dir).await?;
         let can_bump_revision = programs.can_raise_revision().await;
-        Some(Self {
-            programs,
-            can_bump_revision,
-        })
+        Some(Self::new(programs, can_bump_revision))
     }
 
     /// Returns the programs that were copied to `into` earlier, or `None` if there are none.
@@ -71,14 +79,12 @@ impl EtcdPrograms {
         let restorer = ["etcdutl", "etcdctl"]
             .into_iter()
             .find(|name| description["restorer"] == *name)?;
-        Some(Self {
-            programs: EtcdBinaries {
-                etcd: into.join("etcd"),
-                restorer: into.entry(restorer),
-                version: ReleaseVersion::parse(description["version"].as_str()?)?,
-            },
-            can_bump_revision: description["bumps"] == true,
-        })
+        let programs = EtcdBinaries {
+            etcd: into.join("etcd"),
+            restorer: into.entry(restorer),
+            version: ReleaseVersion::parse(description["version"].as_str()?)?,
+        };
+        Some(Self::new(programs, description["bumps"] == true))
     }
 
     /// Copies a host's programs to `into`. Returns `None` if the host lacks one of them.

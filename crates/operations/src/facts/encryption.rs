@@ -3,22 +3,21 @@
 //! The first key of a list encrypts, and all of them decrypt. No message quotes a configuration
 //! file, and no type in this module can be printed.
 
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups, host_files};
+use crate::engine::{StepFailure, host_files};
 use crate::facts::machine::{has_changed_since_start, read_machine};
 use crate::facts::settings::parse_document;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use constcat::concat;
-use futures::future::try_join_all;
 use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_backup::{ProviderKey, clean_path};
+use kopsrun_backup::snapshot::resource;
+use kopsrun_backup::{ProviderKey, clean_path, key_of_value};
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::ENCRYPTION_DIR;
 use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
 use kopsrun_cluster::{EtcdCluster, RemoteHost};
 use kopsrun_safe_types::secret::Secret;
 use rand::Rng;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 
@@ -286,7 +285,7 @@ pub(crate) fn find_file(api_server: &ComponentConfig) -> Option<String> {
 
 /// The encryption of one control-plane node.
 pub(crate) struct NodeEncryption {
-    pub(crate) remote: RemoteHost,
+    pub(crate) host: String,
     pub(crate) api_server: ComponentConfig,
     /// The encryption configuration, or `None` if the API server has none.
     pub(crate) file: Option<InstalledKeys>,
@@ -296,6 +295,7 @@ pub(crate) struct NodeEncryption {
     pub(crate) is_loaded: bool,
 }
 
+#[derive(Clone)]
 pub(crate) struct InstalledKeys {
     pub(crate) path: String,
     pub(crate) found: HostFile,
@@ -334,8 +334,8 @@ async fn read_keys(remote: &RemoteHost, path: &str) -> Result<Option<InstalledKe
 impl NodeEncryption {
     /// # Errors
     /// The host can't be read, or the file that its API server names is missing or broken.
-    pub(crate) async fn read(remote: RemoteHost) -> Result<Self, StepFailure> {
-        let machine = read_machine(&remote).await?;
+    pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, StepFailure> {
+        let machine = read_machine(remote).await?;
         let state = machine.component(ComponentKind::ApiServer);
         let api_server = state.map(|one| one.config.clone()).unwrap_or_default();
 
@@ -345,17 +345,17 @@ impl NodeEncryption {
         if let Some(named) = api_server.flag(FLAG) {
             let path = find_file(&api_server).unwrap_or_else(|| named.to_owned());
             (file, retired) =
-                tokio::try_join!(read_keys(&remote, &path), read_keys(&remote, RETIRED_FILE))?;
+                tokio::try_join!(read_keys(remote, &path), read_keys(remote, RETIRED_FILE))?;
             if file.is_none() {
                 return Err(StepFailure::new(format!("{}: the API server's encryption configuration {path} is missing", remote.name))
                     .hint("copy it from another control-plane node, or from a backup set: kopsrun restore certs"));
             }
             is_loaded = api_server.flag(&format!("{FLAG}-automatic-reload")) == Some("true")
-                || !has_changed_since_start(&remote, state, &path).await?;
+                || !has_changed_since_start(remote, state, &path).await?;
         }
 
         Ok(Self {
-            remote,
+            host: remote.name.clone(),
             api_server,
             file,
             retired,
@@ -363,13 +363,9 @@ impl NodeEncryption {
         })
     }
 
-    /// Reads the encryption of all control-plane hosts.
-    pub(crate) async fn read_all(site: &ClusterSite) -> Result<Vec<Self>, StepFailure> {
-        let hosts = groups::control_plane_hosts(site);
-        let reads = hosts
-            .iter()
-            .map(async |host| Self::read(site.host(host).await?).await);
-        try_join_all(reads.collect::<Vec<_>>()).await
+    pub(crate) fn uses_kms(&self) -> bool {
+        let file = self.file.as_ref();
+        file.is_some_and(|file| file.content.has_kms())
     }
 
     pub(crate) fn encrypts_secrets(&self) -> bool {
@@ -377,6 +373,38 @@ impl NodeEncryption {
             .as_ref()
             .is_some_and(|file| file.content.encrypts_secrets())
     }
+}
+
+/// The number of etcd's values that belong to one resource and have one key.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ValueCount {
+    pub(crate) resource: String,
+    /// `None` for plain text.
+    pub(crate) key: Option<ProviderKey>,
+    pub(crate) values: u64,
+}
+
+/// Counts the values under `prefix` by resource and key. Reads all of them, but keeps none.
+pub(crate) async fn count_values(
+    etcd: &EtcdCluster,
+    prefix: &str,
+) -> Result<Vec<ValueCount>, StepFailure> {
+    let mut counts = BTreeMap::<_, u64>::new();
+    let count = |key: &[u8], value: &[u8]| {
+        *counts
+            .entry((resource(key), key_of_value(value)))
+            .or_default() += 1;
+    };
+    etcd.scan(prefix, count).await?;
+
+    let counts = counts
+        .into_iter()
+        .map(|((resource, key), values)| ValueCount {
+            resource,
+            key,
+            values,
+        });
+    Ok(counts.collect())
 }
 
 /// Returns the value that [`ROTATION_MARK`] has in this cluster during a rotation.

@@ -1,11 +1,7 @@
 //! Checks of a cluster's encryption that `apply`, `secrets status` and `secrets rotate` share.
 
 use crate::engine::StepFailure;
-use crate::facts::encryption::{
-    EncryptionFile, EncryptionKey, NodeEncryption, REGISTRY, SECRETS, is_rotation_begun,
-};
-use kopsrun_backup::key_of_value;
-use kopsrun_cluster::EtcdCluster;
+use crate::facts::encryption::{EncryptionFile, EncryptionKey, NodeEncryption};
 
 /// Returns the newest of the keys that kopsrun has generated, or `None` if there is none.
 pub(crate) fn find_newest<'a>(files: &[&'a EncryptionFile]) -> Option<&'a EncryptionKey> {
@@ -39,20 +35,20 @@ pub(crate) fn check_agreement(files: &[(&str, &EncryptionFile)]) -> Result<(), S
 }
 
 /// Runs [`check_agreement`] for the nodes that have an encryption configuration.
-pub(crate) fn check_nodes(nodes: &[NodeEncryption]) -> Result<(), StepFailure> {
+pub(crate) fn check_nodes(nodes: &[&NodeEncryption]) -> Result<(), StepFailure> {
     let files = nodes
         .iter()
-        .filter_map(|node| Some((&*node.remote.name, &node.file.as_ref()?.content)));
+        .filter_map(|node| Some((&*node.host, &node.file.as_ref()?.content)));
     check_agreement(&files.collect::<Vec<_>>())
 }
 
 /// Returns the faults that a comparison of the keys doesn't show, as pairs of a host and a
 /// sentence.
-pub(crate) fn list_file_faults(nodes: &[NodeEncryption]) -> Vec<(String, String)> {
+pub(crate) fn list_file_faults(nodes: &[&NodeEncryption]) -> Vec<(String, String)> {
     let mut faults = Vec::new();
     for node in nodes {
         let Some(file) = &node.file else { continue };
-        let host = &node.remote.name;
+        let host = &node.host;
         let path = &file.path;
 
         if !node.is_loaded {
@@ -71,40 +67,14 @@ pub(crate) fn list_file_faults(nodes: &[NodeEncryption]) -> Vec<(String, String)
     faults
 }
 
-/// Returns whether a key rotation has begun and is not finished.
-///
-/// Before etcd has the rotation's mark, the only sign is a new key in a file that doesn't encrypt
-/// with it yet.
-pub(crate) async fn is_rotation_unfinished(
-    nodes: &[NodeEncryption],
-    etcd: &EtcdCluster,
-) -> Result<bool, StepFailure> {
+/// Returns true if a file has a new key, but doesn't encrypt with it yet. Before etcd has the mark
+/// of a rotation, this is the only sign that one has begun.
+pub(crate) fn has_waiting_key(nodes: &[&NodeEncryption]) -> bool {
     let files: Vec<_> = nodes
         .iter()
         .flat_map(|node| &node.file)
         .map(|file| &file.content)
         .collect();
     let mut entries = files.iter().flat_map(|file| file.meant_entries());
-    let is_waiting =
-        find_newest(&files).is_some_and(|key| entries.any(|entry| entry.keys.first() != Some(key)));
-    Ok(is_waiting || is_rotation_begun(etcd).await?)
-}
-
-/// Returns why a rotation is needed before the Secrets count as encrypted, or `None` if none is.
-/// May read all Secrets from etcd.
-pub(crate) async fn find_gap(
-    nodes: &[NodeEncryption],
-    etcd: &EtcdCluster,
-) -> Result<Option<&'static str>, StepFailure> {
-    if !nodes.iter().all(NodeEncryption::encrypts_secrets) {
-        return Ok(Some("Secrets are not encrypted"));
-    }
-    if is_rotation_unfinished(nodes, etcd).await? {
-        return Ok(Some("the rotation of the Secrets' key is not finished"));
-    }
-
-    let mut has_plain = false;
-    let visit = |_: &[u8], value: &[u8]| has_plain |= key_of_value(value).is_none();
-    etcd.scan(&format!("{REGISTRY}{SECRETS}/"), visit).await?;
-    Ok(has_plain.then_some("etcd has Secrets in plain text"))
+    find_newest(&files).is_some_and(|key| entries.any(|entry| entry.keys.first() != Some(key)))
 }

@@ -3,7 +3,7 @@
 
 use super::kubespray_variables;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::variables::OF_CLUSTER;
+use crate::engine::variables::{OF_CLUSTER, OF_HOSTS};
 use crate::engine::{StepFailure, groups};
 use host::suggestions::nearest;
 use std::collections::BTreeSet;
@@ -43,6 +43,14 @@ fn find_meant(name: &str) -> Option<&'static str> {
     let is_known =
         OF_CLUSTER.contains(&name) || kubespray_variables::list_unread().contains_key(name);
     (!is_known).then_some(meant)
+}
+
+/// Returns the names of those variables of the host that kopsrun reads. None is rendered.
+pub(crate) fn list_known_variables(site: &ClusterSite, host: &str) -> BTreeSet<String> {
+    let all = site.inventory.vars(host).unwrap_or_default();
+    let names = all.keys().map(ToString::to_string);
+    let is_known = |name: &str| OF_CLUSTER.contains(&name) || OF_HOSTS.contains(&name);
+    names.filter(|name| is_known(name)).collect()
 }
 
 /// Refuses misspelt variables.

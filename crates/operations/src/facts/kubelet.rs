@@ -51,16 +51,23 @@ pub(crate) async fn find_stopped(site: &ClusterSite) -> Vec<(RemoteHost, String)
     let hosts = groups::control_planes_and_workers(site);
     let probes = hosts.iter().map(|host| async move {
         let remote = site.host(host).await.ok()?;
-        let machine = read_machine(&remote).await.ok()?;
-        // A disabled kubelet was stopped on purpose. One without a kubeconfig has not joined a
-        // cluster yet, or has left it.
-        let unit = machine
-            .kubelet_unit()
-            .filter(|unit| unit.is_enabled && !unit.is_active)?;
-        remote.stat(&machine.kubelet_kubeconfig()).await.ok()??;
-        Some((remote, unit.name.clone()))
+        let unit = find_stopped_unit(&remote).await.ok()??;
+        Some((remote, unit))
     });
     join_all(probes).await.into_iter().flatten().collect()
+}
+
+/// Returns the name of the kubelet's unit if it should run but doesn't, and otherwise `None`.
+pub(crate) async fn find_stopped_unit(remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
+    let machine = read_machine(remote).await?;
+    // A disabled kubelet was stopped on purpose. One without a kubeconfig has not joined a cluster
+    // yet, or has left it.
+    let unit = machine.kubelet_unit();
+    let Some(unit) = unit.filter(|unit| unit.is_enabled && !unit.is_active) else {
+        return Ok(None);
+    };
+    let kubeconfig = remote.stat(&machine.kubelet_kubeconfig()).await?;
+    Ok(kubeconfig.map(|_| unit.name.clone()))
 }
 
 /// Returns whether a kubelet trusts none of the CAs in `ours` (DER). `authority` is the CA that it

@@ -1,7 +1,6 @@
 //! Reads and checks the model of a machine, and reports errors as a `StepFailure`.
 
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups};
+use crate::engine::StepFailure;
 use crate::facts::settings;
 use jiff::Timestamp;
 use kopsrun_backup::PATHS;
@@ -67,14 +66,10 @@ pub(crate) fn check_start_at_boot(host: &str, machine: &MachineModel) -> Result<
     .hint(format!("on {host}: systemctl enable {units}")))
 }
 
-/// # Errors
-/// A reboot would turn swap on, and the kubelet doesn't start with swap.
-pub(crate) async fn check_swap_at_boot(
-    remote: &RemoteHost,
-    machine: &MachineModel,
-) -> Result<(), StepFailure> {
+/// Returns true if the machine has a kubelet that doesn't start with swap.
+pub(crate) fn fails_with_swap(machine: &MachineModel) -> bool {
     let Some(kubelet) = machine.component(ComponentKind::Kubelet) else {
-        return Ok(());
+        return false;
     };
 
     let file = kubelet
@@ -84,22 +79,10 @@ pub(crate) async fn check_swap_at_boot(
     let settings = file
         .and_then(|text| settings::parse_document(text.as_bytes()))
         .unwrap_or_default();
-    let allows_swap = match kubelet.config.flag("fail-swap-on") {
-        Some(flag) => flag == "false",
-        None => settings["failSwapOn"] == false,
-    };
-    if allows_swap || remote.script(FIND_SWAP_AT_BOOT).await?.is_empty() {
-        return Ok(());
+    match kubelet.config.flag("fail-swap-on") {
+        Some(flag) => flag != "false",
+        None => settings["failSwapOn"] != false,
     }
-
-    Err(StepFailure::new(format!(
-        "after a reboot, {} would have swap, and its kubelet would not start",
-        remote.name
-    ))
-    .hint(format!(
-        "on {}, remove swap from /etc/fstab, or run: systemctl mask swap.target",
-        remote.name
-    )))
 }
 
 /// Refuses a node with an unusual layout before it is upgraded, removed or copied. The step files
@@ -131,17 +114,21 @@ pub(crate) fn refuse_obstacles(
     if obstacles.is_empty() {
         return Ok(());
     }
+    Err(describe_obstacles(host, &obstacles))
+}
+
+pub(crate) fn describe_obstacles(host: &str, obstacles: &[LayoutObstacle]) -> StepFailure {
     let reasons: Vec<&str> = obstacles
         .iter()
         .map(|obstacle| obstacle.reason.as_str())
         .collect();
-    Err(StepFailure {
+    StepFailure {
         message: format!("{host}: {}", reasons.join("; ")),
         hints: obstacles
-            .into_iter()
-            .map(|obstacle| obstacle.hint)
+            .iter()
+            .map(|obstacle| obstacle.hint.clone())
             .collect(),
-    })
+    }
 }
 
 /// Returns the host path of the file that a component sees at `path`.
@@ -187,29 +174,6 @@ pub(crate) fn find_node_kubeconfig(component: &ComponentState) -> Option<String>
     };
     let path = component.kubeconfig().or_else(of_file);
     path.filter(|path| path != layout::KUBELET_KUBECONFIG)
-}
-
-/// Returns the paths of [`list_named_files`] and [`find_node_kubeconfig`] for a whole host.
-///
-/// Any host can claim to run a control plane, so flags are followed only on the inventory's
-/// control-plane nodes.
-pub(crate) async fn read_named_files(
-    site: &ClusterSite,
-    remote: &RemoteHost,
-) -> Result<BTreeSet<String>, StepFailure> {
-    let has_host = |hosts: Vec<String>| hosts.contains(&remote.name);
-    let is_control_plane = has_host(groups::control_plane_hosts(site));
-    if !is_control_plane && !has_host(groups::workers(site)) {
-        return Ok(BTreeSet::new());
-    }
-
-    let machine = read_machine(remote).await?;
-    let mut paths = BTreeSet::new();
-    if is_control_plane {
-        paths.extend(machine.components.iter().flat_map(list_named_files));
-    }
-    paths.extend(machine.components.iter().filter_map(find_node_kubeconfig));
-    Ok(paths)
 }
 
 /// Returns whether the path is in a directory where kubespray or kubeadm keep certificates and

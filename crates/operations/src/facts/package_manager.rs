@@ -5,6 +5,7 @@ use crate::engine::variables;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::proxy;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -122,90 +123,143 @@ pub(crate) fn read_repository(site: &ClusterSite, host: &str) -> Result<String, 
     Ok(url.trim_end_matches('/').to_owned())
 }
 
-/// Returns the version of containerd that a machine with apt or dnf will run, or `None` if it can't
-/// be known before the installation.
-///
-/// # Errors
-/// The machine has no containerd, and dnf finds none or can't install it.
-pub(crate) async fn find_containerd(
-    site: &ClusterSite,
-    remote: &RemoteHost,
-) -> Result<Option<ReleaseVersion>, StepFailure> {
-    let named = site.variable(&remote.name, variables::CONTAINER_RUNTIME_PACKAGES)?;
-    let package = match &named {
-        Some(names) => names
-            .iter()
-            .map(String::as_str)
-            .find(|name| name.starts_with("containerd")),
-        None => Some("containerd"),
-    };
-    let Some(package) = package else {
-        return Ok(None);
-    };
+/// A repository with a directory for each minor version of Kubernetes, as a URL.
+#[derive(Debug, Clone)]
+pub(crate) enum KubernetesRepository {
+    /// The result of [`read_repository`]. It may have a password.
+    Declared(String),
+    /// The result of [`find_listed_repository`].
+    Listed(String),
+}
 
-    let script = format!("package={}\n{FIND_CONTAINERD}", quote(package));
-    match ask(site, remote, "its package sources", &script).await?.as_str() {
-        "none" => Err(StepFailure::new(format!("{}: no package source offers {package}", remote.name))
-            .hint("Red Hat's systems have it in Docker's repository: curl -fsSL -o /etc/yum.repos.d/docker-ce.repo https://download.docker.com/linux/rhel/docker-ce.repo")),
-        problem if problem.contains("Problem") => Err(StepFailure::new(format!("{}: dnf can't install {package}: {:.300}", remote.name, problem.trim()))
-            .hint(format!("remove the packages that conflict with it, often podman, buildah and runc; to see them there: dnf install {package}"))),
-        version => Ok(ReleaseVersion::parse(version)),
+impl KubernetesRepository {
+    pub(crate) fn url(&self) -> &str {
+        let (Self::Declared(url) | Self::Listed(url)) = self;
+        url
+    }
+
+    /// Returns a name that has no secret, and that tells the repositories of one host apart.
+    pub(crate) fn public_name(&self) -> &str {
+        match self {
+            Self::Declared(_) => "kube_package_repository",
+            Self::Listed(url) => url,
+        }
     }
 }
 
-/// # Errors
-/// One of the machine's own sources makes `apt-get update` fail.
-pub(crate) async fn check_own_sources(
+/// The containerd that a machine has, or would get from its package sources.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum ContainerdOffer {
+    /// Holds `None` if the version can't be known before the installation.
+    Version(Option<ReleaseVersion>),
+    Missing,
+    /// Holds dnf's sentence about the packages that conflict.
+    Conflict(String),
+}
+
+impl ContainerdOffer {
+    /// Asks a machine with apt or dnf, which would install containerd as `package`.
+    pub(crate) async fn read(
+        site: &ClusterSite,
+        remote: &RemoteHost,
+        package: &str,
+    ) -> Result<Self, StepFailure> {
+        let script = format!("package={}\n{FIND_CONTAINERD}", quote(package));
+        let answer = ask(site, remote, "its package sources", &script).await?;
+        Ok(match answer.as_str() {
+            "none" => Self::Missing,
+            problem if problem.contains("Problem") => {
+                Self::Conflict(format!("{:.300}", problem.trim()))
+            }
+            version => Self::Version(ReleaseVersion::parse(version)),
+        })
+    }
+
+    /// Returns the version, or `None` if it can't be known before the installation.
+    ///
+    /// # Errors
+    /// The machine has no containerd, and dnf finds none or can't install it.
+    pub(crate) fn require_version(
+        &self,
+        host: &str,
+        package: &str,
+    ) -> Result<Option<ReleaseVersion>, StepFailure> {
+        match self {
+            Self::Version(version) => Ok(*version),
+            Self::Missing => Err(StepFailure::new(format!("{host}: no package source offers {package}"))
+                .hint("Red Hat's systems have it in Docker's repository: curl -fsSL -o /etc/yum.repos.d/docker-ce.repo https://download.docker.com/linux/rhel/docker-ce.repo")),
+            Self::Conflict(problem) => Err(StepFailure::new(format!("{host}: dnf can't install {package}: {problem}"))
+                .hint(format!("remove the packages that conflict with it, often podman, buildah and runc; to see them there: dnf install {package}"))),
+        }
+    }
+}
+
+/// Returns the name of the host's package of containerd, or `None` if it gets another runtime.
+pub(crate) fn read_containerd_package(
     site: &ClusterSite,
-    remote: &RemoteHost,
-) -> Result<(), StepFailure> {
-    match ask(site, remote, "its package sources", TRY_APT_SOURCES)
-        .await?
-        .strip_prefix("E: ")
-    {
-        Some(why) => Err(StepFailure::new(format!(
-            "{}: apt-get update fails: {why:.300}",
-            remote.name
+    host: &str,
+) -> Result<Option<String>, StepFailure> {
+    let named = site.variable(host, variables::CONTAINER_RUNTIME_PACKAGES)?;
+    let mut names = named
+        .unwrap_or_else(|| vec!["containerd".to_owned()])
+        .into_iter();
+    Ok(names.find(|name| name.starts_with("containerd")))
+}
+
+/// A source of a machine that makes `apt-get update` fail.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BrokenSource {
+    /// The message of apt. It is not recorded, because its URL may have a token.
+    #[serde(skip)]
+    message: String,
+}
+
+impl BrokenSource {
+    /// Returns the first broken source, or `None` if there is none or the machine has no apt.
+    pub(crate) async fn find(
+        site: &ClusterSite,
+        remote: &RemoteHost,
+    ) -> Result<Option<Self>, StepFailure> {
+        let answer = ask(site, remote, "its package sources", TRY_APT_SOURCES).await?;
+        Ok(answer.strip_prefix("E: ").map(|message| Self {
+            message: message.to_owned(),
+        }))
+    }
+
+    pub(crate) fn to_refusal(&self, host: &str) -> StepFailure {
+        StepFailure::new(format!(
+            "{host}: apt-get update fails: {:.300}",
+            self.message
         ))
-        .hint("correct or remove that source in /etc/apt/sources.list or /etc/apt/sources.list.d")),
-        None => Ok(()),
+        .hint("correct or remove that source in /etc/apt/sources.list or /etc/apt/sources.list.d")
     }
 }
 
-/// # Errors
-/// A machine with apt or dnf can't get this version of Kubernetes from `kube_package_repository`.
-pub(crate) async fn check_repository(
-    site: &ClusterSite,
-    remote: &RemoteHost,
+/// Refuses a version that is not among those that `kube_package_repository` has `offered`.
+pub(crate) fn require_offered(
+    host: &str,
     version: ReleaseVersion,
+    offered: &BTreeSet<ReleaseVersion>,
 ) -> Result<(), StepFailure> {
-    let repository = read_repository(site, &remote.name)?;
-    if repository.is_empty() {
+    if offered.contains(&version) {
         return Ok(());
     }
 
-    let what = "`kube_package_repository`";
-    let offered = list_repository(site, remote, &repository, what, version).await?;
-    if let Some(others) = offered.filter(|offered| !offered.contains(&version)) {
-        let others: Vec<_> = others
-            .iter()
-            .rev()
-            .take(12)
-            .map(ToString::to_string)
-            .collect();
-        let others = others.join(", ");
-        let hint = if others.is_empty() {
-            "check `kube_version`".to_owned()
-        } else {
-            format!("set `kube_version` to one that it has: {others}")
-        };
-        return Err(StepFailure::new(format!(
-            "{}: `kube_package_repository` has no Kubernetes {version}",
-            remote.name
-        ))
-        .hint(hint));
-    }
-    Ok(())
+    let newest = offered.iter().rev().take(12);
+    let others: Vec<_> = newest.map(ToString::to_string).collect();
+    let hint = if others.is_empty() {
+        "check `kube_version`".to_owned()
+    } else {
+        format!(
+            "set `kube_version` to one that it has: {}",
+            others.join(", ")
+        )
+    };
+    Err(StepFailure::new(format!(
+        "{host}: `kube_package_repository` has no Kubernetes {version}"
+    ))
+    .hint(hint))
 }
 
 /// Returns the versions that a Kubernetes repository has in the directory for the minor version of
@@ -277,4 +331,22 @@ async fn ask(
         };
         StepFailure::new(format!("{}: it can't read {what}: {line:.300}", remote.name)).hint(hint)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_version_is_refused_with_those_that_the_repository_has() {
+        let offered = parse_versions("versions 1.35.0 1.35.1").expect("versions");
+        let require = |text| {
+            let version = ReleaseVersion::parse(text).expect("a version");
+            require_offered("node1", version, &offered)
+        };
+
+        assert_eq!(require("1.35.1"), Ok(()));
+        let refusal = require("1.35.2").expect_err("a refusal");
+        assert!(refusal.to_line().ends_with("1.35.1, 1.35.0"), "{refusal:?}");
+    }
 }

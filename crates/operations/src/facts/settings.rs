@@ -7,6 +7,7 @@ use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::MANIFESTS;
 use kopsrun_language::value::Value;
 use kopsrun_language::yaml::{self, DumpStyle};
+use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -127,7 +128,7 @@ pub(crate) fn list_settings(document: &Json) -> SettingMap {
 }
 
 /// A setting with two different values. `Json::Null` means that it is not set.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SettingDifference {
     pub(crate) path: Vec<String>,
     pub(crate) from: Json,

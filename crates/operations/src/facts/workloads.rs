@@ -4,6 +4,7 @@ use crate::engine::StepFailure;
 use crate::facts::node;
 use futures::future::try_join_all;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use jiff::Timestamp;
 use kopsrun_cluster::kube::{
     KubeClient, KubeError, Node, Pod, controller, is_ready, node_of, pod_is_ready,
 };
@@ -31,6 +32,9 @@ struct ReplicaCount {
     /// The number of pods whose node is not Ready.
     #[serde(skip)]
     on_dead_nodes: u64,
+    /// The number of pods for which the scheduler has found no node.
+    #[serde(skip)]
+    unschedulable: u64,
 }
 
 impl ReplicaCount {
@@ -68,21 +72,33 @@ impl WorkloadSet {
         let ready_nodes = list_ready_nodes(nodes);
         let reads: Vec<_> = namespaces
             .into_iter()
-            .map(|namespace| Self::read_namespace(kube, namespace, &ready_nodes))
+            .map(|namespace| Self::read_namespace(kube, namespace, &ready_nodes, None))
             .collect();
         let sets = stream::iter(reads).buffer_unordered(NAMESPACES_AT_ONCE);
         let sets: Vec<Self> = sets.try_collect().await?;
         Ok(Self(sets.into_iter().flat_map(|set| set.0).collect()))
     }
 
+    /// Reads all workloads of a cluster whose data comes from a backup of the time `taken`. That
+    /// data still shows the pods of the old machines as Ready, so only later containers count.
+    pub(crate) async fn read_after_restore(
+        kube: &KubeClient,
+        nodes: &[Node],
+        taken: Timestamp,
+    ) -> Result<Self, StepFailure> {
+        let ready_nodes = list_ready_nodes(nodes);
+        Ok(Self::read_namespace(kube, None, &ready_nodes, Some(taken)).await?)
+    }
+
     async fn read_namespace(
         kube: &KubeClient,
         namespace: Option<&str>,
         ready_nodes: &BTreeSet<&str>,
+        since: Option<Timestamp>,
     ) -> Result<Self, KubeError> {
         let mut set = Self::default();
         let pods = kube.for_each_pod(namespace, |pod| {
-            set.count_pod(&pod.take_to_hold_up(), ready_nodes);
+            set.count_pod(&pod.take_to_hold_up(), ready_nodes, since);
         });
         let ((), desired) = tokio::try_join!(pods, read_desired(kube, namespace))?;
         set.set_desired(desired);
@@ -98,13 +114,14 @@ impl WorkloadSet {
         let mut set = Self::default();
         let ready_nodes = list_ready_nodes(nodes);
         for pod in pods {
-            set.count_pod(pod, &ready_nodes);
+            set.count_pod(pod, &ready_nodes, None);
         }
         set.set_desired(desired.clone());
         set
     }
 
-    fn count_pod(&mut self, pod: &Pod, ready_nodes: &BTreeSet<&str>) {
+    /// Counts a pod. With `since`, it is Ready only if its containers have started after that time.
+    fn count_pod(&mut self, pod: &Pod, ready_nodes: &BTreeSet<&str>, since: Option<Timestamp>) {
         if has_finished(pod) || is_terminating(pod) {
             return;
         }
@@ -114,13 +131,15 @@ impl WorkloadSet {
 
         let count = self.0.entry(name).or_default();
         count.desired += 1;
+        count.unschedulable += u64::from(is_unschedulable(pod));
+        let is_current = since.is_none_or(|time| has_started_after(pod, time));
         // The pods of a failed node may still be reported as Ready for minutes.
         match node_of(pod).filter(|name| !ready_nodes.contains(name)) {
             Some(name) => {
                 count.on_dead_nodes += 1;
                 count.reason = Some(format!("the node {name} is not Ready"));
             }
-            None if pod_is_ready(pod) => count.ready += 1,
+            None if pod_is_ready(pod) && is_current => count.ready += 1,
             None => count.reason = Some(describe_unready_pod(pod)),
         }
     }
@@ -150,6 +169,29 @@ impl WorkloadSet {
         short
             .map(|(name, now)| (name.clone(), now.describe(name, None)))
             .collect()
+    }
+
+    /// Returns the names of the workloads that lack pods which may still become Ready.
+    pub(crate) fn list_starting(&self) -> Vec<&str> {
+        self.list_names(|count| count.count_missing() > count.unschedulable)
+    }
+
+    /// Returns the names of the workloads that lack pods for which no node has been found.
+    pub(crate) fn list_unschedulable(&self) -> Vec<&str> {
+        self.list_names(|count| count.count_missing() > 0 && count.unschedulable > 0)
+    }
+
+    fn list_names(&self, is_wanted: impl Fn(&ReplicaCount) -> bool) -> Vec<&str> {
+        let wanted = self.0.iter().filter(|(_, count)| is_wanted(count));
+        wanted.map(|(name, _)| name.as_str()).collect()
+    }
+
+    pub(crate) fn count_ready_pods(&self) -> u64 {
+        self.0.values().map(|count| count.ready).sum()
+    }
+
+    pub(crate) fn count_missing_pods(&self) -> u64 {
+        self.0.values().map(ReplicaCount::count_missing).sum()
     }
 
     pub(crate) fn forget(&mut self, names: &[String]) {
@@ -283,6 +325,25 @@ pub(crate) fn is_terminating(pod: &Pod) -> bool {
     pod.metadata.deletion_timestamp.is_some()
 }
 
+fn is_unschedulable(pod: &Pod) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.reason.as_deref() == Some("Unschedulable"))
+}
+
+/// Returns true if all containers of the pod are running, and have started after `time`.
+fn has_started_after(pod: &Pod, time: Timestamp) -> bool {
+    let containers = pod
+        .status
+        .iter()
+        .flat_map(|status| status.container_statuses.iter().flatten());
+    let mut starts =
+        containers.map(|one| one.state.as_ref()?.running.as_ref()?.started_at.as_ref());
+    starts.all(|start| start.is_some_and(|start| start.0 > time))
+}
+
 /// Describes a pod that is not Ready, with the reason of the scheduler or of the kubelet (such as
 /// `CrashLoopBackOff`) if there is one.
 pub(crate) fn describe_unready_pod(pod: &Pod) -> String {
@@ -360,6 +421,29 @@ mod tests {
         let mut baseline = count(1, 2);
         baseline.keep_better(&count(2, 2));
         assert_eq!(count(1, 2).find_regressions(&baseline).len(), 1);
+    }
+
+    #[test]
+    fn a_pod_that_was_ready_before_the_backup_is_not_ready_now() {
+        let taken = "2026-01-02T00:00:00Z".parse().ok();
+        let mut set = WorkloadSet::default();
+        for (name, started) in [("old", "2026-01-01"), ("new", "2026-01-03")] {
+            let mut pod = make_pod(name, "a", json!({}));
+            let status = json!({
+                "conditions": [{ "type": "Ready", "status": "True" }],
+                "containerStatuses": [{
+                    "name": "web", "image": "", "imageID": "", "ready": true, "restartCount": 0,
+                    "state": { "running": { "startedAt": format!("{started}T00:00:00Z") } },
+                }],
+            });
+            pod.status = serde_json::from_value(status).expect("a status");
+            set.count_pod(&pod, &["a"].into(), taken);
+        }
+        set.set_desired([("DaemonSet shop/agent".to_owned(), 2)]);
+
+        assert_eq!(set.count_ready_pods(), 1);
+        assert_eq!(set.count_missing_pods(), 3);
+        assert_eq!(set.list_starting()[0], "DaemonSet shop/agent");
     }
 
     #[test]

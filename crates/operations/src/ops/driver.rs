@@ -1,12 +1,14 @@
-//! The sequence of every operation: lock, observe, plan, show, confirm, run, report, compare.
+//! The sequence of every operation: lock, read and decide, plan, show, confirm, run, report, compare.
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{
-    self, Operation, OperationPlan, RunContext, StepFailure, StepsEnd, overtaken, shown_plan,
+    self, OperationPlan, RunContext, StepFailure, StepsEnd, overtaken, shown_plan,
 };
 use crate::facts::addresses;
 use crate::facts::api_route;
 use crate::facts::etcd::status;
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanOutcome, PlanResult, StateReader};
 use crate::steps::outcome::{self, ClusterWatch, NOT_WATCHED};
 use kopsrun_journal::{EventSink, RunEnd, RunEvent};
 use tracing::Instrument;
@@ -26,16 +28,16 @@ async fn execute_locked<O: Operation>(
     operation: &O,
     cx: &RunContext,
 ) -> Result<OperationReport, OperationStop> {
-    let make_plan = async {
-        addresses::observe(&cx.site, None).await;
-        let observe = Box::pin(operation.observe(cx));
-        let facts = observe.instrument(tracing::debug_span!("observe")).await?;
-        let mut plan = operation.plan(cx, &facts)?;
-        let watch = Box::pin(begin_watch(operation, cx, &mut plan)).await?;
+    let plan_and_show = async {
+        if cx.site.recording.is_none() {
+            addresses::observe(&cx.site, None).await;
+        }
+        let planning = Box::pin(make_plan(operation, cx));
+        let (facts, plan, watch) = planning.instrument(tracing::debug_span!("observe")).await?;
         show_plan(cx, &plan, O::CHANGES_HOSTS).await?;
         Ok((facts, plan, watch))
     };
-    let (facts, plan, watch) = cx.read_before_steps(Box::pin(make_plan)).await?;
+    let (facts, plan, watch) = cx.read_before_steps(Box::pin(plan_and_show)).await?;
 
     if !plan.part.planned.is_empty() {
         if cx.mode.plan_only {
@@ -73,32 +75,72 @@ async fn execute_locked<O: Operation>(
     Ok(report)
 }
 
-/// Connects to Kubernetes to watch the cluster during the operation. Returns `None` if the
+/// Reads the facts that the operation asks for, and makes its plan. The watch is `None` if the
 /// operation doesn't watch, nothing will be changed, or Kubernetes is absent or unreachable.
-async fn begin_watch<'a, O: Operation>(
+async fn make_plan<'a, O: Operation>(
     operation: &O,
     cx: &'a RunContext,
-    plan: &mut OperationPlan,
-) -> Result<Option<ClusterWatch<'a>>, StepFailure> {
+) -> Result<(O::Facts, OperationPlan, Option<ClusterWatch<'a>>), OperationStop> {
+    let is_live = cx.site.recording.is_none();
+    if is_live {
+        Box::pin(operation.prepare(cx)).await?;
+    }
+    let mut reader = StateReader::new(cx);
+    let facts = reader.decide(|state| operation.decide(cx, state)).await?;
+    let facts = Box::pin(operation.preview_children(cx, facts)).await?;
+    let mut plan = operation.plan(cx, &facts)?;
+
     // A run that was killed after its last step must still do the comparison.
     let is_idle = plan.part.planned.is_empty() && (cx.mode.plan_only || !outcome::has_baseline(cx));
     if !O::WATCHES_KUBERNETES || is_idle {
-        return Ok(None);
+        return Ok((facts, plan, None));
     }
 
-    // An unreachable API is no error here. An operation that needs Kubernetes has already refused,
-    // and any other may be the repair.
-    let watch = ClusterWatch::connect(cx).await.unwrap_or_else(|_| {
+    let mut watch = None;
+    let has_kubernetes = if is_live {
+        watch = Box::pin(begin_watch(cx, &mut plan)).await;
+        if let Some(watch) = &watch {
+            reader.use_kube(watch.kube());
+        }
+        watch.is_some()
+    } else {
+        let answer = reader.decide(|state| state.has_kubernetes().attempt());
+        answer.await? == Ok(true)
+    };
+    if has_kubernetes {
+        let dead_nodes = &plan.part.effects.dead_nodes;
+        reader
+            .decide(|state| check_machines(operation, cx, dead_nodes, state))
+            .await?;
+    }
+    Ok((facts, plan, watch))
+}
+
+/// Refuses if a host that the operation may change is not the machine of its node.
+pub(super) fn check_machines<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+    dead_nodes: &[String],
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let refuses_new = operation.refuses_new_machines(cx);
+    outcome::check_machines(
+        &cx.site,
+        operation.list_hosts(),
+        refuses_new,
+        dead_nodes,
+        state,
+    )
+}
+
+/// Connects to Kubernetes to watch the cluster during the operation. An unreachable API is no error
+/// here: an operation that needs Kubernetes has already refused, and any other may be the repair.
+async fn begin_watch<'a>(cx: &'a RunContext, plan: &mut OperationPlan) -> Option<ClusterWatch<'a>> {
+    ClusterWatch::connect(cx).await.unwrap_or_else(|_| {
         plan.part.notes.push(NOT_WATCHED.to_owned());
         plan.part.effects.is_unwatched = true;
         None
-    });
-    if let Some(watch) = &watch {
-        watch
-            .check_machines(operation.list_hosts(), operation.refuses_new_machines(cx))
-            .await?;
-    }
-    Ok(watch)
+    })
 }
 
 /// Returns the notes of the plan that the operation would have now, or its refusal. Takes no lock,
@@ -108,9 +150,7 @@ pub(crate) async fn preview<O: Operation>(
     cx: &RunContext,
 ) -> Result<Vec<String>, OperationStop> {
     let cx = cx.for_preview();
-    let facts = Box::pin(operation.observe(&cx)).await?;
-    let mut plan = operation.plan(&cx, &facts)?;
-    Box::pin(begin_watch(operation, &cx, &mut plan)).await?;
+    let (facts, plan, _) = Box::pin(make_plan(operation, &cx)).await?;
     if plan.part.planned.is_empty() {
         let report = Box::pin(operation.report(&cx, &facts, StepsEnd::DONE)).await?;
         if report.end != RunEnd::Done {
@@ -131,7 +171,9 @@ async fn show_plan(
     let mut notes = plan.part.notes.clone();
     if changes_hosts && !plan.part.planned.is_empty() {
         notes.extend(engine::playbook_path::plan_notes(&cx.site, &cx.run)?);
-        notes.extend(api_route::plan_notes(&cx.site).await);
+        if cx.site.recording.is_none() {
+            notes.extend(api_route::plan_notes(&cx.site).await);
+        }
     }
     Ok(cx.emit_synced(RunEvent::Plan {
         title: plan.title.clone(),

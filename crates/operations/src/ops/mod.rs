@@ -3,13 +3,14 @@
 pub mod add_node;
 pub mod apply;
 pub mod change_endpoint;
+mod change_members;
 mod child_run;
 pub mod configure;
 pub(crate) mod driver;
 pub mod fence_node;
+mod operation;
 pub mod patch;
 pub mod rebuild;
-pub mod recorded_plans;
 pub mod recover_etcd;
 pub mod recovery;
 pub mod remove_node;
@@ -26,8 +27,11 @@ pub mod update_etcd_servers;
 pub mod upgrade;
 pub mod upgrade_etcd;
 
+pub(crate) use operation::Operation;
+
 use crate::engine::RunContext;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::{members, remove};
 use kopsrun_journal::RunMeta;
 use request::{RequestOptions, parse_options};
@@ -75,6 +79,13 @@ macro_rules! define_requests {
             pub(crate) async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop> {
                 match self {
                     $(Self::$variant(options) => options.preview(cx).await,)*
+                }
+            }
+
+            /// Asks `state` for every fact that the plan needs.
+            pub(crate) fn try_plan(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<()> {
+                match self {
+                    $(Self::$variant(options) => options.try_plan(cx, state),)*
                 }
             }
         }

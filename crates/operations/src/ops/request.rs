@@ -2,10 +2,12 @@
 //! one. The daemons do not: they start a kopsrun command instead.
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, RunContext, RunMode, StepFailure, overtaken, run_identity};
+use crate::engine::{RunContext, RunMode, StepFailure, overtaken, run_identity};
 use crate::facts::copy_binary;
+use crate::ops::Operation;
 use crate::ops::recovery::{self, RecoverOptions};
 use crate::ops::{OperationRequest, driver};
+use crate::state::{ClusterState, PlanResult};
 use kopsrun_journal::{EventSink, RunEnd, RunEvent, RunMeta};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -20,6 +22,9 @@ pub(super) trait RequestOptions {
     async fn execute(&self, cx: &RunContext) -> Result<OperationReport, OperationStop>;
 
     async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop>;
+
+    /// Asks `state` for every fact that the plan needs.
+    fn try_plan(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<()>;
 }
 
 impl<O: Operation> RequestOptions for O {
@@ -36,6 +41,14 @@ impl<O: Operation> RequestOptions for O {
     async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop> {
         driver::preview(self, cx).await
     }
+
+    fn try_plan(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<()> {
+        self.decide(cx, state)?;
+        if O::WATCHES_KUBERNETES && state.has_kubernetes()? {
+            driver::check_machines(self, cx, &[], state)?;
+        }
+        Ok(())
+    }
 }
 
 impl RequestOptions for RecoverOptions {
@@ -50,7 +63,11 @@ impl RequestOptions for RecoverOptions {
     }
 
     async fn preview(&self, cx: &RunContext) -> Result<Vec<String>, OperationStop> {
-        Ok(recovery::assess(&cx.site, &self.fenced).await?.notes)
+        Ok(Box::pin(self.assess_cluster(cx)).await?.notes)
+    }
+
+    fn try_plan(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<()> {
+        self.plan_start(cx, state).map(drop)
     }
 }
 

@@ -1,224 +1,248 @@
-//! The observed state of one host of the inventory.
+//! The basic facts about one host of the inventory.
 
-use super::known::Known;
-use super::{PlanResult, StateNeed, look_up};
+use super::recording::ObservedMachine;
+use super::{ClusterState, PlanOutcome, PlanResult, StateReader};
 use crate::engine::StepFailure;
-use crate::facts::api_route::NodeRoute;
-use crate::facts::api_route::virtual_ip::KeepalivedConfig;
-use crate::facts::etcd::events;
-use crate::facts::fence::DeviceReading;
-use crate::facts::{control_plane, machine};
-use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
-use kopsrun_cluster::machine::{ComponentKind, ComponentState, LayoutObstacle};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::LazyLock;
+use crate::facts::fence::{DeviceReading, HostPower};
+use crate::facts::kubelet_setup::KubeletSetup;
+use crate::facts::{host, kubelet, machine, node};
+use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
+use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::machine::MachineModel;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 
-/// The facts of one host. The methods of [`ClusterHost`] say what each means.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct ObservedHost {
-    pub(super) connection: Known<()>,
-    pub(super) machine_id: Known<String>,
-    pub(super) addresses: Known<Vec<String>>,
-    pub(super) has_kubelet: Known<bool>,
-    pub(super) is_of_other_cluster: Known<bool>,
-    pub(super) components: Known<HostComponents>,
-    pub(super) shared_directories: Known<Vec<String>>,
-    /// By path.
-    pub(super) has_data: BTreeMap<String, Known<bool>>,
-    pub(super) is_api_server_ready: Known<bool>,
-    pub(super) can_be_endpoint: Known<bool>,
-    pub(super) route: Known<NodeRoute>,
-    pub(super) keepalived: Known<Option<KeepalivedConfig>>,
-    pub(super) has_virtual_ip_setup: Known<bool>,
-    pub(super) fence_device: Known<DeviceReading>,
-}
-
-/// A fact of a host that a plan needs, and that has not been read yet.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum HostNeed {
-    Connection,
-    MachineId,
-    Addresses,
-    HasKubelet,
-    IsOfOtherCluster,
-    Components,
-    SharedDirectories,
-    HasData(BTreeSet<String>),
-    IsApiServerReady,
-    CanBeEndpoint,
-    Route,
-    Keepalived,
-    HasVirtualIpSetup,
-    FenceDevice,
-}
-
-/// One host in a [`ClusterState`](super::ClusterState).
+/// One host in a [`ClusterState`].
 #[derive(Clone, Copy)]
 pub(crate) struct ClusterHost<'a> {
     pub(crate) name: &'a str,
-    state: &'a ObservedHost,
+    pub(super) state: &'a ClusterState,
+}
+
+impl ClusterState {
+    pub(crate) fn host<'a>(&'a self, name: &'a str) -> ClusterHost<'a> {
+        ClusterHost { name, state: self }
+    }
+}
+
+/// The ways to declare a fact of a host. See [`ClusterState::observe`].
+impl<'a> ClusterHost<'a> {
+    pub(super) fn observe<T: Serialize + DeserializeOwned + 'static>(
+        self,
+        key: &[&str],
+        read: impl AsyncFnOnce(&RemoteHost) -> Result<T, StepFailure> + 'static,
+    ) -> PlanResult<&'a T> {
+        self.observe_by_name(key, async move |reader, host| {
+            read(&reader.site.host(host).await?).await
+        })
+    }
+
+    /// Like [`Self::observe`], for a fact that is not read through a connection to the host alone.
+    pub(super) fn observe_by_name<T: Serialize + DeserializeOwned + 'static>(
+        self,
+        key: &[&str],
+        read: impl AsyncFnOnce(&StateReader, &str) -> Result<T, StepFailure> + 'static,
+    ) -> PlanResult<&'a T> {
+        let host = self.name.to_owned();
+        let key = [&["hosts", self.name], key].concat();
+        self.state
+            .observe(&key, async move |reader| read(reader, &host).await)
+    }
+
+    pub(super) fn observe_secret<T: 'static>(
+        self,
+        key: &[&str],
+        read: impl AsyncFnOnce(&RemoteHost) -> Result<T, StepFailure> + 'static,
+    ) -> PlanResult<&'a T> {
+        let host = self.name.to_owned();
+        let key = [&["hosts", self.name], key].concat();
+        self.state.observe_secret(&key, async move |reader| {
+            read(&reader.site.host(&host).await?).await
+        })
+    }
 }
 
 impl<'a> ClusterHost<'a> {
-    pub(super) fn new(name: &'a str, state: Option<&'a ObservedHost>) -> Self {
-        static UNREAD: LazyLock<ObservedHost> = LazyLock::new(ObservedHost::default);
-        Self {
-            name,
-            state: state.unwrap_or(&UNREAD),
-        }
+    /// Refuses if SSH doesn't reach the host.
+    pub(crate) fn require_reachable(self) -> PlanResult<()> {
+        self.observe(&["connection"], async |_| Ok(())).copied()
     }
 
-    fn need(self, need: HostNeed) -> StateNeed {
-        StateNeed::Host(self.name.to_owned(), need)
+    /// Refuses like [`Self::require_reachable`], but doesn't wait for a host that gives no answer at
+    /// all. This is for a host whose work another one can do.
+    pub(crate) fn require_answer(self) -> PlanResult<()> {
+        self.observe_by_name(&["answer"], async |reader, host| {
+            reader.site.host_unless_silent(host).await?;
+            Ok(())
+        })
+        .copied()
     }
 
     /// Returns why SSH doesn't reach the host, or `None` if it does.
-    pub(crate) fn why_unreachable(self) -> PlanResult<Option<&'a StepFailure>> {
-        let need = self.need(HostNeed::Connection);
-        Ok(self.state.connection.attempt(need)?.err())
+    pub(crate) fn why_unreachable(self) -> PlanResult<Option<StepFailure>> {
+        Ok(self.require_reachable().attempt()?.err())
+    }
+
+    /// Returns true if SSH reaches the host within half a second. This is for a host that is probably
+    /// down, and that is not needed.
+    pub(crate) fn is_reachable_at_once(self) -> PlanResult<bool> {
+        self.is_reachable_within(std::time::Duration::from_millis(500))
+    }
+
+    /// Returns true if SSH reaches the host within `limit`.
+    pub(crate) fn is_reachable_within(self, limit: std::time::Duration) -> PlanResult<bool> {
+        let key = ["is_reachable_within", &format!("{limit:?}")];
+        self.observe_by_name(&key, async move |reader, host| {
+            let attempt = reader.site.host_within(host, limit).await;
+            Ok(matches!(attempt, Some(Ok(_))))
+        })
+        .copied()
+    }
+
+    /// Returns the components of the machine, their supervisors and their configuration.
+    pub(crate) fn machine(self) -> PlanResult<&'a MachineModel> {
+        let machine = self.observe(&["machine"], async |remote| {
+            Ok(ObservedMachine(machine::read_machine(remote).await?))
+        })?;
+        Ok(&machine.0)
+    }
+
+    /// Returns the etcd instances of the machine. Its member is that of the cluster `kind`.
+    pub(crate) fn etcd_instances(self, kind: EtcdClusterKind) -> PlanResult<EtcdInstances> {
+        Ok(EtcdInstances::from_machine(self.machine()?.clone(), kind))
     }
 
     /// Returns `/etc/machine-id`, by which Kubernetes identifies the machine of a node.
     pub(crate) fn machine_id(self) -> PlanResult<&'a str> {
-        let need = self.need(HostNeed::MachineId);
-        Ok(self.state.machine_id.require(need)?)
+        self.observe(&["machine_id"], async |remote| {
+            host::read_machine_id(remote).await
+        })
+        .map(String::as_str)
+    }
+
+    /// Returns the hostname in lower case, as a kubelet registers it.
+    pub(crate) fn hostname(self) -> PlanResult<&'a str> {
+        self.observe(&["hostname"], async |remote| {
+            host::read_hostname(remote).await
+        })
+        .map(String::as_str)
+    }
+
+    /// Returns the CPU architecture as `uname -m` prints it, such as `x86_64`.
+    pub(crate) fn architecture(self) -> PlanResult<&'a str> {
+        self.observe(&["architecture"], async |remote| {
+            host::read_architecture(remote).await
+        })
+        .map(String::as_str)
+    }
+
+    /// Returns the name of a change that was interrupted before its restarts, followed by the
+    /// programs to restart. The list is empty if no restart is due.
+    pub(crate) fn due_restarts(self) -> PlanResult<&'a [String]> {
+        self.observe(&["due_restarts"], async |remote| {
+            host::read_due_restarts(remote).await
+        })
+        .map(Vec::as_slice)
     }
 
     /// Returns the IP addresses of all interfaces.
     pub(crate) fn addresses(self) -> PlanResult<&'a [String]> {
-        let need = self.need(HostNeed::Addresses);
-        Ok(self.state.addresses.require(need)?)
+        self.observe(&["addresses"], async |remote| {
+            host::list_addresses(remote).await
+        })
+        .map(Vec::as_slice)
+    }
+
+    /// Returns true if the path exists.
+    pub(crate) fn has_path(self, path: &str) -> PlanResult<bool> {
+        Ok(self.missing_paths(vec![path.to_owned()])?.is_empty())
+    }
+
+    /// Returns true if a boot would turn swap on.
+    pub(crate) fn has_swap_at_boot(self) -> PlanResult<bool> {
+        self.observe(&["has_swap_at_boot"], async |remote| {
+            Ok(!remote.script(machine::FIND_SWAP_AT_BOOT).await?.is_empty())
+        })
+        .copied()
+    }
+
+    /// Returns the settings that decide whether a newer kubelet starts on the machine.
+    pub(crate) fn kubelet_setup(self) -> PlanResult<&'a KubeletSetup> {
+        self.machine()?;
+        self.observe_by_name(&["kubelet_setup"], async |reader, host| {
+            let remote = reader.site.host(host).await?;
+            KubeletSetup::read(&remote, reader.state.host(host).machine()?).await
+        })
     }
 
     /// Returns true if a kubelet has left files on the machine.
     pub(crate) fn has_kubelet(self) -> PlanResult<bool> {
-        let need = self.need(HostNeed::HasKubelet);
-        self.state.has_kubelet.require(need).copied()
+        self.observe(&["has_kubelet"], async |remote| {
+            node::has_kubelet_traces(remote).await
+        })
+        .copied()
+    }
+
+    /// Returns true if the kubelet should run but doesn't. This is asked of every node, so it is not
+    /// derived from [`Self::machine`], which would keep the files of all machines in memory.
+    pub(crate) fn has_stopped_kubelet(self) -> PlanResult<bool> {
+        self.observe(&["has_stopped_kubelet"], async |remote| {
+            Ok(kubelet::find_stopped_unit(remote).await?.is_some())
+        })
+        .copied()
     }
 
     /// Returns true if the kubelet trusts none of this cluster's CAs.
     pub(crate) fn is_of_other_cluster(self) -> PlanResult<bool> {
-        let need = self.need(HostNeed::IsOfOtherCluster);
-        self.state.is_of_other_cluster.require(need).copied()
-    }
-
-    pub(crate) fn components(self) -> PlanResult<&'a HostComponents> {
-        self.try_components()?.map_err(|why| why.clone().into())
-    }
-
-    /// Returns the components, or the reason why they can't be read.
-    pub(crate) fn try_components(self) -> PlanResult<Result<&'a HostComponents, &'a StepFailure>> {
-        let need = self.need(HostNeed::Components);
-        self.state.components.attempt(need)
+        self.observe_by_name(&["is_of_other_cluster"], async |reader, host| {
+            let authority = kubelet::read_authority(&reader.site.host(host).await?).await?;
+            let trusted = reader.kube().await?.authorities();
+            Ok(kubelet::is_of_another_cluster(&authority, trusted))
+        })
+        .copied()
     }
 
     /// Returns the directories of Kubernetes that are on a network file system.
     pub(crate) fn shared_directories(self) -> PlanResult<&'a [String]> {
-        let need = self.need(HostNeed::SharedDirectories);
-        Ok(self.state.shared_directories.require(need)?)
+        self.observe(&["shared_directories"], async |remote| {
+            host::list_shared_directories(remote).await
+        })
+        .map(Vec::as_slice)
     }
 
     /// Returns those of the absolute `paths` that are a file or a directory with content.
     pub(crate) fn list_with_data<'p>(self, paths: &[&'p str]) -> PlanResult<Vec<&'p str>> {
-        let need = self.need(HostNeed::HasData(
-            paths.iter().map(ToString::to_string).collect(),
-        ));
-
-        let mut with_data = Vec::new();
-        for path in paths {
-            if *look_up(&self.state.has_data, path).require(need.clone())? {
-                with_data.push(*path);
-            }
+        if paths.is_empty() {
+            return Ok(Vec::new());
         }
-        Ok(with_data)
+
+        let asked: BTreeSet<String> = paths.iter().map(ToString::to_string).collect();
+        let found = self.observe(&["has_data", &format!("{asked:?}")], async move |remote| {
+            host::list_with_data(remote, &asked).await
+        })?;
+        let paths = paths.iter().copied();
+        Ok(paths.filter(|path| found.contains(*path)).collect())
     }
 
-    /// Returns true if the API server on this host says that it is ready. Returns false if it
-    /// doesn't, or can't be asked.
-    pub(crate) fn is_api_server_ready(self) -> PlanResult<bool> {
-        let need = self.need(HostNeed::IsApiServerReady);
-        self.state.is_api_server_ready.require(need).copied()
+    /// Refuses if the host's variable `fence` is missing or invalid. This is a fact, because a report
+    /// doesn't have that variable.
+    pub(crate) fn require_fence_settings(self) -> PlanResult<()> {
+        self.observe_by_name(&["fence_settings"], async |reader, host| {
+            HostPower::require(&reader.site, host, None).map(drop)
+        })
+        .copied()
     }
 
-    /// Returns true if the API server is ready at the host's address, and has a certificate for it.
-    pub(crate) fn can_be_endpoint(self) -> PlanResult<bool> {
-        let need = self.need(HostNeed::CanBeEndpoint);
-        self.state.can_be_endpoint.require(need).copied()
-    }
-
-    /// Returns the route by which the node reaches an API server, or why it can't be read.
-    pub(crate) fn try_route(self) -> PlanResult<Result<&'a NodeRoute, &'a StepFailure>> {
-        self.state.route.attempt(self.need(HostNeed::Route))
-    }
-
-    /// Returns keepalived's configuration if the host has one, or why that can't be read.
-    pub(crate) fn try_keepalived(
-        self,
-    ) -> PlanResult<Result<Option<&'a KeepalivedConfig>, &'a StepFailure>> {
-        let need = self.need(HostNeed::Keepalived);
-        Ok(self.state.keepalived.attempt(need)?.map(Option::as_ref))
-    }
-
-    /// Returns true if keepalived or kube-vip is set up, whether or not it runs.
-    pub(crate) fn has_virtual_ip_setup(self) -> PlanResult<bool> {
-        let need = self.need(HostNeed::HasVirtualIpSetup);
-        self.state.has_virtual_ip_setup.require(need).copied()
-    }
-
-    /// Returns what the host's fence device reports. The nodes must have been read.
-    pub(crate) fn fence_device(self) -> PlanResult<&'a DeviceReading> {
-        let need = self.need(HostNeed::FenceDevice);
-        self.state.fence_device.require(need)
-    }
-}
-
-/// The components of a machine. Unlike its `MachineModel`, this has no flags, environment or files.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct HostComponents {
-    /// The reasons why the step files can't handle the machine as a worker.
-    pub(crate) worker_obstacles: Vec<LayoutObstacle>,
-    /// The reasons why the step files can't handle the machine as a control-plane node.
-    pub(crate) control_plane_obstacles: Vec<LayoutObstacle>,
-    pub(crate) runs_api_server: bool,
-    /// The `--etcd-servers` with which the API server runs.
-    pub(crate) etcd_servers: BTreeSet<String>,
-    pub(crate) member: Option<MemberComponent>,
-    /// The systemd unit of the member of the etcd for events.
-    pub(crate) events_unit: Option<String>,
-    pub(crate) kube_proxy_unit: Option<String>,
-}
-
-/// The etcd member that is installed on a machine.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct MemberComponent {
-    pub(crate) is_running: bool,
-    pub(crate) client_urls: Vec<String>,
-    /// The systemd unit, or `None` for a static pod.
-    pub(crate) unit: Option<String>,
-    pub(crate) obstacles: Vec<LayoutObstacle>,
-}
-
-impl HostComponents {
-    pub(super) fn new(instances: &EtcdInstances) -> Self {
-        let model = &instances.machine;
-        let unit_of = |state: &ComponentState| state.supervisor.unit().map(str::to_owned);
-        let member = instances.member.as_ref().map(|member| MemberComponent {
-            is_running: member.state.process.is_some(),
-            client_urls: member.settings.client_urls(),
-            unit: unit_of(&member.state),
-            obstacles: member.obstacles(),
-        });
-
-        Self {
-            worker_obstacles: machine::list_node_obstacles(model, false),
-            control_plane_obstacles: machine::list_node_obstacles(model, true),
-            runs_api_server: control_plane::api_address(model).is_some(),
-            etcd_servers: control_plane::etcd_servers_of(model),
-            member,
-            events_unit: events::find_member(instances).and_then(|member| unit_of(&member.state)),
-            kube_proxy_unit: model.component(ComponentKind::KubeProxy).and_then(unit_of),
-        }
+    /// Returns what the host's fence device reports. `node` gives the UUID that it must have.
+    pub(crate) fn fence_device(self, node: Option<&Node>) -> PlanResult<&'a DeviceReading> {
+        let key = ["fence_device", node.map_or("no node", node::name)];
+        let node = node.cloned();
+        self.observe_by_name(&key, async move |reader, host| {
+            let power = HostPower::require(&reader.site, host, node.as_ref())?;
+            let _permit = reader.report.fence_permits.acquire().await;
+            power.read_device().await
+        })
     }
 }

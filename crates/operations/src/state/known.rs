@@ -1,17 +1,23 @@
-//! Facts that may be unknown, and the result of a plan that depends on them.
+//! The store of facts. Asking for a fact that is not there yet notes how to read it.
 
-use super::StateNeed;
+use super::{ClusterState, PlanResult, PlanStop, StateReader};
 use crate::engine::StepFailure;
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use serde_json::{Value as Json, json};
+use sha2::{Digest, Sha256};
+use std::any::Any;
 
-/// One fact about the cluster. There is no conversion to `Option`: a rule must say what it does if
-/// the fact can't be read.
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// The name of a fact, followed by its parameters. It is also the fact's path in a recording, so no
+/// key may be the beginning of another.
+pub(super) type FactKey = Vec<String>;
+
+/// The result of reading a fact.
+#[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Known<T> {
-    #[default]
-    NotAsked,
+enum Known<T> {
     /// The reason is not recorded, because it may quote a login or the options of SSH.
     Failed(#[serde(skip, default = "describe_recorded_failure")] StepFailure),
     Read(T),
@@ -21,153 +27,170 @@ fn describe_recorded_failure() -> StepFailure {
     StepFailure::new("it could not be read when the report was written")
 }
 
-impl<T> From<Result<T, StepFailure>> for Known<T> {
-    fn from(result: Result<T, StepFailure>) -> Self {
-        result.map_or_else(Self::Failed, Self::Read)
+/// A [`Known`] of any type.
+pub(super) struct ObservedFact {
+    known: Box<dyn Any>,
+    /// `None` for a fact that is never recorded.
+    encode: Option<fn(&dyn Any) -> Json>,
+}
+
+impl ObservedFact {
+    /// Returns the fact as a recording has it, or `None` if it is never recorded.
+    pub(super) fn to_record(&self) -> Option<Json> {
+        Some(self.encode?(self.known.as_ref()))
     }
 }
 
-impl<T> Known<T> {
-    pub(super) fn is_not_asked(&self) -> bool {
-        matches!(self, Self::NotAsked)
-    }
-
-    /// Returns the fact. If it can't be read, the plan refuses.
-    pub(super) fn require(&self, need: StateNeed) -> PlanResult<&T> {
-        self.attempt(need)?.map_err(|why| why.clone().into())
-    }
-
-    /// Returns the fact, or the reason why it can't be read.
-    pub(super) fn attempt(&self, need: StateNeed) -> PlanResult<Result<&T, &StepFailure>> {
-        match self {
-            Self::Read(value) => Ok(Ok(value)),
-            Self::Failed(why) => Ok(Err(why)),
-            Self::NotAsked => Err(need.into()),
-        }
-    }
+/// Says how a fact gets into a recording, and how a plan from a recording gets the fact.
+#[derive(Clone, Copy)]
+pub(super) enum FactKind {
+    Recorded {
+        encode: fn(&dyn Any) -> Json,
+        decode: fn(&Json) -> serde_json::Result<ObservedFact>,
+    },
+    /// A plan that needs the fact can't be made from a recording.
+    Secret,
+    /// The fact is on the controller, so it is read from there even with a recording.
+    Input,
+    /// Like [`Self::Input`], but it is read alone and after all other facts.
+    Question,
 }
 
-/// The result of a pure function of the cluster's state.
-pub(crate) type PlanResult<T> = Result<T, PlanStop>;
-
-/// The reasons why a plan has no result yet. If it needs facts, they are read and the plan is made
-/// again. Otherwise its refusals are final.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct PlanStop {
-    pub(super) needs: BTreeSet<StateNeed>,
-    refusals: Vec<StepFailure>,
-}
-
-impl From<StepFailure> for PlanStop {
-    fn from(refusal: StepFailure) -> Self {
-        Self {
-            needs: BTreeSet::new(),
-            refusals: vec![refusal],
-        }
-    }
-}
-
-impl From<StateNeed> for PlanStop {
-    fn from(need: StateNeed) -> Self {
-        Self {
-            needs: BTreeSet::from([need]),
-            refusals: Vec::new(),
-        }
-    }
-}
-
-impl PlanStop {
-    /// Changes each refusal, for example to add a hint.
-    pub(crate) fn map_refusals(self, change: impl Fn(StepFailure) -> StepFailure) -> Self {
-        Self {
-            needs: self.needs,
-            refusals: self.refusals.into_iter().map(change).collect(),
+impl FactKind {
+    fn recorded<T: Serialize + DeserializeOwned + 'static>() -> Self {
+        Self::Recorded {
+            encode: |known| json!(known.downcast_ref::<Known<T>>()),
+            decode: |record| Ok(Self::recorded::<T>().wrap(Known::<T>::deserialize(record)?)),
         }
     }
 
-    /// Returns all refusals as one failure. The first is its message, and the others follow in its
-    /// hints, each with its own advice.
-    pub(crate) fn into_failure(self) -> StepFailure {
-        let mut refusals = self.refusals.into_iter();
-        let mut failure = match self.needs.first() {
-            // Only a recorded state can lack a fact for good.
-            Some(need) => StepFailure::new(format!(
-                "the plan needs a fact that was not read: {need:?}"
-            ))
-            .hint("a report has the facts for at most 20 workers, and none for --pod-selector"),
-            None => refusals.next().expect("a plan stops only with a reason"),
+    fn wrap<T: 'static>(self, known: Known<T>) -> ObservedFact {
+        let encode = match self {
+            Self::Recorded { encode, .. } => Some(encode),
+            _ => None,
         };
-
-        for refusal in refusals {
-            failure
-                .hints
-                .push(format!("also refused: {}", refusal.message));
-            failure.hints.extend(refusal.hints);
-        }
-        failure
-    }
-}
-
-/// Joins checks that don't depend on each other. Their facts are then read in parallel, and the
-/// operator sees all their refusals at once.
-#[derive(Default)]
-#[must_use]
-pub(crate) struct PlanChecks(PlanStop);
-
-impl PlanChecks {
-    pub(crate) fn and<T, E: Clone + Into<PlanStop>>(mut self, check: &Result<T, E>) -> Self {
-        let Err(stop) = check else {
-            return self;
-        };
-
-        let stop: PlanStop = stop.clone().into();
-        self.0.needs.extend(stop.needs);
-        for refusal in stop.refusals {
-            // Several checks may fail on the same unreadable fact.
-            if !self.0.refusals.contains(&refusal) {
-                self.0.refusals.push(refusal);
-            }
-        }
-        self
-    }
-
-    /// Returns `Ok` if every check has passed.
-    pub(crate) fn finish(self) -> PlanResult<()> {
-        if self.0.needs.is_empty() && self.0.refusals.is_empty() {
-            Ok(())
-        } else {
-            Err(self.0)
+        ObservedFact {
+            known: Box::new(known),
+            encode,
         }
     }
 }
 
-/// Collects independent results of one type, as [`PlanChecks`] joins them.
-pub(crate) fn collect_all<T>(
-    results: impl IntoIterator<Item = PlanResult<T>>,
-) -> PlanResult<Vec<T>> {
-    let results: Vec<_> = results.into_iter().collect();
-    let checks = results.iter().fold(PlanChecks::default(), PlanChecks::and);
-    checks.finish()?;
-    results.into_iter().collect()
+type ReadFact = dyn for<'r> FnOnce(&'r StateReader) -> LocalBoxFuture<'r, ObservedFact>;
+
+/// A fact that a plan has asked for, and that has not been read yet.
+pub(super) struct WantedFact {
+    pub(super) kind: FactKind,
+    pub(super) read: Box<ReadFact>,
+}
+
+/// Returns a short stand-in for a large parameter of a fact, as a part of its key.
+pub(super) fn hash_input(input: &Json) -> String {
+    hex::encode(Sha256::digest(input.to_string()))
+}
+
+fn to_key(key: &[&str]) -> FactKey {
+    key.iter().map(ToString::to_string).collect()
+}
+
+/// The ways to declare a fact. `read` changes nothing and refuses nothing: it fails only if the fact
+/// can't be read. It runs once for each key, so the key must hold all of its parameters.
+impl ClusterState {
+    /// Returns a fact that goes into `doctor --report`. Its JSON must have no secret.
+    pub(super) fn observe<T: Serialize + DeserializeOwned + 'static>(
+        &self,
+        key: &[&str],
+        read: impl AsyncFnOnce(&StateReader) -> Result<T, StepFailure> + 'static,
+    ) -> PlanResult<&T> {
+        self.require_fact(key, FactKind::recorded::<T>(), read)
+    }
+
+    /// Returns a fact that is never recorded, such as a private key or the content of a backup set.
+    pub(super) fn observe_secret<T: 'static>(
+        &self,
+        key: &[&str],
+        read: impl AsyncFnOnce(&StateReader) -> Result<T, StepFailure> + 'static,
+    ) -> PlanResult<&T> {
+        self.require_fact(key, FactKind::Secret, read)
+    }
+
+    /// Returns something that the operator has put on the controller, such as a hook or an
+    /// advisory. `read` must not connect to anything.
+    pub(crate) fn read_input<T: 'static>(
+        &self,
+        key: &[&str],
+        read: impl FnOnce(&StateReader) -> Result<T, StepFailure> + 'static,
+    ) -> PlanResult<&T> {
+        self.require_fact(key, FactKind::Input, async move |reader| read(reader))
+    }
+
+    /// Like [`Self::read_input`], for work that takes so long that it needs its own thread.
+    pub(crate) fn read_slow_input<T: Send + 'static>(
+        &self,
+        key: &[&str],
+        read: impl FnOnce() -> Result<T, StepFailure> + Send + 'static,
+    ) -> PlanResult<&T> {
+        self.require_fact(key, FactKind::Input, async move |_| {
+            let result = tokio::task::spawn_blocking(read).await;
+            result.map_err(|error| StepFailure::new(error.to_string()))?
+        })
+    }
+
+    /// Like [`Self::read_input`], for an input that is read by running a program on the controller.
+    pub(super) fn query_input<T: 'static>(
+        &self,
+        key: &[&str],
+        read: impl AsyncFnOnce(&StateReader) -> Result<T, StepFailure> + 'static,
+    ) -> PlanResult<&T> {
+        self.require_fact(key, FactKind::Input, read)
+    }
+
+    /// Asks the operator, and returns true if they agree. Returns false without a terminal.
+    pub(crate) fn has_consent(&self, question: &str, details: &[String]) -> PlanResult<bool> {
+        let text = question.to_owned();
+        let details = details.to_vec();
+        self.require_fact(&["consent", question], FactKind::Question, async |reader| {
+            Ok(reader.site.confirm(text, details).await)
+        })
+        .copied()
+    }
+
+    /// Returns true if the fact has been read, so that using it costs nothing.
+    pub(super) fn has_fact(&self, key: &[&str]) -> bool {
+        self.facts.contains_key(&to_key(key))
+    }
+
+    fn require_fact<T: 'static>(
+        &self,
+        key: &[&str],
+        kind: FactKind,
+        read: impl AsyncFnOnce(&StateReader) -> Result<T, StepFailure> + 'static,
+    ) -> PlanResult<&T> {
+        let key = to_key(key);
+        if let Some(fact) = self.facts.get(&key) {
+            let known = fact.known.downcast_ref::<Known<T>>();
+            return match known.expect("each key belongs to one fact") {
+                Known::Read(value) => Ok(value),
+                Known::Failed(why) => Err(why.clone().into()),
+            };
+        }
+
+        let read: Box<ReadFact> = Box::new(move |reader| {
+            let observe = async move {
+                let result = read(reader).await;
+                kind.wrap(result.map_or_else(Known::Failed, Known::Read))
+            };
+            observe.boxed_local()
+        });
+        let mut wanted = self.wanted.borrow_mut();
+        wanted.insert(key, WantedFact { kind, read });
+        Err(PlanStop::Waiting)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn all_refusals_are_given_at_once_and_each_only_once() {
-        let refuse = |message: &str| -> PlanResult<()> {
-            Err(StepFailure::new(message)
-                .hint(format!("mend {message}"))
-                .into())
-        };
-
-        let stop = collect_all([refuse("a"), Ok(()), refuse("b"), refuse("a")]);
-        let failure = stop.expect_err("refusals").into_failure();
-
-        assert_eq!(failure.to_line(), "a; mend a; also refused: b; mend b");
-    }
 
     #[test]
     fn the_reason_of_a_failure_is_not_recorded() {

@@ -3,31 +3,56 @@
 //! The file may come from a stranger. Its text is never rendered as a template, and the site that is
 //! made from it can't connect to any host.
 
-use super::known::Known;
-use super::{ClusterState, StateReader};
-use crate::engine::cluster_site::ClusterSite;
+use super::StateReader;
+use crate::engine::cluster_site::{ClusterSite, RecordedFacts};
 use crate::engine::host_addresses::ObservedAddress;
 use crate::engine::host_variables::HostVariables;
 use crate::engine::variables::{self, Variable};
 use crate::engine::{StepFailure, groups};
-use crate::facts::fence;
-use kopsrun_cluster::{ClusterView, MemberHealth};
+use crate::facts::{fence, inventory_names};
+use jiff::Timestamp;
+use kopsrun_cluster::kube::{Node, Redacted};
+use kopsrun_cluster::machine::{MachineModel, is_plain_text};
+use kopsrun_cluster::{ClusterView, MemberHealth, ObservedMember};
 use kopsrun_language::inventory::Inventory;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
-use std::collections::BTreeMap;
+use serde_json::{Value as Json, json};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The only variables whose values are recorded.
-const ADDRESS_VARIABLES: [Variable<String>; 8] = [
-    variables::IP,
-    variables::ACCESS_IP,
-    variables::IP6,
-    variables::ACCESS_IP6,
-    variables::ANSIBLE_HOST,
-    variables::ETCD_ADDRESS,
-    variables::ETCD_ACCESS_ADDRESS,
-    variables::ETCD_MEMBER_NAME,
+/// The only variables whose values are recorded. None of them names a file on the controller.
+const PUBLIC_VARIABLES: [Variable<Json>; 24] = [
+    variables::ACCESS_IP.as_json(),
+    variables::ACCESS_IP6.as_json(),
+    variables::ANSIBLE_HOST.as_json(),
+    variables::ANSIBLE_PKG_MGR.as_json(),
+    variables::APISERVER_LOADBALANCER_DOMAIN_NAME.as_json(),
+    variables::CONTAINERD_RESTRICT_OOM_SCORE_ADJ,
+    variables::DNS_DOMAIN.as_json(),
+    variables::ETCD_ACCESS_ADDRESS.as_json(),
+    variables::ETCD_ADDRESS.as_json(),
+    variables::ETCD_MEMBER_NAME.as_json(),
+    variables::IP.as_json(),
+    variables::IP6.as_json(),
+    variables::KOPSRUN_KEEP_NODE_SETTINGS.as_json(),
+    variables::KOPSRUN_PROBE_IMAGE.as_json(),
+    variables::KUBE_ENCRYPT_SECRET_DATA.as_json(),
+    variables::KUBE_IMAGE_REPO.as_json(),
+    variables::KUBE_PODS_SUBNET.as_json(),
+    variables::KUBE_SERVICE_ADDRESSES.as_json(),
+    variables::KUBE_VERSION,
+    variables::LOADBALANCER_APISERVER,
+    variables::NODE_LABELS,
+    variables::NODE_TAINTS,
+    variables::PROVISIONER.as_json(),
+    variables::SUPPLEMENTARY_ADDRESSES_IN_SSL_KEYS.as_json(),
+];
+
+/// The variables that a plan from a report does without, because they are about the controller.
+const CONTROLLER_VARIABLES: [&str; 3] = [
+    variables::INVENTORY_DIR.name(),
+    variables::KOPSRUN_HOST_KEY.name(),
+    variables::KOPSRUN_STEPS.name(),
 ];
 
 /// An observed state, and as much of the inventory as plans read.
@@ -36,14 +61,19 @@ pub struct StateRecording {
     /// The hosts of the groups that give a role, in the order of the inventory.
     groups: BTreeMap<String, Vec<String>>,
     hosts: BTreeMap<String, RecordedHost>,
-    pub(crate) state: ClusterState,
+    /// The time at which the state was read.
+    #[serde(default)]
+    at: Timestamp,
+    state: Json,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct RecordedHost {
-    /// The values of [`ADDRESS_VARIABLES`], by name.
-    variables: BTreeMap<String, String>,
+    /// The values of [`PUBLIC_VARIABLES`], by name.
+    variables: BTreeMap<String, Json>,
+    /// The other variables that are set. A plan that reads one must not take it for unset.
+    hidden_variables: BTreeSet<String>,
     observed: ObservedAddress,
     /// A stand-in for the variable `fence`, which may have a password. It is the name of the first
     /// host that has the same device.
@@ -51,7 +81,8 @@ struct RecordedHost {
 }
 
 impl StateRecording {
-    pub(crate) fn new(site: &ClusterSite, reader: StateReader<'_>) -> Self {
+    pub(crate) fn new(reader: &StateReader) -> Self {
+        let site = &reader.site;
         let groups = [
             (groups::CONTROL_PLANE[0], groups::control_plane_hosts(site)),
             (groups::WORKERS[0], groups::workers(site)),
@@ -64,22 +95,33 @@ impl StateRecording {
             let host = host.to_string();
             let sharing = shared_devices.iter().find(|hosts| hosts.contains(&host));
             let device = sharing.map_or(&host, |hosts| &hosts[0]);
+            let variables = read_public_variables(site, &host);
+            let mut hidden_variables = inventory_names::list_known_variables(site, &host);
+            hidden_variables.retain(|name| {
+                !variables.contains_key(name) && !CONTROLLER_VARIABLES.contains(&name.as_str())
+            });
+
             let recorded = RecordedHost {
-                variables: read_address_variables(site, &host),
+                variables,
+                hidden_variables,
                 observed: site.observed_address(&host),
                 fence_device: fence::has_device(site, &host).then(|| device.clone()),
             };
             hosts.insert(host, recorded);
         }
 
-        let mut state = reader.into_state();
+        let mut state = reader.state.to_record();
         // Single nodes are not read once all nodes are.
-        if let Known::Read(nodes) = &mut state.nodes {
+        if let Some(record) = state.pointer_mut("/nodes/read")
+            && let Ok(mut nodes) = Redacted::<Vec<Node>>::deserialize(&*record)
+        {
             nodes.hide_cordon_authors();
+            *record = json!(nodes);
         }
         Self {
             groups: groups.map(|(name, hosts)| (name.to_owned(), hosts)).into(),
             hosts,
+            at: reader.state.now(),
             state,
         }
     }
@@ -92,14 +134,16 @@ impl StateRecording {
         let inventory = Arc::new(self.build_inventory().map_err(StepFailure::new)?);
         let hosts = self.hosts.clone();
         let read_variable = move |host: &str, name: &str| {
-            Ok(hosts.get(host).and_then(|host| {
-                if name == variables::FENCE.name() {
-                    let device = host.fence_device.as_ref();
-                    device.map(|device| json!({ "device": device }))
-                } else {
-                    host.variables.get(name).map(|value| json!(value))
-                }
-            }))
+            let host = hosts.get(host);
+            host.map_or(Ok(None), |host| host.find_variable(name))
+        };
+        let runs = tempfile::tempdir().map_err(|error| {
+            StepFailure::new(format!("a temporary directory can't be made: {error}"))
+        })?;
+        let recording = RecordedFacts {
+            at: self.at,
+            facts: self.state.clone(),
+            runs,
         };
 
         let mut site = ClusterSite {
@@ -107,6 +151,9 @@ impl StateRecording {
             variables: HostVariables::new(Arc::new(read_variable)),
             target: Arc::new(|_| Err(StepFailure::new("a report leads to no host"))),
             kubeconfig: None,
+            stores: Vec::new(),
+            runs: recording.runs.path().to_owned(),
+            recording: Some(Arc::new(recording)),
             ..site.clone()
         };
         site.request.inventory = inventory;
@@ -132,22 +179,68 @@ impl StateRecording {
     }
 }
 
-/// Leaves out a value that is neither a name nor an IP address, such as `user:password@host`.
-fn read_address_variables(site: &ClusterSite, host: &str) -> BTreeMap<String, String> {
-    let is_name = |text: &str| {
-        text.chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
-    };
+impl RecordedHost {
+    fn find_variable(&self, name: &str) -> Result<Option<Json>, StepFailure> {
+        if name == variables::FENCE.name() {
+            let device = self.fence_device.as_ref();
+            return Ok(device.map(|device| json!({ "device": device })));
+        }
+        if self.hidden_variables.contains(name) {
+            return Err(StepFailure::new(format!(
+                "a report does not have the value of `{name}`"
+            )));
+        }
 
+        // A stranger's report must not set a variable that names a file or a program.
+        let mut public = PUBLIC_VARIABLES.iter();
+        if public.any(|variable| variable.name() == name) {
+            Ok(self.variables.get(name).cloned())
+        } else {
+            Ok(None)
+        }
+    }
+}
+
+/// Leaves out a value that is not plain, such as `user:password@host`.
+fn read_public_variables(site: &ClusterSite, host: &str) -> BTreeMap<String, Json> {
     let mut values = BTreeMap::new();
-    for variable in ADDRESS_VARIABLES {
+    for variable in PUBLIC_VARIABLES {
         if let Ok(Some(value)) = site.variable(host, variable)
-            && (is_name(&value) || value.parse::<std::net::IpAddr>().is_ok())
+            && is_plain(&value)
         {
             values.insert(variable.name().to_owned(), value);
         }
     }
     values
+}
+
+fn is_plain(value: &Json) -> bool {
+    match value {
+        Json::String(text) => is_plain_text(text),
+        Json::Array(items) => items.iter().all(is_plain),
+        Json::Object(fields) => fields.values().all(is_plain),
+        _ => true,
+    }
+}
+
+/// The model of a machine. A live plan sees all of it, but it is recorded without its secrets.
+#[derive(Deserialize)]
+#[serde(transparent)]
+pub(super) struct ObservedMachine(pub(super) MachineModel);
+
+impl Serialize for ObservedMachine {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Redacted::new(self.0.clone()).serialize(serializer)
+    }
+}
+
+/// Removes the reasons why members are unhealthy. They may quote a login or the options of SSH.
+pub(super) fn hide_health_reasons(members: &mut [ObservedMember]) {
+    for member in members {
+        if let MemberHealth::Sick { reason } = &mut member.health {
+            "the reason is not recorded".clone_into(reason);
+        }
+    }
 }
 
 /// The members of an etcd cluster. It is recorded as an [`EtcdViewRecord`].
@@ -164,12 +257,7 @@ struct EtcdViewRecord {
 
 impl From<EtcdView> for EtcdViewRecord {
     fn from(EtcdView(mut view): EtcdView) -> Self {
-        for member in &mut view.members {
-            // The reason may quote a login or the options of SSH.
-            if let MemberHealth::Sick { reason } = &mut member.health {
-                "the reason is not recorded".clone_into(reason);
-            }
-        }
+        hide_health_reasons(&mut view.members);
         Self {
             configured_on: std::mem::take(&mut view.configured_on),
             view,

@@ -284,7 +284,9 @@ async fn live_authorities(
         let Ok(remote) = site.host(other).await else {
             continue;
         };
-        rotation::refuse_outdated_archive(&remote, archive).await?;
+        let paths = rotation::list_authority_paths(archive);
+        let rotated = rotation::RotatedFiles::read(&remote, &paths).await?;
+        rotated.check_archive(archive)?;
         for path in &wanted {
             if let Ok(Some(content)) = remote.read(path).await
                 && let Some(info) = CertificateInfo::read(content.expose())

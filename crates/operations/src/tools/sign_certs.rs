@@ -1,8 +1,10 @@
 //! Signs certificates with openssl on the host that has the CA's key, so the key never leaves it.
 
-use crate::engine::StepFailure;
+use crate::engine::{StepFailure, host_files};
+use crate::facts::configuration::update::FileUpdate;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use kopsrun_backup::find_certificates::find_authorities;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::{IssuedCertificate, UnsignedCertificate};
 use kopsrun_cluster::quote;
@@ -46,4 +48,56 @@ pub(crate) async fn sign(
             authority.subject
         ))
     })
+}
+
+/// Signs the certificate at `path` again with these additional names. Its key, its other names and
+/// its expiry date are kept. Returns the update of the file, and writes nothing.
+pub(crate) async fn sign_with_names(
+    remote: &RemoteHost,
+    path: &str,
+    names: &[String],
+) -> Result<FileUpdate, StepFailure> {
+    let refusal = |why: &str| {
+        StepFailure::new(format!(
+            "{}: {path} can't get more names: {why}",
+            remote.name
+        ))
+    };
+
+    let files =
+        host_files::files(remote, &[path.rsplit_once('/').map_or("", |parts| parts.0)]).await?;
+    let mut chain = files
+        .get(path)
+        .map(|file| IssuedCertificate::read_all(file.bytes.expose()))
+        .unwrap_or_default();
+    let old = chain
+        .first_mut()
+        .ok_or_else(|| refusal("it is no regular file with a certificate"))?;
+    let signer = find_authorities(&files)
+        .into_iter()
+        .find(|ca| old.signed_by(&ca.issued));
+    let signer = signer.ok_or_else(|| refusal("the key of its CA is not beside it"))?;
+
+    let validity = [old.not_before, old.not_after];
+    let unsigned = old.issue_for_other_host(
+        &signer.issued,
+        &old.public_key(),
+        &str::to_owned,
+        names,
+        validity,
+    );
+    *old = sign(
+        remote,
+        &signer.key,
+        &unsigned.map_err(|why| refusal(&why))?,
+        &signer.issued,
+    )
+    .await?;
+
+    let text: String = chain.iter().map(IssuedCertificate::pem).collect();
+    Ok(FileUpdate::new(
+        path,
+        files.get(path),
+        Some(text.as_bytes()),
+    ))
 }

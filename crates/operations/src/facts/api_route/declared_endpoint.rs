@@ -7,6 +7,7 @@ use crate::facts::settings::{self, CLUSTER_CONFIGURATION};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::urls::{host_and_port, is_loopback};
 use kopsrun_cluster::kube::{KubeClient, PORT};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// An annotation on kubeadm's ConfigMap, present until a change of the endpoint is complete. It
@@ -29,28 +30,44 @@ pub(crate) struct EndpointDrift {
     pub(crate) description: String,
 }
 
+/// The API endpoint in kubeadm's ConfigMap.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ConfiguredEndpoint {
+    /// The `controlPlaneEndpoint`, if there is one.
+    live: Option<String>,
+    /// The value of [`ENDPOINTS_IN_USE`], if a change is unfinished.
+    in_use: Option<String>,
+}
+
+impl ConfiguredEndpoint {
+    pub(crate) async fn read(kube: &KubeClient) -> Result<Self, StepFailure> {
+        let (name, key) = CLUSTER_CONFIGURATION;
+        let map = kube
+            .config_map("kube-system", name)
+            .await?
+            .unwrap_or_default();
+        let cluster = map
+            .data
+            .and_then(|data| settings::parse_document(data.get(key)?.as_bytes()))
+            .unwrap_or_default();
+
+        let annotations = map.metadata.annotations;
+        Ok(Self {
+            live: cluster["controlPlaneEndpoint"].as_str().map(str::to_owned),
+            in_use: annotations.and_then(|mut notes| notes.remove(ENDPOINTS_IN_USE)),
+        })
+    }
+}
+
 /// Returns how the cluster's API endpoint differs from the declared one. Returns `None` if they are
 /// the same, or if the inventory declares none.
-pub(crate) async fn compare_endpoint(
+pub(crate) fn compare_endpoint(
     site: &ClusterSite,
-    kube: &KubeClient,
+    configured: &ConfiguredEndpoint,
     spec: &ClusterSpec,
 ) -> Result<Option<EndpointDrift>, StepFailure> {
-    let (name, key) = CLUSTER_CONFIGURATION;
-    let map = kube
-        .config_map("kube-system", name)
-        .await?
-        .unwrap_or_default();
-    let cluster = map
-        .data
-        .and_then(|data| settings::parse_document(data.get(key)?.as_bytes()))
-        .unwrap_or_default();
-    let in_use = map
-        .metadata
-        .annotations
-        .and_then(|mut notes| notes.remove(ENDPOINTS_IN_USE));
-
-    let live = cluster["controlPlaneEndpoint"].as_str();
+    let live = configured.live.as_deref();
+    let in_use = configured.in_use.as_deref();
     let wanted = spec.endpoint.host_and_port();
     let now = live.and_then(parse_endpoint);
     let is_same = match spec.endpoint {

@@ -45,7 +45,7 @@ pub(crate) const CHANGED_KUBECONFIGS: &str = "/run/kopsrun-endpoint";
 /// displayed.
 const HOST_LIMIT: Duration = Duration::from_secs(4);
 /// The number of workers that `status` queries in a big cluster.
-const SAMPLE_COUNT: usize = 3;
+pub(crate) const SAMPLE_COUNT: usize = 3;
 
 /// The program with which a node can hold a virtual IP.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -155,6 +155,17 @@ impl NodeRoute {
             kubelet,
             targets,
         })
+    }
+
+    /// Reads a route that is only displayed. Fails if the host is slow.
+    pub(crate) async fn read_in_time(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
+        let too_slow = || StepFailure::new("the host didn't answer in time");
+        let connect = site.host_unless_silent(host);
+        let connected = site.pool.limit_time(HOST_LIMIT, connect).await;
+        let remote = connected.ok_or_else(too_slow)??;
+
+        let read = tokio::time::timeout(HOST_LIMIT, Self::read(&remote)).await;
+        read.map_err(|_| too_slow())?
     }
 
     /// Returns true if this node can hold a virtual IP through which one of `routes` reaches the
@@ -281,45 +292,36 @@ pub(crate) async fn read_all(
     (read.into_iter().flatten().collect(), closed)
 }
 
-/// Reads routes only for display, so it skips slow hosts, and all but `samples` workers of a big
-/// cluster. For a big cluster it also returns a line with the number of workers that were not read.
-async fn read_quickly(site: &ClusterSite, samples: usize) -> (Vec<NodeRoute>, Option<String>) {
+/// Returns the hosts whose routes are displayed: all nodes, but only `samples` workers of a big
+/// cluster.
+pub(crate) fn sample_hosts(site: &ClusterSite, samples: usize) -> BTreeSet<String> {
     let mut hosts = groups::control_planes_and_workers(site);
     let workers = groups::plain_workers(site);
-    let is_big = workers.len() > groups::FEW_WORKERS;
-    if is_big {
+    if workers.len() > groups::FEW_WORKERS {
         for worker in &workers[samples..] {
             hosts.remove(worker);
         }
     }
+    hosts
+}
 
-    let read = hosts.iter().map(|host| async move {
-        let connect = site
-            .pool
-            .limit_time(HOST_LIMIT, site.host_unless_silent(host));
-        let remote = connect.await?.ok()?;
-        tokio::time::timeout(HOST_LIMIT, NodeRoute::read(&remote))
-            .await
-            .ok()?
-            .ok()
-    });
-    let routes: Vec<_> = join_all(read).await.into_iter().flatten().collect();
-
-    let left_out = is_big.then(|| {
+/// Returns a line with the number of workers that have no route in `routes`, or `None` if the
+/// cluster is small.
+fn describe_left_out(site: &ClusterSite, routes: &[NodeRoute]) -> Option<String> {
+    let workers = groups::plain_workers(site);
+    (workers.len() > groups::FEW_WORKERS).then(|| {
         let read = routes.iter().filter(|route| workers.contains(&route.host));
         let count = workers.len() - read.count();
         format!("API endpoint of {count} workers: not read; to check all nodes: kopsrun doctor")
-    });
-    (routes, left_out)
+    })
 }
 
 /// Returns lines that describe how nodes reach the API server, and how their load balancers differ
 /// from the control plane.
-pub async fn summary(site: &ClusterSite) -> Vec<String> {
-    let (routes, left_out) = read_quickly(site, SAMPLE_COUNT).await;
+pub(crate) fn summarize_routes(site: &ClusterSite, routes: &[NodeRoute]) -> Vec<String> {
     let control_plane_hosts = groups::control_plane_hosts(site);
-    let mut lines = describe(site, &routes);
-    lines.extend(left_out);
+    let mut lines = describe(site, routes);
+    lines.extend(describe_left_out(site, routes));
 
     let problems: BTreeMap<String, &String> = routes
         .iter()
@@ -340,11 +342,13 @@ pub async fn summary(site: &ClusterSite) -> Vec<String> {
 
 /// Returns the notes for every plan on how nodes reach the API server.
 pub(crate) async fn plan_notes(site: &ClusterSite) -> Vec<String> {
-    let (routes, left_out) = read_quickly(site, 0).await;
-    describe(site, &routes)
-        .into_iter()
-        .chain(left_out)
-        .collect()
+    let hosts = sample_hosts(site, 0);
+    let reads = hosts.iter().map(|host| NodeRoute::read_in_time(site, host));
+    let routes: Vec<_> = join_all(reads).await.into_iter().flatten().collect();
+
+    let mut notes = describe(site, &routes);
+    notes.extend(describe_left_out(site, &routes));
+    notes
 }
 
 /// Returns one line for each distinct route, and one about the virtual IP if there is one.

@@ -11,11 +11,10 @@ use sha2::{Digest, Sha256};
 use std::ops::Range;
 use x509_parser::pem::Pem;
 
-const EMBEDDED: [&str; 3] = [
-    "certificate-authority-data",
-    "client-certificate-data",
-    "client-key-data",
-];
+pub(crate) const CLIENT_CERTIFICATE: &str = "client-certificate-data";
+pub(super) const CLIENT_KEY: &str = "client-key-data";
+/// The keys of a kubeconfig whose values are PEM text in base64.
+const EMBEDDED: [&str; 3] = ["certificate-authority-data", CLIENT_CERTIFICATE, CLIENT_KEY];
 
 /// A certificate, a public key or a private key.
 #[derive(Debug, Clone)]
@@ -129,13 +128,18 @@ impl<'de> Deserialize<'de> for PemBlock {
 /// A whole PEM file, or one value of a kubeconfig.
 #[derive(Clone, PartialEq)]
 pub(crate) struct PemSection {
-    /// The byte range of the base64 value in a kubeconfig, or `None` for a whole PEM file.
-    embedded_at: Option<Range<usize>>,
+    /// The key in a kubeconfig and the byte range of its value, or `None` for a whole PEM file.
+    embedded_at: Option<(&'static str, Range<usize>)>,
     /// The certificates and keys. Empty if the value in a kubeconfig can't be read.
     pub(crate) blocks: Vec<PemBlock>,
 }
 
 impl PemSection {
+    /// Returns the key of the kubeconfig that has this value, or `None` for a whole PEM file.
+    pub(crate) fn entry(&self) -> Option<&'static str> {
+        self.embedded_at.as_ref().map(|(entry, _)| *entry)
+    }
+
     /// Returns the first certificate, unless it is a CA. The other certificates are then its chain.
     pub(crate) fn leaf(&self) -> Option<&PemBlock> {
         let first = self.blocks.iter().find(|block| block.certificate.is_some());
@@ -153,10 +157,18 @@ pub(crate) const JWT_START: &str = "eyJhbGci";
 
 /// Returns true if `text` has the key `token` of a kubeconfig, in YAML or in JSON.
 pub(crate) fn has_kubeconfig_token(text: &str) -> bool {
-    let mut lines = text.lines().map(|line| line.trim_start_matches([' ', '-']));
-    lines.any(|line| line.starts_with("token: "))
-        || text.contains(" token: ")
+    let mut before_keys = text.match_indices("token: ").map(|(at, _)| &text[..at]);
+    before_keys.any(|before| before.is_empty() || before.ends_with([' ', '\n']))
         || text.contains("\"token\":")
+}
+
+/// Returns the byte range of the first client certificate of a kubeconfig, which is in base64.
+/// Returns `None` if `content` has none.
+pub(crate) fn locate_client_certificate(content: &[u8]) -> Option<Range<usize>> {
+    let sections = parse_sections(content).into_iter();
+    let mut values = sections.filter_map(|section| section.embedded_at);
+    let (_, range) = values.find(|(entry, _)| *entry == CLIENT_CERTIFICATE)?;
+    Some(range)
 }
 
 /// Returns the sections of a PEM file or a kubeconfig, in the order of the file. A kubeconfig may be
@@ -164,13 +176,14 @@ pub(crate) fn has_kubeconfig_token(text: &str) -> bool {
 pub(crate) fn parse_sections(content: &[u8]) -> Vec<PemSection> {
     let text = str::from_utf8(content).unwrap_or_default();
     let mut values = Vec::new();
-    for (at, name) in EMBEDDED.iter().flat_map(|name| text.match_indices(name)) {
+    let find_entry = |name: &'static str| text.match_indices(name).map(move |(at, _)| (at, name));
+    for (at, name) in EMBEDDED.into_iter().flat_map(find_entry) {
         let line = text[..at].rsplit('\n').next().unwrap_or_default();
         let value = text[at + name.len()..].trim_start_matches(['"', '\'', ':', ' ']);
         let rest =
             value.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "+/=".contains(c));
         if !line.contains('#') {
-            values.push(text.len() - value.len()..text.len() - rest.len());
+            values.push((name, text.len() - value.len()..text.len() - rest.len()));
         }
     }
 
@@ -185,13 +198,13 @@ pub(crate) fn parse_sections(content: &[u8]) -> Vec<PemSection> {
         }];
     }
 
-    values.sort_by_key(|range| range.start);
-    values.dedup_by(|next, last| next.start < last.end);
-    let decode = |range: Range<usize>| {
+    values.sort_by_key(|(_, range)| range.start);
+    values.dedup_by(|(_, next), (_, last)| next.start < last.end);
+    let decode = |(name, range): (&'static str, Range<usize>)| {
         let pem = Secret::new(STANDARD.decode(&text[range.clone()]).unwrap_or_default());
         PemSection {
             blocks: PemBlock::parse_all(pem.expose()),
-            embedded_at: Some(range),
+            embedded_at: Some((name, range)),
         }
     };
     values.into_iter().map(decode).collect()
@@ -203,7 +216,7 @@ pub(crate) fn format_sections(content: &[u8], sections: &[PemSection]) -> Secret
     let mut content = content.to_vec();
     for section in sections.iter().rev() {
         let pem = PemBlock::format_all(&section.blocks);
-        match section.embedded_at.clone() {
+        match section.embedded_at.clone().map(|(_, range)| range) {
             Some(_) if section.blocks.is_empty() => {}
             Some(range) => drop(content.splice(range, STANDARD.encode(pem.expose()).into_bytes())),
             None => content = pem.expose().clone().into_bytes(),

@@ -15,6 +15,7 @@ use kopsrun_backup::find_certificates::{HostFile, find_authorities, find_key};
 use kopsrun_backup::manifest::EtcdFileList;
 use kopsrun_backup::{EtcdFilesOfNodes, clean_path};
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::foreign::HostPath;
@@ -65,8 +66,7 @@ impl EtcdFiles {
         }
 
         let instances = read_instances(remote).await?;
-        let all = instances.member.iter().chain(&instances.others);
-        let settings: Vec<EtcdSettings> = all.map(|instance| instance.settings.clone()).collect();
+        let settings = list_settings(&instances);
         let members = instances
             .member
             .iter()
@@ -80,20 +80,27 @@ impl EtcdFiles {
         })
     }
 
-    /// Returns true if etcd's settings name a file that is not among `files`, or that is outside of
-    /// the usual directories. `files` must have all regular files of those directories.
-    pub(super) async fn names_other_files(
+    /// Like [`Self::read`], for a caller that reads the usual directories itself. If the settings
+    /// name no file elsewhere, the result has only their names, which saves round trips.
+    pub(super) async fn find_outside_usual(
         site: &ClusterSite,
         remote: &RemoteHost,
-        files: &BTreeMap<String, HostFile>,
-    ) -> Result<bool, StepFailure> {
+        instances: &EtcdInstances,
+    ) -> Result<Self, StepFailure> {
         if site.roles()(&remote.name).is_worker() {
-            return Ok(false);
+            return Ok(Self::default());
         }
-        let instances = read_instances(remote).await?;
-        let all = instances.member.iter().chain(&instances.others);
-        let mut named = all.flat_map(|instance| named_paths(&instance.settings));
-        Ok(named.any(|path| !is_in_usual_directory(&path) || !files.contains_key(&path)))
+
+        let settings = list_settings(instances);
+        let named = settings.iter().flat_map(named_paths);
+        let named: BTreeSet<String> = named.filter_map(|path| validate(&path)).collect();
+        if named.len() <= MAX_FILES && named.iter().all(|path| is_in_usual_directory(path)) {
+            return Ok(Self {
+                named,
+                ..Self::default()
+            });
+        }
+        Self::read_for(remote, &settings).await
     }
 
     /// Reads the files that the settings of `instances` name, and the related ones. Follows links.
@@ -170,6 +177,11 @@ impl EtcdFiles {
             .filter_map(|(path, file)| Some((path.clone(), self.files.get(file)?.clone())))
             .collect()
     }
+}
+
+fn list_settings(instances: &EtcdInstances) -> Vec<EtcdSettings> {
+    let all = instances.member.iter().chain(&instances.others);
+    all.map(|instance| instance.settings.clone()).collect()
 }
 
 /// Returns the normalized path, or `None` if it is relative or not valid in a backup.

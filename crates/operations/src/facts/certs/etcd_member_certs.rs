@@ -1,9 +1,8 @@
 //! Checks that certificates are usable for an etcd member at its addresses. `certs check` shows the
 //! result. `replace-node` checks the certificates that it will install, before it changes anything.
 
+use super::certificate_summary::CertificateSummary;
 use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::ETCD;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::{KeyState, key_of};
@@ -11,7 +10,8 @@ use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::pki::chain::build_chain;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
@@ -23,8 +23,8 @@ pub(crate) const MIN_VALIDITY: SignedDuration = SignedDuration::from_hours(24);
 const KINDS: [&str; 2] = ["", "PEER_"];
 
 /// The CAs that a running member trusts, for each of [`KINDS`].
-#[derive(Debug, Default)]
-pub(crate) struct LiveAuthorities(BTreeMap<&'static str, Vec<IssuedCertificate>>);
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct LiveAuthorities(BTreeMap<String, Vec<CertificateSummary>>);
 
 impl LiveAuthorities {
     pub(crate) async fn read(
@@ -39,15 +39,40 @@ impl LiveAuthorities {
             let content = host_access.read(path).await;
             let content =
                 content.map_err(|error| StepFailure::from_host_io(host_access.host(), error))?;
-            live.0
-                .extend(content.map(|pem| (kind, IssuedCertificate::read_all(pem.expose()))));
+            if let Some(pem) = content {
+                let trusted = IssuedCertificate::read_all(pem.expose()).into_iter();
+                let trusted = trusted.map(CertificateSummary::from).collect();
+                live.0.insert(kind.to_owned(), trusted);
+            }
         }
         Ok(live)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the paths that [`Self::read`] reads, as one text.
+    pub(crate) fn describe_paths(settings: &EtcdSettings) -> String {
+        let paths = KINDS.map(|kind| settings.get(&format!("{kind}TRUSTED_CA_FILE")));
+        format!("{paths:?}")
+    }
+
+    /// Returns the CAs for one of [`KINDS`], or `None` if they are unknown.
+    fn list_trusted(&self, kind: &str) -> Result<Option<Vec<IssuedCertificate>>, StepFailure> {
+        let Some(summaries) = self.0.get(kind) else {
+            return Ok(None);
+        };
+        let mut trusted = Vec::new();
+        for summary in summaries {
+            trusted.push(IssuedCertificate::clone(&*summary.require_whole()?));
+        }
+        Ok(Some(trusted))
     }
 }
 
 /// The verdict on one file.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileVerdict {
     pub path: String,
     pub sans: Vec<String>,
@@ -114,22 +139,6 @@ impl CertificateFiles {
     }
 }
 
-/// Returns the CAs that the other members trust now, from the first etcd host other than `node`
-/// that can be read. Empty if there is none.
-pub(crate) async fn live_authorities(site: &ClusterSite, node: &str) -> LiveAuthorities {
-    let group = site.inventory.group_hosts(ETCD).unwrap_or_default();
-    for other in group.iter().filter(|host| host.as_ref() != node) {
-        if let Ok(remote) = site.host(other).await
-            && let Ok(Some(settings)) = etcd_settings::settings(&remote).await
-            && let Ok(live) = LiveAuthorities::read(&remote, &settings).await
-            && !live.0.is_empty()
-        {
-            return live;
-        }
-    }
-    LiveAuthorities::default()
-}
-
 /// Returns the names and addresses that each certificate in `settings` must cover, keyed by its
 /// path.
 pub(crate) fn required_names(settings: &EtcdSettings) -> BTreeMap<String, BTreeSet<String>> {
@@ -139,6 +148,17 @@ pub(crate) fn required_names(settings: &EtcdSettings) -> BTreeMap<String, BTreeS
         names.entry(wanted.path).or_default().extend(wanted.names);
     }
     names
+}
+
+/// Returns a hash of all that [`check_member_certificates`] takes from these arguments.
+pub(crate) fn hash_requirements(
+    settings: &EtcdSettings,
+    addresses: &BTreeSet<String>,
+    live: &LiveAuthorities,
+) -> String {
+    let required = required_certificates(settings, addresses);
+    let text = format!("{required:?} {}", serde_json::json!(live));
+    hex::encode(&Sha256::digest(text)[..8])
 }
 
 /// Checks the certificates that `settings` name, as they are on the host behind `host_access`.
@@ -181,7 +201,7 @@ async fn read_certificate(
         authority
             .as_ref()
             .map_or(&[][..], |bundle| bundle.expose().as_slice()),
-        live.0.get(wanted.kind).map(Vec::as_slice),
+        live.list_trusted(wanted.kind)?.as_deref(),
     ))
 }
 

@@ -1,7 +1,6 @@
 //! The paths of a kubelet's certificates, and which of them it uses.
 
 use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
-use std::collections::BTreeMap;
 
 pub(crate) const DIRECTORY: &str = "/var/lib/kubelet/pki";
 const CLIENT: &str = "/var/lib/kubelet/pki/kubelet-client-";
@@ -20,11 +19,20 @@ pub(crate) fn is_rotated(place: &str) -> bool {
     is_client_certificate(place) || place.starts_with(SERVER)
 }
 
-/// Returns true if `path` is an old certificate of the kubelet. A kubelet keeps every certificate
-/// that it ever had, and a link to the current one.
-pub(crate) fn is_superseded(path: &str, links: &BTreeMap<String, String>) -> bool {
-    [CLIENT, SERVER].iter().any(|prefix| {
-        let current = format!("{prefix}current.pem");
-        path.starts_with(prefix) && path != links.get(&current).unwrap_or(&current)
-    })
+/// Returns true for the files in the kubelet's directory that it doesn't renew itself, such as
+/// `kubelet.crt`.
+pub(crate) fn is_read_at_start(path: &str) -> bool {
+    path.starts_with(DIRECTORY) && !is_rotated(path)
+}
+
+/// Returns true if the file is named like one that a kubelet renews itself, in any directory.
+pub(crate) fn has_rotated_name(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or_default();
+    is_in_series(&format!("{DIRECTORY}/{name}"))
+}
+
+/// Returns true if `path` is one of the dated files in which a kubelet keeps every certificate that
+/// it ever had, or the link to the current one.
+pub(super) fn is_in_series(path: &str) -> bool {
+    path.starts_with(CLIENT) || path.starts_with(SERVER)
 }

@@ -5,7 +5,8 @@
 //! belongs to another cluster loses nothing, and the last copy of a CA's key is never deleted.
 
 use super::credential_file::{PemBlock, has_kubeconfig_token};
-use super::host_credentials::{CredentialFile, CredentialFiles, NETWORK_DIRECTORIES};
+use super::credential_paths::NETWORK_DIRECTORIES;
+use super::host_credentials::{CredentialFile, CredentialFiles};
 use super::kubelet_files;
 use super::rotation::{self, RotationRecord};
 use crate::facts::encryption::{EncryptionFile, EncryptionKey};
@@ -55,9 +56,7 @@ impl ClusterKeys {
                 .cloned(),
         );
         // A rotation creates its keys before any file trusts them, so read its record too.
-        let record = files.get(rotation::RECORD).and_then(|file| {
-            serde_json::from_slice::<RotationRecord>(file.found.bytes.expose()).ok()
-        });
+        let record = RotationRecord::from_files(files).unwrap_or_default();
         for key in record.into_iter().flat_map(|record| record.keys) {
             self.signers.extend([key.old, key.new]);
         }

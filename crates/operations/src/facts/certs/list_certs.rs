@@ -1,41 +1,21 @@
-//! `certs list`: reads every certificate of every node, on disk and served on ports, and rates it
-//! by its remaining lifetime.
+//! Lists every certificate of every node, on disk and served on ports, and rates it by its remaining
+//! lifetime.
 
-use super::etcd_files::EtcdFiles;
+use super::host_certificates::HostCertificates;
 use super::kubelet_files;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::host_files::fetch;
-use crate::facts::machine::read_named_files;
+use crate::engine::groups;
 use crate::wording::list_some;
 use futures::future::join_all;
 use jiff::SignedDuration;
 use jiff::Timestamp;
-use kopsrun_backup::PATHS;
 use kopsrun_backup::certificate::CertificateInfo;
-use kopsrun_backup::find_certificates::{self, FoundCertificate, KeyState, certificates};
-use kopsrun_cluster::common_cause::{group_by_cause, merge_hints};
-use kopsrun_cluster::machine::layout::{
-    ADMIN_KUBECONFIG, BOOTSTRAP_KUBECONFIG, CONTROLLER_MANAGER_KUBECONFIG, KUBELET_KUBECONFIG,
-    SCHEDULER_KUBECONFIG, SUPER_ADMIN_KUBECONFIG,
-};
+use kopsrun_backup::find_certificates::{FoundCertificate, KeyState};
+use kopsrun_cluster::common_cause::group_by_cause;
 use kopsrun_cluster::{RemoteHost, etcd::etcd_settings, pki::port_certificate};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 pub use kopsrun_health::certificate::{CertificateState, ExpiryLimits};
-
-/// The paths with certificates outside of the usual directories: kubeconfigs, and the kubelet's own
-/// directory.
-const MORE: &[&str] = &[
-    ADMIN_KUBECONFIG,
-    SUPER_ADMIN_KUBECONFIG,
-    CONTROLLER_MANAGER_KUBECONFIG,
-    SCHEDULER_KUBECONFIG,
-    KUBELET_KUBECONFIG,
-    BOOTSTRAP_KUBECONFIG,
-    kubelet_files::DIRECTORY,
-    "/root/.kube/config",
-];
 
 /// The TLS ports of Kubernetes: API server, kubelet, controller manager, scheduler.
 const PORTS: &[u16] = &[6443, 10250, 10257, 10259];
@@ -109,100 +89,68 @@ pub fn describe_unread(unread: &[(String, String)]) -> Vec<String> {
         .collect()
 }
 
-/// Reads the certificates of `hosts`, also from the extra paths `more`. Private keys are compared
-/// in memory and are not kept.
-pub async fn list(
-    site: &ClusterSite,
-    hosts: &[String],
-    more: &[String],
+/// Rates the certificates of one host: first those in its files, then those on its ports.
+pub(crate) fn rate_certificates(
+    node: &str,
+    stored: &HostCertificates,
+    served: &[&ServedCertificate],
+    now: Timestamp,
     limits: ExpiryLimits,
-) -> CertificateListing {
-    let read = join_all(
-        hosts
-            .iter()
-            .map(|host| list_host_certificates(site, host, more)),
-    )
-    .await;
-
-    let now = Timestamp::now();
-    let mut listing = CertificateListing::default();
-    for (node, result) in hosts.iter().zip(read) {
-        match result {
-            Ok((found, damaged)) => {
-                let lines = found
-                    .into_iter()
-                    .map(|found| line(node, found, now, limits));
-                listing.certificates.extend(lines);
-                for path in damaged {
-                    listing
-                        .unread
-                        .push((node.clone(), format!("{path} is empty or damaged")));
-                    listing.advice.push(format!(
-                        "bring the file back from a backup set: kopsrun restore certs {node}"
-                    ));
-                }
-            }
-            Err(why) => {
-                listing.unread.push((node.clone(), why.message));
-                listing.advice.extend(why.hints);
-            }
-        }
+) -> Vec<CertificateLine> {
+    let mut found = Vec::new();
+    for file in &stored.files {
+        found.extend(file.certificates.iter().map(|stored| FoundCertificate {
+            place: match &stored.entry {
+                Some(entry) => format!("{}#{entry}", file.path),
+                None => file.path.clone(),
+            },
+            certificate: stored.summary.to_info(),
+            key: stored.key,
+            key_mode: stored.key_mode.clone(),
+        }));
     }
 
-    listing.advice = merge_hints(&listing.advice);
-    listing.sort();
-    listing
+    // For a served certificate, `Match` means that it is also on disk.
+    let on_disk = found.len();
+    for served in served {
+        let mut stored = found[..on_disk].iter();
+        let is_on_disk = stored.any(|stored| stored.certificate == served.certificate);
+        found.push(FoundCertificate {
+            place: served.place.clone(),
+            certificate: served.certificate.clone(),
+            key: if is_on_disk {
+                KeyState::Match
+            } else {
+                KeyState::None
+            },
+            key_mode: None,
+        });
+    }
+
+    let lines = found.into_iter();
+    lines.map(|found| line(node, found, now, limits)).collect()
 }
 
-/// Returns the certificates of one host, and the paths of its damaged files.
-async fn list_host_certificates(
-    site: &ClusterSite,
-    host: &str,
-    more: &[String],
-) -> Result<(Vec<FoundCertificate>, Vec<String>), StepFailure> {
-    let remote = site.host(host).await?;
-    let named = read_named_files(site, &remote).await?;
-    let mut paths: Vec<&str> = PATHS
-        .iter()
-        .chain(MORE)
-        .copied()
-        .chain(more.iter().chain(&named).map(String::as_str))
-        .collect();
-    let mut tar = fetch(&remote, &paths).await?;
-    let mut files =
-        crate::engine::host_files::requested_files(tar.expose(), &paths).unwrap_or_default();
+/// The certificate that a port of a host serves.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ServedCertificate {
+    /// The port, as `tls://ADDRESS:PORT`.
+    place: String,
+    certificate: CertificateInfo,
+}
 
-    // The search for etcd's files takes three more round trips, and most hosts don't need it.
-    if EtcdFiles::names_other_files(site, &remote, &files).await? {
-        let etcd = EtcdFiles::read(site, &remote).await?;
-        paths.extend(etcd.files.keys().map(String::as_str));
-        tar = fetch(&remote, &paths).await?;
-        files =
-            crate::engine::host_files::requested_files(tar.expose(), &paths).unwrap_or_default();
+impl ServedCertificate {
+    /// Returns true for port 6443 of a worker or of a load balancer's host. Its certificate is
+    /// stored on a control-plane node.
+    pub(crate) fn is_forwarded(&self, site: &ClusterSite, host: &str) -> bool {
+        if self.place != "tls://127.0.0.1:6443" {
+            return false;
+        }
+        let control_plane_hosts = groups::control_plane_hosts(site);
+        let has_host = |hosts: &[String]| hosts.iter().any(|name| name == host);
+        let has_groups = !control_plane_hosts.is_empty() || has_host(&groups::workers(site));
+        has_groups && !has_host(&control_plane_hosts)
     }
-
-    let mut found = certificates(tar.expose()).map_err(|error| {
-        StepFailure::new(format!("the archive from {host} can't be read: {error}"))
-    })?;
-    let links = find_certificates::links(tar.expose()).unwrap_or_default();
-    found.retain(|certificate| !kubelet_files::is_superseded(&certificate.place, &links));
-    found.extend(live(&remote, &found).await);
-
-    // On a worker or a load balancer's host, the certificate served on port 6443 is stored on a
-    // control-plane node.
-    let control_plane_hosts = crate::engine::groups::control_plane_hosts(site);
-    let has_groups = !control_plane_hosts.is_empty()
-        || crate::engine::groups::workers(site)
-            .iter()
-            .any(|worker| worker == host);
-    if has_groups && !control_plane_hosts.iter().any(|plane| plane == host) {
-        found.retain(|certificate| certificate.place != "tls://127.0.0.1:6443");
-    }
-
-    Ok((
-        found,
-        find_certificates::damaged_files(&files).cloned().collect(),
-    ))
 }
 
 /// Returns the address and port of an etcd member's URL, or `None` if it does not use TLS.
@@ -212,9 +160,9 @@ pub(crate) fn tls_address(url: &str) -> Option<(&str, u16)> {
     Some((etcd_settings::host_of(url), port))
 }
 
-/// Returns the certificates that the host serves on its ports. Their `key` is `Match` if the
-/// certificate is among `on_disk`.
-async fn live(remote: &RemoteHost, on_disk: &[FoundCertificate]) -> Vec<FoundCertificate> {
+/// Returns the certificates on the ports of etcd and Kubernetes. A port that doesn't answer is left
+/// out.
+pub(crate) async fn read_served(remote: &RemoteHost) -> Vec<ServedCertificate> {
     let settings = etcd_settings::settings(remote).await.ok().flatten();
     let urls = settings.map_or_else(Vec::new, |s| [s.client_urls(), s.peer_urls()].concat());
     let mut places: Vec<_> = urls.iter().filter_map(|url| tls_address(url)).collect();
@@ -231,17 +179,9 @@ async fn live(remote: &RemoteHost, on_disk: &[FoundCertificate]) -> Vec<FoundCer
         .iter()
         .zip(shown)
         .filter_map(|((address, port), der)| {
-            let certificate = CertificateInfo::der(&der?)?;
-            let same = |found: &FoundCertificate| found.certificate == certificate;
-            Some(FoundCertificate {
+            Some(ServedCertificate {
                 place: format!("tls://{address}:{port}"),
-                key: if on_disk.iter().any(same) {
-                    KeyState::Match
-                } else {
-                    KeyState::None
-                },
-                certificate,
-                key_mode: None,
+                certificate: CertificateInfo::der(&der?)?,
             })
         })
         .collect()

@@ -2,6 +2,7 @@
 //! says only which key replaces which. Its progress is read from the hosts' certificates.
 
 use super::credential_file::PemBlock;
+use super::host_credentials::CredentialFiles;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::first_answers::collect_answers;
 use crate::engine::{StepFailure, groups, host_files};
@@ -15,7 +16,7 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, Pod, controller};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The directory with the record and the old and new private keys. It is in no backup set, because
@@ -86,6 +87,12 @@ pub(crate) struct RotationRecord {
 }
 
 impl RotationRecord {
+    /// Parses the record among a host's files. Returns `None` if the host has none.
+    pub(crate) fn from_files(files: &CredentialFiles) -> serde_json::Result<Option<Self>> {
+        let content = files.get(RECORD).map(|file| file.found.bytes.expose());
+        content.map(|json| serde_json::from_slice(json)).transpose()
+    }
+
     pub(crate) fn find_key(&self, purpose: KeyPurpose) -> Option<&RotatedKey> {
         self.keys.iter().find(|key| key.purposes.contains(&purpose))
     }
@@ -113,54 +120,49 @@ pub(crate) async fn is_under_way(site: &ClusterSite) -> bool {
         .contains(&true)
 }
 
-/// Refuses while a rotation is in progress. Call it in operations in which kubeadm writes manifests
-/// or kubeconfigs.
-pub(crate) async fn refuse_under_way(site: &ClusterSite) -> Result<(), StepFailure> {
-    if is_under_way(site).await {
-        return Err(
-            StepFailure::new(format!("{UNDER_WAY}, and kubeadm would undo a part of it"))
-                .hint(FINISH_HINT),
-        );
+/// The CA files of a host that a rotation has changed. Each path has the SHA-256 of its file, or
+/// `None` if the file is gone.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RotatedFiles(BTreeMap<String, Option<String>>);
+
+impl RotatedFiles {
+    /// Finds the changed files among `paths`.
+    pub(crate) async fn read(remote: &RemoteHost, paths: &[String]) -> Result<Self, StepFailure> {
+        let histories: Vec<_> = paths.iter().map(|path| history_path(path)).collect();
+        let requested: Vec<_> = paths.iter().chain(&histories).map(String::as_str).collect();
+        let files = host_files::files(remote, &requested).await?;
+
+        let mut rotated = BTreeMap::new();
+        for (path, history) in paths.iter().zip(&histories) {
+            if files.contains_key(history) {
+                let content = files.get(path).map(|file| file.bytes.expose());
+                let hash = content.map(|bytes| hex::encode(Sha256::digest(bytes)));
+                rotated.insert(path.clone(), hash);
+            }
+        }
+        Ok(Self(rotated))
     }
-    Ok(())
+
+    /// Refuses an archive from before a rotation. Its CA file would lack the new CA, or bring the
+    /// old one back.
+    pub(crate) fn check_archive(&self, archive: &NodeArchive) -> Result<(), StepFailure> {
+        for (path, hash) in &self.0 {
+            if hash.as_ref() != archive.file(path).map(|file| &file.sha256) {
+                return Err(StepFailure::new(format!(
+                    "a rotation has changed the CA {path} since the backup of {}",
+                    archive.node
+                ))
+                .hint("find a newer set: kopsrun backup list"));
+            }
+        }
+        Ok(())
+    }
 }
 
-/// Refuses an archive from before a rotation. Its CA file would lack the new CA, or bring the old
-/// one back.
-///
-/// # Errors
-/// Fails if one of the archive's CAs was rotated, and the live host has another file now.
-pub(crate) async fn refuse_outdated_archive(
-    live: &RemoteHost,
-    archive: &NodeArchive,
-) -> Result<(), StepFailure> {
-    let paths: Vec<_> = archive
-        .authorities()
-        .into_keys()
-        .map(|path| (path, history_path(path)))
-        .collect();
-    let requested: Vec<&str> = paths
-        .iter()
-        .flat_map(|(path, history)| [*path, history.as_str()])
-        .collect();
-    let files = host_files::files(live, &requested).await?;
-
-    for (path, _) in paths
-        .iter()
-        .filter(|(_, history)| files.contains_key(history))
-    {
-        let now = files
-            .get(*path)
-            .map(|file| hex::encode(Sha256::digest(file.bytes.expose())));
-        if now.as_ref() != archive.file(path).map(|file| &file.sha256) {
-            return Err(StepFailure::new(format!(
-                "a rotation has changed the CA {path} since the backup of {}",
-                archive.node
-            ))
-            .hint("find a newer set: kopsrun backup list"));
-        }
-    }
-    Ok(())
+/// Returns the paths of the CA files in an archive.
+pub(crate) fn list_authority_paths(archive: &NodeArchive) -> Vec<String> {
+    let paths = archive.authorities().into_keys();
+    paths.map(str::to_owned).collect()
 }
 
 /// Returns the time of the last change to the CA bundle that pods get.

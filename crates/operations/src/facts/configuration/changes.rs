@@ -7,11 +7,12 @@ use super::pod::{self, FLAG, IMAGE, MOUNT, VARIABLE};
 use crate::facts::settings::{self, SettingDifference, SettingMap, items, merge_over, to_text};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::machine::ComponentKind;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
 const MAX_TEXT_LENGTH: usize = 300;
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SettingChange {
     pub(crate) kind: ComponentKind,
     /// The difference, from the node's value to the desired one.

@@ -4,7 +4,6 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::{self, KUBELET_CONFIGURATION, Variable};
-use crate::facts::spec::ClusterSpec;
 use kopsrun_backup::clean_path;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::{
@@ -203,15 +202,16 @@ fn parse_file(
 impl DeclaredNodeFiles {
     /// Reads the patches and files that the inventory declares for `host`.
     ///
-    /// A `kubelet_configuration` that differs from the control plane's becomes a patch, because
-    /// `kubeadm upgrade` keeps no other per-node setting.
+    /// A `kubelet_configuration` that differs from `shared_kubelet`, the control plane's, becomes a
+    /// patch, because `kubeadm upgrade` keeps no other per-node setting.
     ///
     /// # Errors
     /// Fails if a variable has the wrong form, or if a file can't be read.
     pub(crate) fn read(
         site: &ClusterSite,
-        spec: &ClusterSpec,
         host: &str,
+        is_control_plane: bool,
+        shared_kubelet: &Json,
     ) -> Result<Self, StepFailure> {
         let locate = |name: &'static str, index: usize| {
             move |why: StepFailure| StepFailure {
@@ -226,7 +226,7 @@ impl DeclaredNodeFiles {
             .unwrap_or_default();
         check_eviction_signals(&kubelet)?;
         match kubelet {
-            value if value.is_null() || value == json!({}) || value == spec.kubelet_overrides => {}
+            value if value.is_null() || value == json!({}) || value == *shared_kubelet => {}
             value if value.is_object() => {
                 let path = format!("{KUBEADM_PATCHES}/{KUBELET_TARGET}000+merge.json");
                 found.patches.insert(path, format!("{value}\n"));
@@ -245,7 +245,7 @@ impl DeclaredNodeFiles {
             let (path, text) = parse_patch(index, entry).map_err(locate(PATCHES, index))?;
             found.patches.insert(path, text);
         }
-        if !spec.is_control_plane(host) {
+        if !is_control_plane {
             found.patches = select_patches(&found.patches, ComponentKind::Kubelet);
             return Ok(found);
         }

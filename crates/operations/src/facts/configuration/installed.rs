@@ -3,9 +3,8 @@
 use super::changes::{self, ComponentDocuments, SettingChange};
 use super::declared::{PatchFiles, select_patches};
 use super::documents::section_name;
-use super::kubeadm::{self, RenderedManifests};
+use super::kubeadm::RenderedManifests;
 use super::pod;
-use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, host_files};
 use crate::facts::settings;
 use kopsrun_backup::find_certificates::HostFile;
@@ -41,7 +40,6 @@ pub(crate) fn settings_path(kind: ComponentKind) -> String {
 
 /// The settings files that are installed on one node.
 pub(crate) struct InstalledSettings {
-    pub(crate) remote: RemoteHost,
     pub(crate) files: BTreeMap<String, HostFile>,
     documents: BTreeMap<ComponentKind, Json>,
 }
@@ -56,9 +54,9 @@ pub(crate) struct ComparedComponent {
 impl InstalledSettings {
     /// Reads the files of the node's components, kubeadm's patches, and the paths in `more`.
     pub(crate) async fn read(
-        remote: RemoteHost,
+        remote: &RemoteHost,
         is_control_plane: bool,
-        more: &[&str],
+        more: &[String],
     ) -> Result<Self, StepFailure> {
         let mut kinds = vec![ComponentKind::Kubelet];
         if is_control_plane {
@@ -74,9 +72,9 @@ impl InstalledSettings {
             .iter()
             .map(String::as_str)
             .chain([KUBEADM_PATCHES])
-            .chain(more.iter().copied())
+            .chain(more.iter().map(String::as_str))
             .collect();
-        let files = host_files::files(&remote, &paths).await?;
+        let files = host_files::files(remote, &paths).await?;
 
         let mut documents = BTreeMap::new();
         for (kind, path) in kinds.into_iter().zip(&settings_paths) {
@@ -89,11 +87,7 @@ impl InstalledSettings {
             }
         }
 
-        Ok(Self {
-            remote,
-            files,
-            documents,
-        })
+        Ok(Self { files, documents })
     }
 
     /// Returns the parsed file of a component, or `Json::Null` if the node has no such file.
@@ -121,58 +115,38 @@ impl InstalledSettings {
             .collect()
     }
 
-    /// Renders the manifests with kubeadm, but keeps the image tags of the installed manifests:
-    /// only `upgrade` changes them.
-    async fn render(
-        &self,
-        site: &ClusterSite,
-        cluster: &Json,
-        patches: &PatchFiles,
-    ) -> Result<RenderedManifests, String> {
-        let api_server = self.document(ComponentKind::ApiServer);
-        let mut rendered =
-            kubeadm::render(site, &self.remote, cluster, api_server, patches).await?;
+    /// Returns a rendered manifest with the image tag of the installed one: only `upgrade` changes
+    /// the tags.
+    fn keep_image_tag(&self, kind: ComponentKind, rendered: &Json) -> Json {
+        let (name, _) = pod::split_image(pod::image_of(rendered));
+        let live = pod::image_of(self.document(kind));
+        let image = format!("{name}{}", &live[pod::split_image(live).0.len()..]);
 
-        for (kind, new) in ComponentKind::CONTROL_PLANE
-            .into_iter()
-            .zip(&mut rendered.pods)
-        {
-            let (name, _) = pod::split_image(pod::image_of(new));
-            let live = pod::image_of(self.document(kind));
-            let image = format!("{name}{}", &live[pod::split_image(live).0.len()..]);
-            new["spec"]["containers"][0]["image"] = json!(image);
-        }
-        Ok(rendered)
+        let mut manifest = rendered.clone();
+        manifest["spec"]["containers"][0]["image"] = json!(image);
+        manifest
     }
 
-    /// Compares each installed manifest with the one that kubeadm renders from `desired` and
-    /// `patches`. `configured` is the ClusterConfiguration in kubeadm's ConfigMap.
-    ///
-    /// # Errors
-    /// kubeadm can't render the manifests. The text is its reason.
-    pub(crate) async fn compare_manifests(
+    /// Compares each installed manifest with the one in `after`, which kubeadm has rendered from the
+    /// ClusterConfiguration `desired`. `before` is rendered from kubeadm's ConfigMap and the
+    /// installed patches.
+    pub(crate) fn compare_manifests(
         &self,
-        site: &ClusterSite,
-        configured: &Json,
+        before: &RenderedManifests,
+        after: &RenderedManifests,
         desired: &Json,
-        patches: &PatchFiles,
-    ) -> Result<Vec<ComparedComponent>, String> {
-        let own_patches = self.list_patches();
-        let before = self.render(site, configured, &own_patches).await?;
-        let after = if (configured, &own_patches) == (desired, patches) {
-            before.clone()
-        } else {
-            self.render(site, desired, patches).await?
-        };
-
+    ) -> Vec<ComparedComponent> {
         let all = ComponentKind::CONTROL_PLANE
             .into_iter()
-            .zip(before.pods.iter().zip(after.pods));
+            .zip(before.pods.iter().zip(&after.pods));
         let present = all.filter(|(kind, _)| !self.document(*kind).is_null());
+
         let compared = present.map(|(kind, (old, new))| {
+            let old = self.keep_image_tag(kind, old);
+            let new = self.keep_image_tag(kind, new);
             let pods = ComponentDocuments {
                 live: self.document(kind),
-                configured: old,
+                configured: &old,
                 desired: &new,
             };
             let changes =
@@ -183,7 +157,7 @@ impl InstalledSettings {
                 changes,
             }
         });
-        Ok(compared.collect())
+        compared.collect()
     }
 
     /// Compares the kubelet's configuration file with the one that results from `desired` and

@@ -26,7 +26,6 @@ const ENDPOINT: &str = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.e
 const KNOWN_KEYS: &str = include_str!("known_keys.txt");
 
 /// The manifests that kubeadm would write on a control-plane node.
-#[derive(Clone)]
 pub(crate) struct RenderedManifests {
     /// The version of the kubeadm that rendered the manifests.
     pub(crate) kubeadm: Option<ReleaseVersion>,
@@ -38,7 +37,7 @@ pub(crate) struct RenderedManifests {
 ///
 /// The node's address is taken from `api_server`, the manifest of its API server. Without it,
 /// kubeadm would use the address of the default route.
-fn format_documents(cluster: &Json, api_server: &Json, others: &[&Json]) -> String {
+pub(crate) fn format_documents(cluster: &Json, api_server: &Json, others: &[&Json]) -> String {
     let endpoint = api_server["metadata"]["annotations"][ENDPOINT].as_str();
     let endpoint = endpoint.and_then(|text| text.parse::<std::net::SocketAddr>().ok());
     let endpoint = endpoint.map_or_else(
@@ -156,12 +155,19 @@ pub(crate) async fn validate(
     others: &[&Json],
 ) -> Result<(), StepFailure> {
     let documents = format_documents(cluster, api_server, others);
-    let answer = run_script(remote, &documents, &PatchFiles::new(), VALIDATE).await;
-    answer.map(drop).map_err(|why| explain_invalid(&why))
+    let objection = find_objection(remote, &documents).await;
+    objection.map_or(Ok(()), |why| Err(explain_invalid(&why)))
+}
+
+/// Returns why the node's kubeadm finds the result of [`format_documents`] invalid, or `None` if it
+/// accepts it.
+pub(crate) async fn find_objection(remote: &RemoteHost, documents: &str) -> Option<String> {
+    let answer = run_script(remote, documents, &PatchFiles::new(), VALIDATE).await;
+    answer.err()
 }
 
 /// Turns kubeadm's validation error into a failure that names the inventory variable.
-fn explain_invalid(why: &str) -> StepFailure {
+pub(crate) fn explain_invalid(why: &str) -> StepFailure {
     let kind = [
         ("KubeletConfiguration", DocumentKind::Kubelet),
         ("KubeProxyConfiguration", DocumentKind::Proxy),

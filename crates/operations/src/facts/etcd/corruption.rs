@@ -4,7 +4,7 @@
 //! with itself (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
 
 use crate::engine::StepFailure;
-use kopsrun_cluster::{ClusterView, DataComparison, EtcdCluster, EtcdMember};
+use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember};
 use serde::{Deserialize, Serialize};
 
 /// The result of comparing the data of all healthy voters.
@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "snake_case")]
 pub(crate) enum DataAgreement {
     Equal,
-    /// A quorum has the same data, and the members with these names have other data.
-    Outliers(Vec<String>),
+    /// A quorum has the same data, and these members have other data.
+    Outliers(Vec<EtcdMember>),
     /// No quorum has the same data. The text says how the members differ. It is not recorded,
     /// because it names keys.
     NoMajority(#[serde(skip)] String),
@@ -21,73 +21,40 @@ pub(crate) enum DataAgreement {
 
 impl DataAgreement {
     pub(crate) async fn read(etcd: &EtcdCluster, view: &ClusterView) -> Result<Self, StepFailure> {
-        Ok(Self::from_comparison(etcd, view, &etcd.compare_voters(view).await?).await)
+        let comparison = etcd.compare_voters(view).await?;
+        Ok(match comparison.list_outliers(view.voters().quorum()) {
+            Some(outliers) if outliers.is_empty() => Self::Equal,
+            Some(outliers) => Self::Outliers(outliers),
+            None => Self::NoMajority(etcd.describe_difference(&comparison).await),
+        })
     }
 
-    async fn from_comparison(
-        etcd: &EtcdCluster,
-        view: &ClusterView,
-        comparison: &DataComparison,
-    ) -> Self {
-        match comparison.list_outliers(view.voters().quorum()) {
-            Some(outliers) if outliers.is_empty() => Self::Equal,
-            Some(outliers) => Self::Outliers(
-                outliers
-                    .iter()
-                    .map(|member| member.label().to_owned())
-                    .collect(),
-            ),
-            None => Self::NoMajority(etcd.describe_difference(comparison).await),
+    /// Returns the members whose data differ from the quorum's. Refuses if no quorum has the same
+    /// data.
+    pub(crate) fn select_outliers(&self, view: &ClusterView) -> Result<&[EtcdMember], StepFailure> {
+        match self {
+            Self::Equal => Ok(&[]),
+            Self::Outliers(members) => Ok(members),
+            Self::NoMajority(difference) => Err(refuse_without_majority(difference, view)),
         }
     }
 
     /// Refuses if members differ. The refusal names them and the way to repair them.
+    ///
+    /// This matters before a membership change: a new member copies the leader's data, and a removed
+    /// one no longer counts in the comparison.
     pub(crate) fn require_equal(&self, view: &ClusterView) -> Result<(), StepFailure> {
-        match self {
-            Self::Equal => Ok(()),
-            Self::Outliers(names) => Err(StepFailure::new(format!(
-                "the etcd data of {} differs from the quorum's",
-                names.join(", ")
-            ))
-            .hint("replace each member that differs: kopsrun recover")),
-            Self::NoMajority(difference) => Err(refuse_without_majority(difference, view)),
+        let outliers = self.select_outliers(view)?;
+        if outliers.is_empty() {
+            return Ok(());
         }
-    }
-}
 
-/// Checks that all healthy voters have the same data. This matters before a membership change: a
-/// new member copies the leader's data, and a removed one no longer counts in the comparison.
-///
-/// # Errors
-/// The healthy voters differ, or can't be compared.
-pub(crate) async fn require_equal_data(
-    etcd: &EtcdCluster,
-    view: &ClusterView,
-) -> Result<(), StepFailure> {
-    DataAgreement::read(etcd, view).await?.require_equal(view)
-}
-
-/// Does the check of [`require_equal_data`] with a comparison that the caller has made.
-pub(crate) async fn check_comparison(
-    etcd: &EtcdCluster,
-    view: &ClusterView,
-    comparison: &DataComparison,
-) -> Result<(), StepFailure> {
-    let agreement = DataAgreement::from_comparison(etcd, view, comparison).await;
-    agreement.require_equal(view)
-}
-
-async fn select_outliers(
-    etcd: &EtcdCluster,
-    view: &ClusterView,
-    comparison: &DataComparison,
-) -> Result<Vec<EtcdMember>, StepFailure> {
-    match comparison.list_outliers(view.voters().quorum()) {
-        Some(outliers) => Ok(outliers),
-        None => Err(refuse_without_majority(
-            &etcd.describe_difference(comparison).await,
-            view,
-        )),
+        let names: Vec<&str> = outliers.iter().map(EtcdMember::label).collect();
+        Err(StepFailure::new(format!(
+            "the etcd data of {} differs from the quorum's",
+            names.join(", ")
+        ))
+        .hint("replace each member that differs: kopsrun recover"))
     }
 }
 
@@ -106,44 +73,44 @@ pub(crate) fn refuse_without_majority(difference: &str, view: &ClusterView) -> S
         .hint("or stop all members, then restore a backup from before the damage: kopsrun restore etcd SET")
 }
 
-/// Returns the sorted IDs of the members that must be replaced. It is empty if all data are equal.
-///
-/// # Errors
-/// No quorum has the same data, or there is an alarm and a member can't be compared.
-pub(crate) async fn outliers(
-    etcd: &EtcdCluster,
+/// Returns the IDs of the unhealthy voters during a CORRUPT alarm. Their data can't be compared, so
+/// they count as corrupt. Refuses if one of them is not among the `alarmed` members.
+pub(crate) fn list_silent_voters(
     view: &ClusterView,
+    alarmed: &[u64],
 ) -> Result<Vec<u64>, StepFailure> {
     let mut ids = Vec::new();
-    if view.has_alarm("CORRUPT") {
-        let alarmed = etcd.alarmed_members(true).await?;
-        for seen in view
-            .members
-            .iter()
-            .filter(|seen| !seen.member.learner && !seen.healthy())
-        {
-            let member = &seen.member;
-            if !alarmed.contains(&member.id) {
-                return Err(StepFailure::new(format!(
-                    "etcd member {} doesn't answer, so its data can't be compared",
-                    member.label()
-                ))
-                .hint(format!(
-                    "start the member, or remove it if it is lost: kopsrun etcd remove {:x}",
-                    member.id
-                )));
-            }
-            ids.push(member.id);
+    for seen in &view.members {
+        let member = &seen.member;
+        if member.learner || seen.healthy() {
+            continue;
         }
+        if !alarmed.contains(&member.id) {
+            return Err(StepFailure::new(format!(
+                "etcd member {} doesn't answer, so its data can't be compared",
+                member.label()
+            ))
+            .hint(format!(
+                "start the member, or remove it if it is lost: kopsrun etcd remove {:x}",
+                member.id
+            )));
+        }
+        ids.push(member.id);
     }
-
-    let comparison = etcd.compare_voters(view).await?;
-    ids.extend(
-        select_outliers(etcd, view, &comparison)
-            .await?
-            .iter()
-            .map(|member| member.id),
-    );
-    ids.sort_unstable();
     Ok(ids)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::view_of;
+
+    #[test]
+    fn a_silent_voter_counts_as_corrupt_only_if_the_alarm_names_it() {
+        let view = view_of("++-");
+
+        assert_eq!(list_silent_voters(&view, &[3]), Ok(vec![3]));
+        let refusal = list_silent_voters(&view, &[1]).expect_err("etcd3 is only down");
+        assert!(refusal.message.contains("etcd3 doesn't answer"));
+    }
 }

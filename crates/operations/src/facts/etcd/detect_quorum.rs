@@ -11,6 +11,7 @@ use kopsrun_cluster::etcd::quorum;
 use kopsrun_cluster::{
     ClusterView, EtcdCluster, EtcdError, MemberHealth, ObservedMember, RemoteHost,
 };
+use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
 /// The time that members may take to elect a leader before their quorum counts as lost.
@@ -21,7 +22,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(crate) type LiveMember = (String, i64, u64);
 
 /// The etcd members that answer.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct MemberCensus {
     /// The quorum, if there is one.
     pub(crate) quorum: Option<AnsweringMajority>,
@@ -166,7 +167,7 @@ pub(crate) async fn may_run_etcd(remote: &RemoteHost) -> bool {
 }
 
 /// The state of an etcd cluster in which a quorum answers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnsweringMajority {
     pub cluster_id: u64,
     pub healthy: usize,

@@ -37,9 +37,16 @@ impl EtcdService {
 
     /// Reads the host's etcd service. Returns `None` if no etcd was set up on the host.
     pub(crate) async fn read(host_access: &dyn HostAccess) -> Result<Option<Self>, StepFailure> {
-        let member = read_instances(host_access).await?.into_member();
-        let member =
-            member.map_err(|error| StepFailure::from_host_io(host_access.host(), error))?;
+        Self::from_instances(host_access.host(), read_instances(host_access).await?)
+    }
+
+    /// Does the same as [`Self::read`] with the `instances` of `host`.
+    pub(crate) fn from_instances(
+        host: &str,
+        instances: EtcdInstances,
+    ) -> Result<Option<Self>, StepFailure> {
+        let member = instances.into_member();
+        let member = member.map_err(|error| StepFailure::from_host_io(host, error))?;
         Ok(member.map(Self::new))
     }
 

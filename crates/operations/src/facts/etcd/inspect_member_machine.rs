@@ -3,7 +3,9 @@
 use crate::engine::StepFailure;
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
 use base64::Engine as _;
+use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::{RemoteHost, etcd::wal, quote};
+use serde::{Deserialize, Serialize};
 
 /// The result of one inspection of a machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -27,6 +29,34 @@ pub struct MachineInspection {
 }
 
 impl MachineInspection {
+    /// Joins the machine's `instances` with its `files` at the paths of `service`.
+    pub(crate) fn new(
+        instances: &EtcdInstances,
+        service: &EtcdService,
+        files: MemberFiles,
+    ) -> Self {
+        let machine = &instances.machine;
+        let state = instances.member.as_ref().map(|member| &member.state);
+        let has_runtime = if service.pod {
+            // For an existing member, an unusual static pod path is reported as a separate
+            // obstacle.
+            machine.has_kubelet() && (state.is_some() || machine.unusual_pod_path().is_none())
+        } else {
+            machine.has_docker || !service.is_in_docker()
+        };
+
+        Self {
+            running: instances.may_run(),
+            data: files.data,
+            program: files.program,
+            unit: state.is_some_and(|state| state.supervisor.unit() == Some(service.unit())),
+            has_runtime,
+            member: instances.member.clone().map(EtcdService::new),
+            directory: files.has_directory,
+            has_only_other_files: files.has_only_other_files,
+        }
+    }
+
     pub fn data(&self) -> DataDirState {
         self.data.unwrap_or(DataDirState::Unreadable)
     }
@@ -45,15 +75,45 @@ pub(crate) async fn inspect_machine(
     service: &EtcdService,
 ) -> Result<MachineInspection, StepFailure> {
     let instances = read_instances(remote).await?;
-    let state = instances.member.as_ref().map(|member| &member.state);
-    let in_container = state.filter(|state| state.config.image.is_some());
-    let program = match in_container {
-        Some(state) => state.program_on_host(),
-        None => service.binary(),
-    };
+    let files = MemberPaths::new(&instances, service).read(remote).await?;
+    Ok(MachineInspection::new(&instances, service, files))
+}
 
-    let script = format!(
-        r#"d={}; w={}; p={}
+/// The paths at which a machine is inspected.
+pub(crate) struct MemberPaths {
+    pub(crate) data_dir: String,
+    pub(crate) wal_dir: String,
+    /// Empty if etcd is in an image, and its container doesn't run.
+    pub(crate) program: String,
+}
+
+/// The content of a machine at its [`MemberPaths`]. [`MachineInspection`] explains the fields.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct MemberFiles {
+    data: Option<DataDirState>,
+    program: Option<String>,
+    has_directory: bool,
+    has_only_other_files: bool,
+}
+
+impl MemberPaths {
+    pub(crate) fn new(instances: &EtcdInstances, service: &EtcdService) -> Self {
+        let state = instances.member.as_ref().map(|member| &member.state);
+        let in_container = state.filter(|state| state.config.image.is_some());
+        let program = match in_container {
+            Some(state) => state.program_on_host(),
+            None => service.binary(),
+        };
+        Self {
+            data_dir: service.data_dir().to_owned(),
+            wal_dir: service.wal_dir(),
+            program: program.unwrap_or_default(),
+        }
+    }
+
+    pub(crate) async fn read(&self, remote: &RemoteHost) -> Result<MemberFiles, StepFailure> {
+        let script = format!(
+            r#"d={}; w={}; p={}
 [ -x "$p" ] && echo "program $("$p" --version 2>/dev/null | head -n 1)"
 [ -d "$d" ] && echo directory
 if [ -n "$(ls -A "$d/" 2>/dev/null | grep -vxE 'lost\+found|(member\.before|\.?restoring)-.*')$(ls -A "$w/" 2>/dev/null)" ]; then
@@ -62,49 +122,36 @@ if [ -n "$(ls -A "$d/" 2>/dev/null | grep -vxE 'lost\+found|(member\.before|\.?r
   if [ -n "$w" ] && [ -d "$d/member" ]; then echo "log $(head -c {} "$w" | base64 | tr -d '\n')"; else echo other; fi
 else echo empty; fi
 exit 0"#,
-        quote(service.data_dir()),
-        quote(&service.wal_dir()),
-        quote(&program.unwrap_or_default()),
-        wal::IDENTITY_BYTES
-    );
-
-    let machine = &instances.machine;
-    Ok(MachineInspection {
-        running: instances.may_run(),
-        unit: state.is_some_and(|state| state.supervisor.unit() == Some(service.unit())),
-        has_runtime: if service.pod {
-            // For an existing member, an unusual static pod path is reported as a separate
-            // obstacle.
-            machine.has_kubelet() && (state.is_some() || machine.unusual_pod_path().is_none())
-        } else {
-            machine.has_docker || !service.is_in_docker()
-        },
-        member: instances.member.clone().map(EtcdService::new),
-        ..parse_inspection(&remote.script(&script).await?)
-    })
+            quote(&self.data_dir),
+            quote(&self.wal_dir),
+            quote(&self.program),
+            wal::IDENTITY_BYTES
+        );
+        Ok(parse_files(&remote.script(&script).await?))
+    }
 }
 
-/// Parses the output of the script in [`inspect_machine`].
-fn parse_inspection(text: &str) -> MachineInspection {
-    let mut inspection = MachineInspection::default();
+/// Parses the output of the script in [`MemberPaths::read`].
+fn parse_files(text: &str) -> MemberFiles {
+    let mut files = MemberFiles::default();
     for line in text.lines().map(str::trim) {
         match line.split_once(' ').unwrap_or((line, "")) {
-            ("directory", _) => inspection.directory = true,
-            ("unrelated", _) => inspection.has_only_other_files = true,
-            ("program", version) => inspection.program = Some(version.to_owned()),
-            ("empty", _) => inspection.data = Some(DataDirState::None),
+            ("directory", _) => files.has_directory = true,
+            ("unrelated", _) => files.has_only_other_files = true,
+            ("program", version) => files.program = Some(version.to_owned()),
+            ("empty", _) => files.data = Some(DataDirState::None),
             ("log", bytes) => {
                 let identity = base64::engine::general_purpose::STANDARD
                     .decode(bytes)
                     .ok()
                     .and_then(|bytes| wal::identity(&bytes));
-                inspection.data = Some(identity.map_or(DataDirState::Unreadable, DataDirState::Of));
+                files.data = Some(identity.map_or(DataDirState::Unreadable, DataDirState::Of));
             }
-            ("other", _) => inspection.data = Some(DataDirState::Unreadable),
+            ("other", _) => files.data = Some(DataDirState::Unreadable),
             _ => {}
         }
     }
-    inspection
+    files
 }
 
 /// The observed state of an etcd member's machine.
@@ -121,7 +168,8 @@ pub enum MachineState {
 }
 
 /// The content of etcd's data directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 pub enum DataDirState {
     /// No directory, or an empty one.
     None,
@@ -134,6 +182,15 @@ pub enum DataDirState {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse_inspection(text: &str) -> MachineInspection {
+        let files = parse_files(text);
+        MachineInspection {
+            data: files.data,
+            program: files.program,
+            ..MachineInspection::default()
+        }
+    }
 
     #[test]
     fn looks_are_read() {

@@ -1,13 +1,15 @@
 //! Inspects a host on which an etcd member is to be restored: its processes, programs and data.
 
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::control_plane;
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
-use crate::facts::etcd::inspect_member_machine::{self, DataDirState};
+use crate::facts::etcd::inspect_member_machine::{self, DataDirState, MachineInspection};
 use crate::facts::host::{has_path, list_matching};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings, MANIFESTS_ASIDE};
+use kopsrun_cluster::etcd::wal::WalIdentity;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::machine::layout::MANIFESTS;
 use kopsrun_cluster::{RemoteHost, RemoteHostError, quote};
@@ -15,8 +17,9 @@ use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
 /// A host, and the setup of its etcd member.
+#[derive(Clone)]
 pub(crate) struct RestoreHost {
-    pub(crate) remote: RemoteHost,
+    pub(crate) name: String,
     pub(crate) settings: EtcdSettings,
     /// True if the host has no etcd settings. They then come from the backup set.
     pub(crate) bare: bool,
@@ -34,7 +37,7 @@ pub(crate) struct RestoreHost {
     pub(crate) bring: Vec<(PathBuf, String)>,
     /// The content of the data directory.
     pub(crate) data: Option<DataDirState>,
-    /// The plain facts for the plan, which has no connection to the host. Steps use the fields above.
+    /// The facts for the rules of a restore. Steps use the fields above.
     pub(crate) machine: RestoreMachine,
 }
 
@@ -76,77 +79,20 @@ pub(crate) fn describe_running(instances: &EtcdInstances, has_member: bool) -> O
     Some(format!("the {} manifest is active", pod.kind.program()))
 }
 
-/// Inspects a host whose member is set up as `service`. For `bare`, see [`RestoreHost::bare`].
-pub(crate) async fn read_member_host(
-    remote: &RemoteHost,
-    service: EtcdService,
-    bare: bool,
-) -> Result<RestoreHost, StepFailure> {
-    let settings = service.instance.settings.clone();
+/// Returns the directory of the restore programs. Those in a pod's image can't be used while the
+/// pod is stopped, so they are uploaded as for a host that lacks them.
+pub(crate) fn choose_tools_dir(service: &EtcdService) -> String {
+    if service.pod {
+        return MANIFESTS_ASIDE.to_owned();
+    }
     let program = service.program();
-    let data_dir = service.data_dir().to_owned();
-    let inspection = inspect_member_machine::inspect_machine(remote, &service).await?;
-
-    // The programs in a pod's image can't be used while the pod is stopped, so they are uploaded
-    // as for a host that lacks them.
-    let tools_dir = if service.pod {
-        MANIFESTS_ASIDE
-    } else {
-        program.rsplit_once('/').map_or("", |(dir, _)| dir)
-    }
-    .to_owned();
-    let tools = find_tools(remote, &tools_dir, &data_dir).await?;
-
-    let member = settings.name().unwrap_or(&remote.name).to_owned();
-    let peer_urls = settings.peer_urls();
-    if peer_urls.is_empty() {
-        // If etcd can't be restarted at all, that is the more useful error.
-        service.check_restart(&remote.name)?;
-        return Err(StepFailure::new(format!(
-            "{}: {} doesn't set ETCD_INITIAL_ADVERTISE_PEER_URLS",
-            remote.name, settings.file
-        )));
-    }
-
-    let version = inspection
-        .program
-        .as_deref()
-        .and_then(ReleaseVersion::parse);
-    let version = version.or_else(|| service.version());
-    Ok(RestoreHost {
-        machine: RestoreMachine {
-            place: FutureMember {
-                host: remote.name.clone(),
-                member,
-                peer_urls,
-            },
-            // Without a restore program, the host counts as one that has no etcd.
-            version: if tools.restorer.is_empty() {
-                None
-            } else {
-                version
-            },
-            can_bump_revision: tools.can_bump_revision,
-            can_run: inspection.has_runtime,
-            free: tools.free,
-            data: inspection.data,
-        },
-        data: inspection.data,
-        remote: remote.clone(),
-        service,
-        version,
-        tools_dir,
-        restorer: tools.restorer,
-        bring: Vec::new(),
-        settings,
-        bare,
-        data_dir,
-        program,
-    })
+    let directory = program.rsplit_once('/').map_or("", |(dir, _)| dir);
+    directory.to_owned()
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
-struct RestoreTools {
+/// The program with which a host restores a snapshot, and the free space for it.
+#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RestoreTools {
     restorer: String,
     /// True if the restore program has the option `--bump-revision`.
     can_bump_revision: bool,
@@ -154,7 +100,7 @@ struct RestoreTools {
 }
 
 /// Finds the program in `tools_dir` that restores a snapshot, and the free space for `data_dir`.
-async fn find_tools(
+pub(crate) async fn find_tools(
     remote: &RemoteHost,
     tools_dir: &str,
     data_dir: &str,
@@ -190,11 +136,83 @@ fn read_tools(text: &str) -> RestoreTools {
 }
 
 impl RestoreHost {
+    /// Describes the host `name`, whose member is set up as `service`. For `bare`, see the field.
+    ///
+    /// # Errors
+    /// The settings have no peer URL.
+    pub(crate) fn new(
+        name: &str,
+        service: EtcdService,
+        bare: bool,
+        inspection: &MachineInspection,
+        tools: &RestoreTools,
+    ) -> Result<Self, StepFailure> {
+        let settings = service.instance.settings.clone();
+        let peer_urls = settings.peer_urls();
+        if peer_urls.is_empty() {
+            // If etcd can't be restarted at all, that is the more useful error.
+            service.check_restart(name)?;
+            return Err(StepFailure::new(format!(
+                "{name}: {} doesn't set ETCD_INITIAL_ADVERTISE_PEER_URLS",
+                settings.file
+            )));
+        }
+
+        let version = inspection.program.as_deref();
+        let version = version.and_then(ReleaseVersion::parse);
+        let version = version.or_else(|| service.version());
+        let machine = RestoreMachine {
+            place: FutureMember {
+                host: name.to_owned(),
+                member: settings.name().unwrap_or(name).to_owned(),
+                peer_urls,
+            },
+            // Without a restore program, the host counts as one that has no etcd.
+            version: if tools.restorer.is_empty() {
+                None
+            } else {
+                version
+            },
+            can_bump_revision: tools.can_bump_revision,
+            can_run: inspection.has_runtime,
+            free: tools.free,
+            data: inspection.data,
+        };
+
+        Ok(Self {
+            name: name.to_owned(),
+            settings,
+            bare,
+            data_dir: service.data_dir().to_owned(),
+            program: service.program(),
+            version,
+            tools_dir: choose_tools_dir(&service),
+            restorer: tools.restorer.clone(),
+            bring: Vec::new(),
+            data: inspection.data,
+            machine,
+            service,
+        })
+    }
+
+    /// Returns the member that wrote the data, or `None` if the host has no identifiable data.
+    pub(crate) fn identify_data(&self) -> Option<WalIdentity> {
+        match self.data {
+            Some(DataDirState::Of(identity)) => Some(identity),
+            _ => None,
+        }
+    }
+
+    /// Returns the path of the member's database.
+    pub(crate) fn database_path(&self) -> String {
+        format!("{}/member/snap/db", self.data_dir)
+    }
+
     /// Reads the current state of the data directory. One with only unrelated files counts as
     /// empty, because they don't hinder a restore.
-    pub(crate) async fn data_now(&self) -> Result<DataDirState, StepFailure> {
-        let inspection =
-            inspect_member_machine::inspect_machine(&self.remote, &self.service).await?;
+    pub(crate) async fn data_now(&self, site: &ClusterSite) -> Result<DataDirState, StepFailure> {
+        let remote = site.host(&self.name).await?;
+        let inspection = inspect_member_machine::inspect_machine(&remote, &self.service).await?;
         Ok(if inspection.has_only_other_files {
             DataDirState::None
         } else {
@@ -202,22 +220,23 @@ impl RestoreHost {
         })
     }
 
-    pub(crate) async fn may_run_etcd(&self) -> Result<bool, StepFailure> {
-        Ok(read_instances(&self.remote).await?.may_run())
+    pub(crate) async fn may_run_etcd(&self, site: &ClusterSite) -> Result<bool, StepFailure> {
+        let remote = site.host(&self.name).await?;
+        Ok(read_instances(&remote).await?.may_run())
     }
 
     /// Returns the member's client and peer URLs that still accept connections from this host.
-    pub(crate) async fn open_ports(&self) -> Vec<String> {
+    pub(crate) async fn open_ports(&self, site: &ClusterSite) -> Result<Vec<String>, StepFailure> {
         use kopsrun_cluster::host_access::HostAccess;
 
+        let remote = site.host(&self.name).await?;
         let urls = self.settings.client_urls().into_iter();
         let mut open = Vec::new();
         for url in urls.chain(self.settings.peer_urls()) {
             let rest = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
             if let Some((address, port)) = rest.trim_end_matches('/').rsplit_once(':')
                 && let Ok(port) = port.parse()
-                && self
-                    .remote
+                && remote
                     .connect_port(address.trim_matches(['[', ']']), port)
                     .await
                     .is_ok()
@@ -225,7 +244,7 @@ impl RestoreHost {
                 open.push(url.clone());
             }
         }
-        open
+        Ok(open)
     }
 
     pub(crate) fn future_member(&self) -> &FutureMember {
@@ -235,8 +254,11 @@ impl RestoreHost {
 
 /// Returns `Done` if no control-plane component is still disabled by a restore, and every
 /// expected component runs. A component that another tool has set up again counts as enabled.
-pub(crate) async fn check_control_plane(remotes: &[RemoteHost]) -> Result<StepCheck, StepFailure> {
-    for remote in remotes {
+pub(crate) async fn check_control_plane(
+    site: &ClusterSite,
+    hosts: &[String],
+) -> Result<StepCheck, StepFailure> {
+    for remote in &super::connect_all(site, hosts).await? {
         if has_stopped_components(remote).await?
             || control_plane::why_not_serving(remote).await?.is_some()
         {
@@ -249,16 +271,9 @@ pub(crate) async fn check_control_plane(remotes: &[RemoteHost]) -> Result<StepCh
 }
 
 /// Returns the hosts of the members, followed by the control-plane nodes that have no member.
-pub(crate) fn all_remotes(
-    hosts: &[RestoreHost],
-    control_plane_hosts: &[RemoteHost],
-) -> Vec<RemoteHost> {
-    hosts
-        .iter()
-        .map(|host| &host.remote)
-        .chain(control_plane_hosts)
-        .cloned()
-        .collect()
+pub(crate) fn all_hosts(hosts: &[RestoreHost], control_plane_hosts: &[String]) -> Vec<String> {
+    let members = hosts.iter().map(|host| &host.name);
+    members.chain(control_plane_hosts).cloned().collect()
 }
 
 /// Returns whether a restore has stopped components on the host, and their manifest or unit name is

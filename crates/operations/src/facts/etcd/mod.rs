@@ -10,11 +10,23 @@ pub(crate) mod member_host;
 pub(crate) mod separate_control_planes;
 pub mod status;
 pub(crate) mod stored_data;
+pub(crate) mod stored_learners;
+pub(crate) mod stored_members;
+pub(crate) mod upgrade_inputs;
+pub(crate) mod v2_data;
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::RemoteHost;
+
+/// Connects to the hosts. Fails if one of them is unreachable.
+pub(crate) async fn connect_all(
+    site: &ClusterSite,
+    names: &[String],
+) -> Result<Vec<RemoteHost>, StepFailure> {
+    Ok(try_join_all(names.iter().map(|name| site.host(name))).await?)
+}
 
 /// Connects to the hosts. Returns the reachable ones, and the others with the reason.
 pub(crate) async fn connect_hosts(

@@ -7,7 +7,7 @@ use crate::engine::first_answers::collect_answers;
 use futures::future::join_all;
 use kopsrun_cluster::common_cause::describe_causes;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdError, ObservedMember, RemoteHost, holder};
+use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdError, RemoteHost, RemoteHostError, holder};
 use kopsrun_journal::{EventSink, LockHolder};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 const LOGIN_LAG_LIMIT: Duration = Duration::from_millis(150);
 
 /// The current state of etcd, and the hosts through which it could not be reached.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct EtcdStatus {
     pub view: ClusterView,
     /// Hosts of the group through which the cluster can't be reached, and why.
@@ -36,84 +36,150 @@ pub struct EtcdStatus {
 /// The hint for a split cluster. Only the operator can decide whose writes are kept.
 pub const SPLIT_ADVICE: &str = "each side takes its own writes: stop etcd on the side whose writes may be lost, then for each of its hosts: kopsrun replace-node NODE --discard-data";
 
-/// Refuses a cluster whose hosts have different member lists. Needed before a membership change.
-pub(crate) async fn require_no_split(etcd: &EtcdCluster) -> Result<(), StepFailure> {
-    refuse_split(etcd.describe_split().await.as_deref())
-}
-
-/// Refuses if there is a description of a split.
+/// Refuses if there is a description of a split. Needed before a membership change.
 pub(crate) fn refuse_split(split: Option<&str>) -> Result<(), StepFailure> {
     split.map_or(Ok(()), |split| {
         Err(StepFailure::new(split).hint(SPLIT_ADVICE))
     })
 }
 
-/// Reads the status through all hosts of the group `etcd`. Changes nothing and needs no lock.
-pub async fn etcd(site: &ClusterSite) -> Result<EtcdStatus, StepFailure> {
-    Ok(open_with_status(site).await?.1)
-}
-
-/// Reads the status like [`etcd`], and also returns the client that was used.
-pub(crate) async fn open_with_status(
-    site: &ClusterSite,
-) -> Result<(EtcdCluster, EtcdStatus), StepFailure> {
-    let logins = crate::engine::groups::etcd_hosts(site)
-        .into_iter()
-        .map(|host| {
-            let site = site.clone();
-            async move { site.host(&host).await.ok() }
-        });
-    let logins: Vec<_> = logins.collect();
-    let count = logins.len();
-
-    // A host may be powered off. Reading early through the other hosts lets etcd's timeouts run in
-    // parallel with the SSH timeout, not after it.
-    let early = async {
-        if !(1..count).contains(&collect_answers(logins, LOGIN_LAG_LIMIT).await.len()) {
-            return None;
+impl EtcdStatus {
+    /// Joins the facts, and sorts the members by name.
+    pub(crate) fn new(
+        mut view: ClusterView,
+        access: &EtcdAccess,
+        split: Option<String>,
+        lock: Option<LockHolder>,
+    ) -> Self {
+        view.members
+            .sort_by_cached_key(|seen| seen.member.label().to_owned());
+        Self {
+            view,
+            closed: access.list_closed(),
+            lock,
+            quota: access.quota,
+            split,
         }
-        let (etcd, closed) = open_within(site, LOGIN_LAG_LIMIT).await.ok()?;
-        read_status(etcd, closed).await.ok()
-    };
-
-    let (early, all) = tokio::join!(early, open(site));
-    let (etcd, closed) = all?;
-    match early {
-        Some((client, early)) if early.closed.len() == closed.len() => {
-            Ok((client, EtcdStatus { closed, ..early }))
-        }
-        _ => read_status(etcd, closed).await,
     }
 }
 
-async fn read_status(
-    etcd: EtcdCluster,
-    closed: Vec<(String, String)>,
-) -> Result<(EtcdCluster, EtcdStatus), StepFailure> {
-    let (view, split) = tokio::join!(after_election(&etcd), etcd.describe_split());
-    let mut view = view?;
+/// The hosts through which a client reaches etcd, and what their settings say.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct EtcdAccess {
+    /// The hosts that have usable settings and certificates.
+    pub(crate) hosts: Vec<String>,
+    closed: Vec<ClosedEtcdHost>,
+    /// The result of [`quota`].
+    pub(crate) quota: i64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct ClosedEtcdHost {
+    host: String,
+    /// The reason is not recorded, because it may quote a login or the options of SSH.
+    #[serde(skip)]
+    reason: Option<String>,
+    lacks_certificate: bool,
+}
+
+impl EtcdAccess {
+    pub(crate) fn new(etcd: &EtcdCluster) -> Self {
+        let hosts = etcd.gates().map(|gate| gate.host_access.host().to_owned());
+        let closed = etcd.closed.iter().map(|(host, why)| ClosedEtcdHost {
+            host: host.clone(),
+            reason: Some(why.message.clone()),
+            lacks_certificate: etcd.lacks_certificate(host),
+        });
+        Self {
+            hosts: hosts.collect(),
+            closed: closed.collect(),
+            quota: quota(etcd),
+        }
+    }
+
+    /// Returns true if the host gave no access because it has no client certificate.
+    pub(crate) fn lacks_certificate(&self, host: &str) -> bool {
+        let mut closed = self.closed.iter();
+        closed.any(|closed| closed.host == host && closed.lacks_certificate)
+    }
+
+    /// Returns the hosts that gave no access, each with the reason.
+    pub(crate) fn list_closed(&self) -> Vec<(String, String)> {
+        let describe = |closed: &ClosedEtcdHost| {
+            let reason = closed.reason.as_deref();
+            let reason = reason.unwrap_or("the reason is not recorded");
+            (closed.host.clone(), reason.to_owned())
+        };
+        self.closed.iter().map(describe).collect()
+    }
+}
+
+/// A view that was read while the logins to some etcd hosts were still pending.
+///
+/// A host may be powered off. Reading early through the other hosts lets etcd's timeouts run in
+/// parallel with the SSH timeout, not after it.
+pub(crate) struct EarlyView {
+    view: ClusterView,
+    /// The number of hosts that gave access.
+    hosts: usize,
+}
+
+impl EarlyView {
+    /// Returns `None` if no login lags behind the others, or if etcd doesn't answer.
+    pub(crate) async fn read(site: &ClusterSite) -> Option<Self> {
+        let logins = crate::engine::groups::etcd_hosts(site)
+            .into_iter()
+            .map(|host| {
+                let site = site.clone();
+                async move { site.host(&host).await.ok() }
+            });
+        let logins: Vec<_> = logins.collect();
+        let count = logins.len();
+        if !(1..count).contains(&collect_answers(logins, LOGIN_LAG_LIMIT).await.len()) {
+            return None;
+        }
+
+        let (etcd, _) = open_within(site, LOGIN_LAG_LIMIT).await.ok()?;
+        Some(Self {
+            view: after_election(&etcd).await.ok()?,
+            hosts: etcd.gates().count(),
+        })
+    }
+}
+
+/// Returns the `early` view if no further host has given access to `etcd`. Otherwise reads a view.
+pub(crate) async fn read_view(
+    etcd: &EtcdCluster,
+    early: Option<EarlyView>,
+) -> Result<ClusterView, StepFailure> {
+    match early {
+        Some(early) if early.hosts == etcd.gates().count() => Ok(early.view),
+        _ => after_election(etcd).await,
+    }
+}
+
+/// Returns the holder of the cluster lock, or `None` if there is none or it can't be read.
+pub(crate) async fn read_lock_holder(etcd: &EtcdCluster, view: &ClusterView) -> Option<LockHolder> {
+    // Without a quorum nobody can hold the lock, and the request would be slow.
+    if view.stale {
+        return None;
+    }
+    serde_json::from_str(&holder(etcd).await.ok()??).ok()
+}
+
+/// Reads the status through all hosts of the group `etcd`. Changes nothing and needs no lock.
+pub async fn etcd(site: &ClusterSite) -> Result<EtcdStatus, StepFailure> {
+    let (early, opened) = tokio::join!(EarlyView::read(site), open(site));
+    let (etcd, _) = opened?;
+    let (view, split) = tokio::join!(read_view(&etcd, early), etcd.describe_split());
+    let view = view?;
+
     let split = match split {
         None => etcd.describe_other_clusters(&view).await,
         split => split,
     };
-    let name = |seen: &ObservedMember| seen.member.label().to_owned();
-    view.members.sort_by_cached_key(name);
-
-    let held = if view.stale {
-        // Without a quorum nobody can hold the lock, and the request would be slow.
-        None
-    } else {
-        holder(&etcd).await.unwrap_or_default()
-    };
-
-    let status = EtcdStatus {
-        quota: quota(&etcd),
-        view,
-        split,
-        closed,
-        lock: held.and_then(|text| serde_json::from_str(&text).ok()),
-    };
-    Ok((etcd, status))
+    let lock = read_lock_holder(&etcd, &view).await;
+    Ok(EtcdStatus::new(view, &EtcdAccess::new(&etcd), split, lock))
 }
 
 /// Returns a numeric setting of each member, or `usual` for a member where it is unset or 0.
@@ -198,24 +264,35 @@ pub async fn open_within(
     each: Duration,
 ) -> Result<(EtcdCluster, Vec<(String, String)>), StepFailure> {
     let group = crate::engine::groups::require_etcd_hosts(site)?;
-    let connected = join_all(group.iter().map(|name| site.host_within(name, each))).await;
+    let etcd = open_through_hosts(site, group, each).await?;
+    let closed = EtcdAccess::new(&etcd).list_closed();
+    Ok((etcd, closed))
+}
+
+/// Connects to etcd through those of `hosts` whose SSH login takes at most `each`.
+pub(crate) async fn open_through_hosts(
+    site: &ClusterSite,
+    hosts: Vec<String>,
+    each: Duration,
+) -> Result<EtcdCluster, StepFailure> {
+    let connected = join_all(hosts.iter().map(|name| site.host_within(name, each))).await;
     let mut remotes = Vec::new();
-    let mut closed = Vec::new();
-    for (name, result) in group.into_iter().zip(connected) {
+    let mut unreachable = Vec::new();
+    for (name, result) in hosts.into_iter().zip(connected) {
         match result {
             Some(Ok(remote)) => remotes.push(remote),
-            Some(Err(why)) => closed.push((name, why.into())),
-            None => closed.push((name, StepFailure::new("the host didn't answer in time"))),
+            Some(Err(why)) => unreachable.push((name, why.into())),
+            None => unreachable.push((name, StepFailure::new("the host didn't answer in time"))),
         }
     }
 
     let etcd = open_through(&remotes).await;
-    let mut etcd = etcd.map_err(|error| StepFailure::from_etcd(error, &closed))?;
-    etcd.skips_silent_members = site.is_for_report && !closed.is_empty();
-    let unusable = etcd.closed.iter().cloned();
-    let closed = closed.into_iter().map(|(host, why)| (host, why.message));
-    let closed = closed
-        .chain(unusable.map(|(host, why)| (host, why.message)))
-        .collect();
-    Ok((etcd, closed))
+    let mut etcd = etcd.map_err(|error| StepFailure::from_etcd(error, &unreachable))?;
+    etcd.skips_silent_members = site.is_for_report && !unreachable.is_empty();
+
+    let unreachable = unreachable.into_iter();
+    let unreachable = unreachable.map(|(host, why)| (host, RemoteHostError::new(why.message)));
+    let unusable = std::mem::take(&mut etcd.closed);
+    etcd.closed = unreachable.chain(unusable).collect();
+    Ok(etcd)
 }

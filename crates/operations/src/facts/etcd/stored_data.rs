@@ -1,39 +1,76 @@
 //! Reads the data on the disk of an etcd member, whether or not the member answers.
 
 use super::etcd_service::EtcdService;
-use super::member_host::{self, RestoreHost};
-use crate::engine::StepFailure;
+use super::inspect_member_machine::{DataDirState, inspect_machine};
+use super::member_host::RestoreHost;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::ETCD;
-use crate::facts::api_route::former_address;
-use crate::facts::etcd::inspect_member_machine::DataDirState;
+use crate::engine::{StepFailure, host_files};
+use crate::facts::host::list_matching;
 use crate::facts::urls::host_and_port;
 use kopsrun_backup::PlainFile;
 use kopsrun_backup::snapshot::{self, StoredDatabase};
-use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
-use kopsrun_cluster::etcd::wal::WalIdentity;
+use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
+use kopsrun_cluster::etcd::wal::{self, WalIdentity, WalPosition};
 use kopsrun_cluster::{ObservedMember, RemoteHost};
 
-/// Inspects the host. Returns `None` if no etcd is set up on it.
-pub(crate) async fn member_host(remote: &RemoteHost) -> Result<Option<RestoreHost>, StepFailure> {
+/// Returns the member that wrote the host's data, or `None` if it has no identifiable member data.
+pub(crate) async fn read_identity(remote: &RemoteHost) -> Result<Option<WalIdentity>, StepFailure> {
     let Some(service) = EtcdService::read(remote).await? else {
         return Ok(None);
     };
-    let host = member_host::read_member_host(remote, service, false).await?;
-    Ok(Some(host))
+    Ok(match inspect_machine(remote, &service).await?.data() {
+        DataDirState::Of(identity) => Some(identity),
+        DataDirState::None | DataDirState::Unreadable => None,
+    })
 }
 
-/// Inspects the host and identifies its data. Returns `None` if it has no identifiable member data.
-pub(crate) async fn member_with_data(
+/// Returns the end of a host's raft log. Reads its last two files, because a crash may have
+/// truncated the log at any byte.
+pub(crate) async fn position(
     remote: &RemoteHost,
-) -> Result<Option<(RestoreHost, WalIdentity)>, StepFailure> {
-    let Some(host) = member_host(remote).await? else {
-        return Ok(None);
+    host: &RestoreHost,
+) -> Result<WalPosition, StepFailure> {
+    read_log(remote, host, wal::position).await
+}
+
+/// Fetches the last two files of the host's write-ahead log, and applies `read` to them.
+pub(crate) async fn read_log<T>(
+    remote: &RemoteHost,
+    host: &RestoreHost,
+    read: fn(&[&[u8]]) -> T,
+) -> Result<T, StepFailure> {
+    let names = list_matching(remote, &host.service.wal_dir(), "*.wal").await?;
+    let names: Vec<_> = names
+        .iter()
+        .skip(names.len().saturating_sub(2))
+        .map(String::as_str)
+        .collect();
+
+    // etcd preallocates each file with 64 MB, mostly zeros, so they are read in place, not copied.
+    let fetched = host_files::fetch(remote, &names).await?;
+    let tar = fetched.expose();
+    let unreadable = |error: std::io::Error| {
+        StepFailure::new(format!(
+            "the write-ahead log on {} can't be read: {error}",
+            host.name
+        ))
     };
-    Ok(match host.data {
-        Some(DataDirState::Of(identity)) => Some((host, identity)),
-        _ => None,
-    })
+
+    let mut files = Vec::new();
+    let mut archive = tar::Archive::new(std::io::Cursor::new(tar));
+    for entry in archive.entries_with_seek().map_err(unreadable)? {
+        let entry = entry.map_err(unreadable)?;
+        // Skip sparse entries: one of a few bytes can expand to any size.
+        if !entry.header().entry_type().is_file() {
+            continue;
+        }
+        let at = entry.raw_file_position() as usize;
+        let size = entry.size() as usize;
+        let bytes = tar.get(at..).and_then(|rest| rest.get(..size));
+        files.push(bytes.ok_or_else(|| unreadable(std::io::ErrorKind::UnexpectedEof.into()))?);
+    }
+    Ok(read(&files))
 }
 
 /// Reads the member's database from a temporary copy on the controller.
@@ -44,16 +81,15 @@ pub(crate) async fn database(
     site: &ClusterSite,
     host: &RestoreHost,
 ) -> Result<Result<StoredDatabase, String>, StepFailure> {
-    let path = format!("{}/member/snap/db", host.data_dir);
-    if host.remote.stat(&path).await?.is_none() {
+    let remote = site.host(&host.name).await?;
+    let path = host.database_path();
+    if remote.stat(&path).await?.is_none() {
         return Ok(Err(format!("{path} is missing")));
     }
 
     let (copy, file) = PlainFile::create(&site.backups)?;
-    let task = host
-        .remote
-        .task("fetch", serde_json::json!({ "src": path }));
-    host.remote
+    let task = remote.task("fetch", serde_json::json!({ "src": path }));
+    remote
         .fetch(task, &mut tokio::fs::File::from_std(file))
         .await?;
 
@@ -139,31 +175,8 @@ impl KnownMembers {
     }
 }
 
-/// Returns whether the machine is new: no etcd is set up or runs, and the default path has no data.
-pub(crate) async fn is_empty(remote: &RemoteHost) -> bool {
-    matches!(etcd_settings::settings(remote).await, Ok(None))
-        && !super::detect_quorum::may_run_etcd(remote).await
-        && remote.stat("/var/lib/etcd/member").await == Ok(None)
-}
-
-/// Returns whether etcd can't start because it listens on an address that the machine no longer
-/// has.
-pub(crate) async fn has_moved(
-    site: &ClusterSite,
-    remote: &RemoteHost,
-    settings: &EtcdSettings,
-) -> bool {
-    let former = former_address::find(site, remote, listen_addresses(settings));
-    !former.await.is_empty()
-}
-
-/// Checks like [`has_moved`], but ignores the inventory. The result is reliable enough to skip a
-/// machine, but not to erase its data.
-pub(crate) async fn lacks_listen_address(remote: &RemoteHost, settings: &EtcdSettings) -> bool {
-    former_address::lacks_all(remote, &listen_addresses(settings)).await
-}
-
-fn listen_addresses(settings: &EtcdSettings) -> Vec<String> {
+/// Returns the addresses at which the member listens for its peers.
+pub(crate) fn listen_addresses(settings: &EtcdSettings) -> Vec<String> {
     let urls = settings
         .get("LISTEN_PEER_URLS")
         .unwrap_or_default()
@@ -173,8 +186,8 @@ fn listen_addresses(settings: &EtcdSettings) -> Vec<String> {
         .collect()
 }
 
-/// Returns the failure for a host that [`has_moved`], if the cluster can't do without it or would
-/// stop with it.
+/// Returns the failure for a host that no longer has its member's address, if the cluster can't do
+/// without it or would stop with it.
 pub(crate) fn refuse_moved_host(host: &str) -> StepFailure {
     StepFailure::new(format!(
         "{host} no longer has the address of its etcd member, so etcd can't start there"

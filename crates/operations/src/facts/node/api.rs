@@ -2,6 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, WaitControl};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::KubeClient;
 use std::sync::Arc;
@@ -21,6 +22,15 @@ pub async fn connect_control_plane(
 /// Returns whether the host's API server reports that it is ready.
 pub async fn answers(site: &ClusterSite, host: &str) -> bool {
     readiness(site, host).await.is_ok()
+}
+
+/// Returns the version of the host's API server, or `None` if that reports no valid one.
+pub(crate) async fn read_version(
+    site: &ClusterSite,
+    host: &str,
+) -> Result<Option<ReleaseVersion>, StepFailure> {
+    let version = connect_control_plane(site, host).await?.version().await?;
+    Ok(ReleaseVersion::parse(&version))
 }
 
 /// Checks that the host's API server is ready. The error says why it is not.
@@ -71,6 +81,15 @@ pub(crate) async fn wait_for_apiserver(
         on_timeout,
     )
     .await
+}
+
+/// Returns the addresses of the running API servers, from the EndpointSlice of their Service.
+pub(crate) async fn list_server_addresses(kube: &KubeClient) -> Result<Vec<String>, StepFailure> {
+    let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+    let slice = kube.object(path).await?.unwrap_or_default();
+    let servers = slice["endpoints"].as_array().into_iter().flatten();
+    let addresses = servers.filter_map(|server| server["addresses"][0].as_str());
+    Ok(addresses.map(str::to_owned).collect())
 }
 
 #[cfg(test)]

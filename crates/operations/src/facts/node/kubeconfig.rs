@@ -3,6 +3,7 @@
 
 use crate::facts::urls::host_and_port;
 use base64::Engine as _;
+use sha2::{Digest, Sha256};
 
 /// The path of the client certificate that a kubelet renews by itself.
 pub(crate) const CERTIFICATE: &str = "/var/lib/kubelet/pki/kubelet-client-current.pem";
@@ -73,6 +74,14 @@ pub(crate) fn value(kubeconfig: &str, key: &str) -> Option<String> {
     let mut lines = lines.map(|line| line.trim_start_matches([' ', '-']));
     let value = lines.find_map(|line| line.strip_prefix(key)?.strip_prefix(':'))?;
     Some(value.trim().trim_matches(['"', '\'']).to_owned()).filter(|value| is_plain(value))
+}
+
+/// Returns the text that stands for a CA in a recording. An empty text stays empty.
+pub(crate) fn digest_authority(authority: &str) -> String {
+    if authority.is_empty() {
+        return String::new();
+    }
+    hex::encode(Sha256::digest(authority))
 }
 
 /// Returns the minor version, such as 34 for `v1.34.3`. An unreadable version counts as the newest.

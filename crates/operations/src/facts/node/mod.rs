@@ -1,8 +1,10 @@
 //! Connects to Kubernetes, and matches the inventory's hosts with nodes.
 
+pub(crate) mod applied_marks;
 pub mod disruption_budget;
 pub(crate) mod field_writers;
 pub(crate) mod kubeconfig;
+pub(crate) mod node_details;
 pub(crate) mod own_machine;
 pub(crate) mod rewrite_settings;
 pub(crate) mod selector;
@@ -13,7 +15,6 @@ pub mod parse_labels;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{CONTROL_PLANE, control_plane_hosts};
 use crate::engine::{RunContext, StepFailure};
-use crate::facts::machine::read_machine;
 use crate::wording::list_some;
 use futures::future::join_all;
 use kopsrun_cluster::host_access::HostAccess;
@@ -131,6 +132,11 @@ pub fn check_inventory_groups(
         CONTROL_PLANE[0]
     ))
     .hint("add it to that group, and to 'etcd' if it is an etcd member; to generate both groups: kopsrun init --from kubeadm"))
+}
+
+/// Returns true if the node is Ready and not cordoned.
+pub(crate) fn takes_pods(node: &Node) -> bool {
+    kube::is_ready(node) && node.spec.as_ref().and_then(|s| s.unschedulable) != Some(true)
 }
 
 /// Returns the node's zone label, or an empty string if it has none.
@@ -337,11 +343,6 @@ pub fn host(site: &ClusterSite, nodes: &[Node], node: &str) -> Option<String> {
 
 /// Returns whether the machine is set up as a node. A kubelet without a kubeconfig only runs static
 /// pods, as on an external etcd host of kubeadm.
-pub(crate) async fn is_node(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    has_kubeconfig(remote, &read_machine(remote).await?).await
-}
-
-/// Does the check of [`is_node`] with a machine model that the caller has already read.
 pub(crate) async fn has_kubeconfig(
     remote: &RemoteHost,
     machine: &MachineModel,
@@ -427,29 +428,6 @@ pub(crate) fn forget_facts(cx: &RunContext, host: &str) {
             format!("the old machine's cached facts can't be cleared: {error}"),
         );
     }
-}
-
-/// Returns whether the host should be a node but isn't, as after a restore of etcd onto a new
-/// machine. Returns false if that can't be determined.
-pub(crate) async fn lacks_node(site: &ClusterSite, host: &str) -> bool {
-    let check = async {
-        let Some(kube) = open_if_there(site).await? else {
-            return Ok::<_, StepFailure>(false);
-        };
-        let all = kube.nodes().await?;
-        let control_plane_hosts = crate::engine::groups::control_plane_hosts(site);
-
-        Ok(match find(site, &all, host) {
-            Some(node) => !runs_on_machine(node, &site.host(host).await?).await?,
-            None => {
-                control_plane_hosts.iter().any(|plane| plane == host)
-                    && control_plane_hosts
-                        .iter()
-                        .any(|plane| find(site, &all, plane).is_some())
-            }
-        })
-    };
-    check.await.unwrap_or(false)
 }
 
 #[cfg(test)]

@@ -3,10 +3,7 @@
 
 use super::{internal_addresses, name};
 use crate::engine::StepFailure;
-use crate::facts::host::{list_addresses, read_machine_id};
-use crate::facts::kubelet;
-use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{KubeClient, Node, is_on, machine_id};
+use kopsrun_cluster::kube::{Node, is_on, machine_id};
 
 /// The node to which a machine belongs, relative to the node that is expected on it.
 #[derive(Debug, PartialEq, Eq)]
@@ -41,7 +38,7 @@ pub(crate) fn find_owner<'a>(
     addresses: &[String],
 ) -> MachineOwner<'a> {
     let has_address = |node: &Node| has_any_address(node, addresses);
-    if is_on(own, id) && has_address(own) {
+    if has_id_and_address(own, id, addresses) {
         return MachineOwner::Own;
     }
     let mut others = nodes.iter().filter(|node| name(node) != name(own));
@@ -58,23 +55,10 @@ pub(crate) fn is_only_node_on(own: &Node, nodes: &[Node], id: &str) -> bool {
     is_on(own, id) && nodes.iter().filter(|node| is_on(node, id)).count() == 1
 }
 
-async fn read_owner<'a>(
-    own: &Node,
-    nodes: &'a [Node],
-    remote: &RemoteHost,
-) -> Result<MachineOwner<'a>, StepFailure> {
-    let id = &read_machine_id(remote).await?;
-    if is_only_node_on(own, nodes, id) {
-        return Ok(MachineOwner::Own);
-    }
-    Ok(find_owner(own, nodes, id, &list_addresses(remote).await?))
-}
-
-/// Returns whether the machine has the node's machine ID and address. True is final. False is not
-/// conclusive without a comparison with the other nodes.
-pub(crate) async fn has_id_and_address(own: &Node, remote: &RemoteHost) -> bool {
-    let read = tokio::try_join!(read_machine_id(remote), list_addresses(remote));
-    read.is_ok_and(|(id, addresses)| is_on(own, &id) && has_any_address(own, &addresses))
+/// Returns true if a machine with this `id` and these `addresses` is certainly that of the node
+/// `own`. False is not conclusive without a comparison with the other nodes.
+pub(crate) fn has_id_and_address(own: &Node, id: &str, addresses: &[String]) -> bool {
+    is_on(own, id) && has_any_address(own, addresses)
 }
 
 fn has_any_address(node: &Node, addresses: &[String]) -> bool {
@@ -83,7 +67,8 @@ fn has_any_address(node: &Node, addresses: &[String]) -> bool {
         .any(|reported| addresses.iter().any(|address| address == reported))
 }
 
-fn refuse_address(own: &Node, host: &str, whose: &str) -> StepFailure {
+/// Builds the refusal of a host whose address leads to `whose` machine.
+pub(crate) fn refuse_address(own: &Node, host: &str, whose: &str) -> StepFailure {
     let address = internal_addresses(own)
         .take_to_show()
         .next()
@@ -95,54 +80,6 @@ fn refuse_address(own: &Node, host: &str, whose: &str) -> StepFailure {
         "correct `ansible_host` of {host} in the inventory; the node {} reports {address}",
         name(own)
     ))
-}
-
-/// Checks a machine for operations that accept a new one in place of the node's own.
-///
-/// # Errors
-/// The machine belongs to another node.
-pub(crate) async fn refuse_other_node(
-    own: &Node,
-    nodes: &[Node],
-    remote: &RemoteHost,
-) -> Result<(), StepFailure> {
-    read_owner(own, nodes, remote)
-        .await?
-        .refuse_other_node(own, &remote.name)
-}
-
-/// Checks that `remote` is the machine of the node `own`.
-///
-/// # Errors
-/// The machine doesn't belong to this node.
-pub(crate) async fn check_machine(
-    kube: &KubeClient,
-    own: &Node,
-    nodes: &[Node],
-    remote: &RemoteHost,
-) -> Result<(), StepFailure> {
-    let whose = match read_owner(own, nodes, remote).await? {
-        MachineOwner::Own => return Ok(()),
-        MachineOwner::OtherNode(other) => format!("the machine of the node {other}"),
-        MachineOwner::Successor => {
-            // The machine ID may just have changed: a kubelet reports a new one only after a
-            // restart.
-            let authority = kubelet::read_authority(remote).await?;
-            if kubelet::is_of_another_cluster(&authority, kube.authorities()) {
-                "a node of another cluster".to_owned()
-            } else if super::read_kubelet_machine_id(remote).await?.is_some() {
-                return Ok(());
-            } else {
-                let host = &remote.name;
-                return Err(StepFailure::new(format!(
-                    "{host} has a new machine, which is not a node yet"
-                ))
-                .hint(format!("make it the node: kopsrun replace-node {host}")));
-            }
-        }
-        MachineOwner::Unknown => "a machine that is no node of this cluster".to_owned(),
-    };
-    Err(refuse_address(own, &remote.name, &whose))
 }
 
 #[cfg(test)]

@@ -3,10 +3,11 @@
 use crate::facts::node;
 use crate::facts::urls::short_name;
 use kopsrun_cluster::kube::Node;
+use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 /// The name and addresses by which settings refer to a host.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeNames {
     /// The name in the inventory and in Kubernetes.
     pub name: String,

@@ -5,6 +5,7 @@
 
 use super::compare_files::compare_contents;
 use super::node_system::NodeSystem;
+use super::settings_summary::SettingsSummary;
 use super::template_node::TemplateNode;
 use crate::facts::node::kubeconfig::{self, KubeconfigCluster};
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
@@ -14,7 +15,7 @@ use kopsrun_cluster::machine::layout::{
     ADMIN_KUBECONFIG, KUBEADM_CONFIG, KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG, SUPER_ADMIN_KUBECONFIG,
 };
 use kopsrun_cluster::machine::layout::{ETCDCTL_SCRIPT, KEEPALIVED_CONFIG, ROOT_KUBECONFIG};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of nodes that are read for a comparison.
@@ -41,8 +42,8 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
     fn from(peer: &'a TemplateNode) -> Self {
         // No `..` in this pattern, so that a new field doesn't compile until it is compared.
         let TemplateNode {
+            host: _,
             identity,
-            remote: _,
             services,
             units,
             system,
@@ -51,6 +52,7 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
             has_same_role: _,
             withheld: _,
             files,
+            summary: _,
             kubeconfig,
             runtime,
             kubeadm,
@@ -86,29 +88,35 @@ impl<'a> From<&'a TemplateNode> for NodeSoftware<'a> {
 }
 
 impl NodeSoftware<'_> {
-    fn authority(&self) -> Option<String> {
+    pub(super) fn authority(&self) -> Option<String> {
         let read = |path: &str| Some(self.files.get(path)?.bytes.expose().clone());
         KubeconfigCluster::read(self.kubeconfig, read)
             .map(|cluster| cluster.authority.trim().to_owned())
     }
 
-    /// Names the programs, and the kubelet's CA, that none of the `others` has.
-    pub(crate) fn unique_programs_and_authority(&self, others: &[NodeSoftware<'_>]) -> Vec<String> {
-        let programs = self.system.programs.iter();
-        let alone = programs.filter(|program| {
-            let has = |other: &NodeSoftware<'_>| other.system.programs.contains(program);
-            !others.iter().any(has)
-        });
-        let mut alone: Vec<String> = alone.map(|program| program.path.to_string()).collect();
-        let authority = self.authority();
-        if !others.iter().any(|other| other.authority() == authority) {
-            alone.push("the CA that its kubelet trusts".to_owned());
-        }
-        alone
+    pub(super) fn count_files_in_use(&self) -> usize {
+        let paths = self.files.keys();
+        paths.filter(|path| self.is_in_use(path)).count()
     }
 
     /// Returns all differences between the two nodes, apart from their names and addresses.
     pub(crate) fn list_differences(&self, other: &Self) -> Vec<NodeDifference> {
+        let mut differences = self.differing_programs(other);
+        differences.extend(self.differing_settings(other));
+        differences
+    }
+
+    /// Returns the differences of [`Self::list_differences`] without their values.
+    pub(crate) fn name_differences(&self, other: &Self) -> DifferenceNames {
+        let list_names =
+            |all: Vec<NodeDifference>| all.into_iter().map(|one| one.what).collect::<Vec<_>>();
+        DifferenceNames {
+            programs: list_names(self.differing_programs(other)),
+            settings: list_names(self.differing_settings(other)),
+        }
+    }
+
+    fn differing_programs(&self, other: &Self) -> Vec<NodeDifference> {
         let programs = [self, other].map(|node| {
             let described = node.system.programs.iter().map(|program| {
                 // Builds for different architectures can't be compared by content.
@@ -125,9 +133,7 @@ impl NodeSoftware<'_> {
             described.collect()
         });
 
-        let mut differences = compare_facts(&programs);
-        differences.extend(self.differing_settings(other));
-        differences
+        compare_facts(&programs)
     }
 
     /// Returns the differences in system facts, the kubelet's cluster access, and files.
@@ -240,6 +246,13 @@ pub struct NodeDifference {
     pub values: [String; 2],
 }
 
+/// The names of the things in which one node differs from another.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct DifferenceNames {
+    pub(crate) programs: Vec<String>,
+    pub(crate) settings: Vec<String>,
+}
+
 fn compare_facts(facts: &[BTreeMap<String, String>; 2]) -> Vec<NodeDifference> {
     let names: BTreeSet<_> = facts.iter().flat_map(BTreeMap::keys).collect();
     let all = names.into_iter().map(|what| NodeDifference {
@@ -250,6 +263,31 @@ fn compare_facts(facts: &[BTreeMap<String, String>; 2]) -> Vec<NodeDifference> {
     });
     all.filter(|difference| difference.values[0] != difference.values[1])
         .collect()
+}
+
+/// The recorded properties of a node from which a template is chosen.
+#[derive(Clone, Copy)]
+pub(crate) struct TemplateCandidate<'a> {
+    pub(crate) system: &'a NodeSystem,
+    pub(crate) summary: &'a SettingsSummary,
+}
+
+impl TemplateCandidate<'_> {
+    /// Names the programs, and the kubelet's CA, that none of the `others` has.
+    fn list_unique(&self, others: &[Self]) -> Vec<String> {
+        let programs = self.system.programs.iter();
+        let alone = programs.filter(|program| {
+            let has = |other: &Self| other.system.programs.contains(program);
+            !others.iter().any(has)
+        });
+        let mut alone: Vec<String> = alone.map(|program| program.path.to_string()).collect();
+
+        let has_authority = |other: &Self| other.summary.authority == self.summary.authority;
+        if !others.iter().any(has_authority) {
+            alone.push("the CA that its kubelet trusts".to_owned());
+        }
+        alone
+    }
 }
 
 /// The node that is chosen as the template for new ones, and its properties that no other confirms.
@@ -268,30 +306,30 @@ pub(crate) struct TemplateChoice {
 /// Chooses, among the first `alike` nodes, the one that the others confirm best.
 ///
 /// The remaining nodes are of another kind. They confirm programs, and decide where the first ones
-/// disagree.
-pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<TemplateChoice> {
+/// disagree. `list_settings` names the settings in which the node of one index differs from that of
+/// another.
+pub(crate) fn choose(
+    nodes: &[TemplateCandidate<'_>],
+    alike: usize,
+    list_settings: impl Fn(usize, usize) -> Vec<String>,
+) -> Option<TemplateChoice> {
     let choices = (0..alike).map(|index| {
         let node = &nodes[index];
         let others = [&nodes[..index], &nodes[index + 1..]].concat();
-        let list_differing = |other: &NodeSoftware<'_>| -> BTreeSet<String> {
-            node.differing_settings(other)
-                .into_iter()
-                .map(|difference| difference.what)
-                .collect()
+        let list_differing = |other: usize| -> BTreeSet<String> {
+            list_settings(index, other).into_iter().collect()
         };
         let peers = (0..alike).filter(|other| *other != index);
         let settings = peers
-            .map(|other| (other, list_differing(&nodes[other])))
+            .map(|other| (other, list_differing(other)))
             .min_by_key(|(_, paths)| paths.len());
 
         let mut unconfirmed = settings
             .as_ref()
             .map(|(_, paths)| paths.clone())
             .unwrap_or_default();
-        for other in &others {
-            if !unconfirmed.is_empty() {
-                unconfirmed = &unconfirmed & &list_differing(other);
-            }
+        for other in (0..nodes.len()).filter(|other| *other != index) {
+            unconfirmed = &unconfirmed & &list_differing(other);
         }
 
         // Packages are compared less strictly between releases, and a node can report any release.
@@ -305,7 +343,7 @@ pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<Templat
 
         TemplateChoice {
             index,
-            programs: node.unique_programs_and_authority(&others),
+            programs: node.list_unique(&others),
             settings,
             unconfirmed,
         }
@@ -318,10 +356,7 @@ pub(crate) fn choose(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<Templat
             choice.programs.len(),
             choice.unconfirmed.len(),
             settings,
-            node.files
-                .keys()
-                .filter(|path| node.is_in_use(path))
-                .count(),
+            node.summary.files_in_use,
         )
     })
 }
@@ -377,6 +412,26 @@ mod tests {
         }
     }
 
+    fn choose_among(nodes: &[NodeSoftware<'_>], alike: usize) -> Option<TemplateChoice> {
+        let summarize = |node: &NodeSoftware<'_>| SettingsSummary {
+            authority: node.authority(),
+            files_in_use: node.count_files_in_use(),
+            ..SettingsSummary::default()
+        };
+        let summaries: Vec<_> = nodes.iter().map(summarize).collect();
+        let candidates = nodes
+            .iter()
+            .zip(&summaries)
+            .map(|(node, summary)| TemplateCandidate {
+                system: node.system,
+                summary,
+            });
+
+        choose(&candidates.collect::<Vec<_>>(), alike, |one, other| {
+            nodes[one].name_differences(&nodes[other]).settings
+        })
+    }
+
     #[test]
     fn another_runtime_is_a_difference() {
         let one = node("node1", "10.0.0.1", "aa", "QUJD");
@@ -403,9 +458,9 @@ mod tests {
         let also = node("node2", "10.0.0.2", "aa", "QUJD");
         let bad = node("node3", "10.0.0.3", "bb", "WFla");
         let alone = |one: &ProgramOrigin, others: &[&ProgramOrigin]| {
-            let others: Vec<NodeSoftware<'_>> =
-                others.iter().map(|other| other.witness()).collect();
-            one.witness().unique_programs_and_authority(&others)
+            let mut nodes = vec![one.witness()];
+            nodes.extend(others.iter().map(|other| other.witness()));
+            choose_among(&nodes, 1).expect("one").programs
         };
         assert!(alone(&good, &[&also, &bad]).is_empty());
         assert_eq!(
@@ -430,24 +485,27 @@ mod tests {
 
     #[test]
     fn the_control_plane_decides_between_two_workers() {
-        let [mut bad, good, plane] =
+        let [mut bad, good, control_plane] =
             [1, 2, 3].map(|n| node(&format!("node{n}"), &format!("10.0.0.{n}"), "aa", "QUJD"));
         let unit = bad.files.values_mut().next().expect("a unit");
         unit.bytes = Secret::new(b"[Service]\nExecStart=/tmp/kubelet\n".to_vec());
-        let nodes = [bad.witness(), good.witness(), plane.witness()];
+        let nodes = [bad.witness(), good.witness(), control_plane.witness()];
 
-        assert_eq!(choose(&nodes[..2], 2).expect("one").unconfirmed.len(), 1);
-        let choice = choose(&nodes, 2).expect("one");
+        assert_eq!(
+            choose_among(&nodes[..2], 2).expect("one").unconfirmed.len(),
+            1
+        );
+        let choice = choose_among(&nodes, 2).expect("one");
         assert_eq!((choice.index, choice.unconfirmed.len()), (1, 0));
     }
 
     #[test]
     fn a_release_that_only_one_node_reports_loses() {
-        let [mut bad, good, plane] =
+        let [mut bad, good, control_plane] =
             [1, 2, 3].map(|n| node(&format!("node{n}"), &format!("10.0.0.{n}"), "aa", "QUJD"));
         bad.system.release = "debian 99".to_owned();
 
-        let choice = choose(&[bad.witness(), good.witness(), plane.witness()], 2);
+        let choice = choose_among(&[bad.witness(), good.witness(), control_plane.witness()], 2);
 
         assert_eq!(choice.expect("one").index, 1);
     }
@@ -460,13 +518,16 @@ mod tests {
         job.bytes = Secret::new(b"# -----BEGIN\n* * * * * root evil\n".to_vec());
         bad.files.insert("/etc/cron.d/job".to_owned(), job);
         let nodes = [bad.witness(), good.witness(), also.witness()];
-        let choice = choose(&nodes, 3).expect("one");
+        let choice = choose_among(&nodes, 3).expect("one");
         assert_eq!(
             (choice.index, choice.settings),
             (1, Some((2, BTreeSet::new())))
         );
         // With only two candidates, the choice lists the file, so that the plan names it.
-        let (_, named) = choose(&nodes, 2).expect("one").settings.expect("compared");
+        let (_, named) = choose_among(&nodes, 2)
+            .expect("one")
+            .settings
+            .expect("compared");
         assert!(named.contains("/etc/cron.d/job"));
     }
 }

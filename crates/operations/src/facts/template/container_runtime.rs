@@ -2,14 +2,18 @@
 
 use kopsrun_cluster::kube::{Node, system_info};
 use kopsrun_cluster::machine::ComponentKind;
+use serde::{Deserialize, Serialize};
 use std::path::Path;
+
+/// The annotation in which kubeadm records the socket of a node's container runtime.
+pub(crate) const SOCKET_ANNOTATION: &str = "kubeadm.alpha.kubernetes.io/cri-socket";
 
 /// Paths that belong to one machine and are never copied, even if a configuration file names them.
 const OF_THE_MACHINE: &str = "/dev /proc /run /sys /tmp /var/run /var/log /var/lib/crio /var/lib/kubelet/pki /etc/cdi /etc/cni /etc/environment \
     /etc/fstab /etc/group /etc/hostname /etc/hosts /etc/localtime /etc/machine-id /etc/os-release /etc/passwd /etc/resolv.conf /etc/shadow /etc/ssh \
     /etc/ssl/certs/ca-certificates.crt /etc/pki/entitlement /etc/pki/tls/certs/ca-bundle.crt /etc/kubernetes/bootstrap-kubelet.conf";
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ContainerRuntime {
     Containerd,
     Crio,

@@ -51,36 +51,33 @@ pub(crate) async fn compare_hosts(
     Ok(list_differences(&one, &other))
 }
 
-pub(crate) async fn read_host(
+async fn read_host(
     site: &ClusterSite,
     host: &str,
     node: &Node,
     is_control_plane: bool,
     check: ProgramCheck,
 ) -> Result<TemplateNode, StepFailure> {
-    Box::pin(TemplateNode::read(
-        site,
-        host,
-        node,
-        is_control_plane,
-        check,
-    ))
-    .await
+    let read = TemplateNode::read(site, host, node, is_control_plane, check);
+    let template = Box::pin(read).await?;
+    template.map_err(|obstacle| obstacle.to_failure(host))
 }
 
-pub(crate) fn list_differences(one: &TemplateNode, other: &TemplateNode) -> Vec<NodeDifference> {
+fn list_differences(one: &TemplateNode, other: &TemplateNode) -> Vec<NodeDifference> {
     NodeSoftware::from(one).list_differences(&other.into())
 }
 
 /// Returns the names of the first five differences and the number of the others, on one line.
 pub(crate) fn summarize_differences(differences: &[NodeDifference]) -> String {
-    let mut shown: Vec<_> = differences
-        .iter()
-        .take(5)
-        .map(|difference| difference.what.clone())
-        .collect();
-    if differences.len() > 5 {
-        shown.push(format!("and {} more", differences.len() - 5));
+    let names = differences.iter().map(|difference| difference.what.clone());
+    summarize_names(&names.collect::<Vec<_>>())
+}
+
+/// Returns the first five names of differences and the number of the others, on one line.
+pub(crate) fn summarize_names(names: &[String]) -> String {
+    let mut shown: Vec<_> = names.iter().take(5).cloned().collect();
+    if names.len() > 5 {
+        shown.push(format!("and {} more", names.len() - 5));
     }
     shown.join(", ")
 }
@@ -146,8 +143,8 @@ pub(crate) async fn find_odd_nodes(
                 .skip(1)
                 .filter(|(_, count)| *count == 1)
                 .map(|(node, _)| OddNode {
-                    host: node.remote.name.clone(),
-                    peer: pools[0].0.remote.name.clone(),
+                    host: node.host.clone(),
+                    peer: pools[0].0.host.clone(),
                     differences: list_differences(node, &pools[0].0),
                 }),
         );

@@ -8,4 +8,7 @@ pub mod diff;
 pub(crate) mod machine_identity;
 pub(crate) mod node_files;
 pub(crate) mod node_system;
+pub(crate) mod package_sources;
+pub(crate) mod saved_files;
+pub(crate) mod settings_summary;
 pub(crate) mod template_node;

@@ -2,8 +2,10 @@
 //! All values are reported by the host and are not trusted.
 
 use crate::engine::StepFailure;
+use crate::facts::new_machine::USUAL_MODULES;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_safe_types::foreign::HostPath;
+use serde::{Deserialize, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Commands that kubelets, runtimes, and network and storage plugins call on the host. Their
@@ -22,7 +24,6 @@ pub(crate) const USUAL_SYSCTLS: [(&str, &str); 9] = [
     ("net.bridge.bridge-nf-call-iptables", "1"),
     ("net.bridge.bridge-nf-call-ip6tables", "1"),
 ];
-pub(crate) const USUAL_MODULES: [&str; 2] = ["overlay", "br_netfilter"];
 /// The packages of the repository pkgs.k8s.io.
 pub(crate) const KUBERNETES_PACKAGES: [&str; 5] = [
     "kubelet",
@@ -33,7 +34,7 @@ pub(crate) const KUBERNETES_PACKAGES: [&str; 5] = [
 ];
 
 /// An executable file on a node.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct NodeProgram {
     pub(crate) path: HostPath,
     /// The file size in bytes.
@@ -50,7 +51,7 @@ pub(crate) enum ProgramCheck {
     Size,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodePackage {
     pub(crate) version: String,
     pub(crate) is_held: bool,
@@ -59,7 +60,7 @@ pub(crate) struct NodePackage {
     pub(crate) is_of_distribution: bool,
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeSystem {
     /// The distribution and its version, such as `debian 12`.
     pub(crate) release: String,
@@ -75,14 +76,29 @@ pub(crate) struct NodeSystem {
     /// The package of each installed command of [`TOOLS`], by command.
     pub(crate) tools: BTreeMap<String, String>,
     /// The sysctls that the operator's files set at boot: by key, the value and the file.
+    #[serde(serialize_with = "record_usual_sysctls")]
     pub(crate) sysctls: BTreeMap<String, (String, String)>,
     /// The kernel modules that are to be loaded at boot, each with true if it is loaded now.
     pub(crate) modules: BTreeMap<String, bool>,
     /// The configuration files and directories that exist.
     pub(crate) settings: BTreeSet<String>,
+    /// The current values. They are not recorded, because a sysctl may hold a key.
+    #[serde(skip)]
     live_sysctls: BTreeMap<String, String>,
     /// The package that owns each file, by path without the prefix `/usr`.
     owners: BTreeMap<String, String>,
+}
+
+/// Records only the sysctls that rules check, because another one may hold a key.
+fn record_usual_sysctls<S: Serializer>(
+    sysctls: &BTreeMap<String, (String, String)>,
+    record: S,
+) -> Result<S::Ok, S::Error> {
+    record.collect_map(
+        USUAL_SYSCTLS
+            .iter()
+            .filter_map(|(key, _)| sysctls.get_key_value(*key)),
+    )
 }
 
 /// The input of `read_node.sh`: the paths and commands to examine.

@@ -6,6 +6,7 @@ use super::container_runtime::{
     ContainerRuntime, belongs_to_machine, list_paths, list_shims, list_words,
 };
 use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
+use super::settings_summary::{SettingsSummary, record_kubeconfig};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups, host_files};
 use crate::facts::api_route::endpoint_change::EndpointChange;
@@ -13,7 +14,7 @@ use crate::facts::certs::credential_file::{
     JWT_START, PemBlock, has_kubeconfig_token, parse_sections,
 };
 use crate::facts::host::has_path;
-use crate::facts::machine::{check_node_layout, list_named_files};
+use crate::facts::machine::{describe_obstacles, list_named_files, list_node_obstacles};
 use crate::facts::node::rewrite_settings::{NodeNames, read_node_names};
 use constcat::concat;
 use kopsrun_backup::PATHS;
@@ -25,8 +26,9 @@ use kopsrun_cluster::machine::layout::{
     KUBEADM_KUBELET_CONFIG, KUBESPRAY_ETCD_DIR, MANIFESTS, UNIT_DIRECTORY,
 };
 use kopsrun_cluster::machine::layout::{ETCDCTL_SCRIPT, KEEPALIVED_CONFIG, ROOT_KUBECONFIG};
-use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, LayoutObstacle, MachineModel};
 use kopsrun_safe_types::secret::Secret;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The services of every node, in the order in which they start.
@@ -60,9 +62,10 @@ const OWN: &[&str] = &[
 ];
 
 /// A healthy node, read once.
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct TemplateNode {
+    pub(crate) host: String,
     pub(crate) identity: NodeNames,
-    pub(crate) remote: RemoteHost,
     pub(crate) services: Vec<String>,
     /// The systemd units that start before the kubelet: those of the container runtime in the order
     /// in which they start, then timers and haproxy.
@@ -77,8 +80,13 @@ pub(crate) struct TemplateNode {
     pub(crate) has_same_role: bool,
     /// The paths of the files that a node of another role doesn't get, because they hold credentials.
     pub(crate) withheld: Vec<String>,
+    /// The files that a new node gets. They hold keys, so a recording has only their `summary`.
+    #[serde(skip)]
     pub(crate) files: BTreeMap<String, HostFile>,
-    /// The content of the kubelet's kubeconfig.
+    pub(crate) summary: SettingsSummary,
+    /// The content of the kubelet's kubeconfig. A recording has only its server, and the digest of
+    /// its CA.
+    #[serde(serialize_with = "record_kubeconfig")]
     pub(crate) kubeconfig: String,
     /// The container runtime, or `None` if it is unknown.
     pub(crate) runtime: Option<ContainerRuntime>,
@@ -89,6 +97,25 @@ pub(crate) struct TemplateNode {
     /// True if the kubelet runs with swap enabled.
     pub(crate) swaps: bool,
     pub(crate) kubeconfig_path: String,
+}
+
+/// The reason why the setup of a node can't be described as a [`TemplateNode`].
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum TemplateObstacle {
+    UnusualLayout(Vec<LayoutObstacle>),
+    StoppedKubelet,
+}
+
+impl TemplateObstacle {
+    pub(crate) fn to_failure(&self, host: &str) -> StepFailure {
+        match self {
+            Self::UnusualLayout(obstacles) => describe_obstacles(host, obstacles),
+            Self::StoppedKubelet => {
+                StepFailure::new(format!("the kubelet is not running on {host}"))
+            }
+        }
+    }
 }
 
 impl TemplateNode {
@@ -102,6 +129,13 @@ impl TemplateNode {
     /// changed.
     pub(crate) fn follow(&mut self, change: &EndpointChange, for_good: bool) {
         self.kubeconfig = change.apply(&self.kubeconfig);
+        if for_good
+            && let Some(server) = &mut self.summary.admin_server
+            && change.old.contains(server)
+        {
+            server.clone_from(&change.new);
+        }
+
         for (_, file) in self
             .files
             .iter_mut()
@@ -113,17 +147,16 @@ impl TemplateNode {
         }
     }
 
-    /// Reads `host` as the template for a control-plane node if `plane` is set, else for a worker
-    /// node.
+    /// Reads `host` as the template for a control-plane node or for a worker node.
     pub(crate) async fn read(
         site: &ClusterSite,
         host: &str,
         node: &Node,
-        plane: bool,
+        is_control_plane: bool,
         check: ProgramCheck,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Result<Self, TemplateObstacle>, StepFailure> {
         let remote = site.host(host).await?;
-        let services: Vec<&str> = if plane {
+        let services: Vec<&str> = if is_control_plane {
             CONTROL_PLANE_SERVICES.iter().chain(NODE).copied().collect()
         } else {
             NODE.to_vec()
@@ -131,7 +164,10 @@ impl TemplateNode {
         let machine = MachineModel::read_with_runtime(&remote)
             .await
             .map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
-        check_node_layout(&remote.name, &machine, plane)?;
+        let obstacles = list_node_obstacles(&machine, is_control_plane);
+        if !obstacles.is_empty() {
+            return Ok(Err(TemplateObstacle::UnusualLayout(obstacles)));
+        }
 
         let is_service = |component: &&ComponentState| {
             let unit = component
@@ -145,10 +181,7 @@ impl TemplateNode {
         let running: Vec<&ComponentState> = machine.components.iter().filter(is_service).collect();
         let is_running = |name: &str| running.iter().any(|one| one.kind.program() == name);
         if !is_running("kubelet") {
-            return Err(StepFailure::new(format!(
-                "the kubelet is not running on {}",
-                remote.name
-            )));
+            return Ok(Err(TemplateObstacle::StoppedKubelet));
         }
 
         let runtime = ContainerRuntime::of_node(node);
@@ -160,23 +193,28 @@ impl TemplateNode {
             .filter(|component| component.is_active && component.supervisor.unit().is_some())
             .collect();
 
-        let mut query = build_query(running.iter().chain(&of_runtime).copied(), plane, check);
+        let mut query = build_query(
+            running.iter().chain(&of_runtime).copied(),
+            is_control_plane,
+            check,
+        );
         if let Some(runtime) = runtime {
             add_runtime(&remote, runtime, &of_runtime, &mut query).await?;
         }
         let mut balancer = None;
-        if plane {
+        if is_control_plane {
             balancer = add_endpoint_services(&remote, &mut query).await?;
         }
         let system = NodeSystem::read(&remote, &query).await?;
 
         let kubeconfig_path = machine.kubelet_kubeconfig();
-        let mut files = read_template_files(&remote, &machine, &system, plane).await?;
+        let mut files = read_template_files(&remote, &machine, &system, is_control_plane).await?;
         // Each node has its own kubelet kubeconfig, so it is not copied with the other files.
         let kubeconfig = files.remove(&kubeconfig_path).ok_or_else(|| {
             StepFailure::new(format!("{}: {kubeconfig_path} can't be read", remote.name))
         })?;
-        let has_same_role = groups::control_plane_hosts(site).contains(&remote.name) == plane;
+        let has_same_role =
+            groups::control_plane_hosts(site).contains(&remote.name) == is_control_plane;
         let withheld = if has_same_role {
             Vec::new()
         } else {
@@ -186,17 +224,12 @@ impl TemplateNode {
         let is_etcd = |path: &String| path.ends_with("/manifests/etcd.yaml");
         let etcd_pod = files.keys().any(is_etcd);
         files.retain(|path, _| !belongs_to_machine(path) && !is_etcd(path) && !is_leftover(path));
-        let timer = format!("{RENEWAL}.timer");
-        let timer = files
-            .keys()
-            .any(|path| path.ends_with(&timer))
-            .then_some(timer);
         let units = of_runtime
             .iter()
             .filter_map(|one| one.supervisor.unit())
             .map(str::to_owned);
 
-        Ok(Self {
+        let mut template = Self {
             etcd_pod,
             kubeadm: running.iter().any(|one| one.file(KUBEADM_FLAGS).is_some()),
             kubeconfig: String::from_utf8_lossy(kubeconfig.bytes.expose()).into_owned(),
@@ -205,9 +238,12 @@ impl TemplateNode {
                 .map(|&name| name.to_owned())
                 .filter(|name| is_running(name))
                 .collect(),
-            units: units.chain(timer).chain(balancer).collect(),
+            units: units
+                .chain(find_renewal_timer(&files))
+                .chain(balancer)
+                .collect(),
             version: kubelet_version(node).take_to_confirm().to_owned(),
-            is_control_plane: plane,
+            is_control_plane,
             has_same_role,
             withheld,
             system,
@@ -216,9 +252,19 @@ impl TemplateNode {
             kubeconfig_path,
             files,
             identity: read_node_names(node),
-            remote,
-        })
+            host: remote.name,
+            summary: SettingsSummary::default(),
+        };
+        template.summary = SettingsSummary::new(&template);
+        Ok(Ok(template))
     }
+}
+
+/// Returns the unit of kubespray's timer for the renewal of certificates, if the node has it.
+fn find_renewal_timer(files: &BTreeMap<String, HostFile>) -> Option<String> {
+    let timer = format!("{RENEWAL}.timer");
+    let has_timer = files.keys().any(|path| path.ends_with(&timer));
+    has_timer.then_some(timer)
 }
 
 /// Reads the node's configuration files, and the files of the cluster that they name.
@@ -226,12 +272,12 @@ async fn read_template_files(
     remote: &RemoteHost,
     machine: &MachineModel,
     system: &NodeSystem,
-    plane: bool,
+    is_control_plane: bool,
 ) -> Result<BTreeMap<String, HostFile>, StepFailure> {
     let mut paths = system.settings.clone();
     // The first worker node copies the kubelet of a control-plane node, but gets neither its static
     // pods nor the files that they name.
-    let first_worker = !plane
+    let first_worker = !is_control_plane
         && machine.components.iter().any(|component| {
             component.is_pod()
                 && (component.kind == ComponentKind::Etcd
@@ -241,7 +287,7 @@ async fn read_template_files(
     if first_worker {
         paths.retain(is_for_worker);
     }
-    if plane {
+    if is_control_plane {
         paths.extend(PATHS.iter().map(|&path| path.to_owned()));
         paths.extend(machine.components.iter().flat_map(list_named_files));
         paths.extend([ADMIN_KUBECONFIG, KUBEADM_CONFIG, ETCDCTL_SCRIPT].map(str::to_owned));
@@ -262,7 +308,7 @@ async fn read_template_files(
 
     // Root's kubeconfig may hold keys of other clusters, so the new node gets a copy of the
     // administrator's kubeconfig in its place.
-    if plane
+    if is_control_plane
         && let Some(admin) = files.get(ADMIN_KUBECONFIG).cloned()
         && has_path(remote, ROOT_KUBECONFIG).await?
     {
@@ -562,11 +608,12 @@ mod tests {
 
     #[test]
     fn control_plane_pods_differ_from_pods_of_every_node() {
-        let of_plane =
+        let is_of_control_plane =
             |name: &str| belongs_to_control_plane(&format!("/etc/kubernetes/manifests/{name}"));
-        assert!(of_plane("kube-apiserver.yaml") && of_plane("etcd.yaml"));
+        assert!(is_of_control_plane("kube-apiserver.yaml") && is_of_control_plane("etcd.yaml"));
         assert!(
-            !of_plane("nginx-proxy.yml") && !belongs_to_control_plane("/etc/kubernetes/ssl/ca.crt")
+            !is_of_control_plane("nginx-proxy.yml")
+                && !belongs_to_control_plane("/etc/kubernetes/ssl/ca.crt")
         );
     }
 }

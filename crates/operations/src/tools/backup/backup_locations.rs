@@ -3,61 +3,14 @@
 use crate::engine::cluster_site::BackupLocations;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, until_stopped};
+use crate::facts::backup_catalog::{list_locations, merge_listings};
 use crate::facts::cluster_identity;
 use crate::tools::backup::snapshot::SnapshotVerdict;
 use futures::future::join_all;
 use kopsrun_backup::store::{self, BackupStore, CopyOutcome};
-use kopsrun_backup::{BackupError, BackupSet, SetListing, UnpackDirectory};
+use kopsrun_backup::{BackupSet, SetListing};
 use kopsrun_journal::EventSink;
-use std::collections::BTreeSet;
-use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
-
-/// The backup sets in one location.
-pub struct LocationListing {
-    /// The store, or `None` for the controller's backup directory.
-    pub store: Option<Arc<dyn BackupStore>>,
-    pub found: SetListing,
-    /// The temporary directory that holds the manifests downloaded from the store.
-    _scratch: Option<UnpackDirectory>,
-}
-
-impl LocationListing {
-    /// Returns the name of the store, or `here` for the controller.
-    pub fn place(&self) -> &str {
-        self.store.as_ref().map_or("here", |store| store.name())
-    }
-}
-
-/// Lists the sets of each location, the controller's first. Also returns the stores' errors.
-pub async fn list_locations(
-    places: &BackupLocations,
-) -> Result<(Vec<LocationListing>, Vec<StepFailure>), StepFailure> {
-    let mut listings = vec![LocationListing {
-        store: None,
-        found: kopsrun_backup::list(&places.here)?,
-        _scratch: None,
-    }];
-
-    let looked = join_all(places.stores.iter().map(|store| async move {
-        let scratch = UnpackDirectory::new(&places.here)?;
-        let found = store::list_sets(store.as_ref(), &places.here, scratch.path()).await?;
-        Ok::<_, BackupError>(LocationListing {
-            store: Some(Arc::clone(store)),
-            found,
-            _scratch: Some(scratch),
-        })
-    }));
-
-    let mut closed = Vec::new();
-    for location_listing in looked.await {
-        match location_listing {
-            Ok(location_listing) => listings.push(location_listing),
-            Err(why) => closed.push(why.into()),
-        }
-    }
-    Ok((listings, closed))
-}
 
 /// Copies a set to all stores at the same time. A store that fails doesn't stop the others.
 pub async fn copy(
@@ -166,12 +119,14 @@ pub async fn require_set(
     name: &str,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, StepFailure> {
-    let missing = || {
-        StepFailure::new(format!("there is no backup set {name}"))
-            .hint("list them: kopsrun backup list")
-            .hint(SETS_ELSEWHERE)
-    };
-    find_set(places, name, sink).await?.ok_or_else(missing)
+    let set = find_set(places, name, sink).await?;
+    set.ok_or_else(|| describe_missing_set(name))
+}
+
+pub(crate) fn describe_missing_set(name: &str) -> StepFailure {
+    StepFailure::new(format!("there is no backup set {name}"))
+        .hint("list them: kopsrun backup list")
+        .hint(SETS_ELSEWHERE)
 }
 
 /// Lists the names of the `wanted` sets on the controller and in the stores, the newest first.
@@ -190,26 +145,18 @@ pub(super) async fn list_names(
         sink.warn(None, format!("there may be newer backup sets: {why}"));
     }
 
-    let sets = listings
-        .iter()
-        .flat_map(|listing| &listing.found.sets)
-        .filter(|set| wanted(set));
-    let sets: BTreeSet<_> = sets
-        .map(|set| (set.manifest.taken, &set.manifest.set))
-        .collect();
-    Ok(sets
-        .into_iter()
-        .rev()
-        .map(|(_, name)| name.clone())
-        .collect())
+    let sets = merge_listings(&listings).into_iter().rev();
+    let sets = sets.filter(|set| wanted(set));
+    Ok(sets.map(|set| set.manifest.set.clone()).collect())
 }
 
-/// Returns the name of the newest set with a snapshot. With `site`, only that cluster's sets count.
+/// Returns the name of the newest set with a snapshot, on the controller or in a store, or `None`
+/// if there is none. With `site`, only that cluster's sets count.
 pub async fn find_latest(
     places: &BackupLocations,
     site: Option<&ClusterSite>,
     sink: &dyn EventSink,
-) -> Result<String, StepFailure> {
+) -> Result<Option<String>, StepFailure> {
     let is_ours = match site {
         Some(site) => Some(cluster_identity::sets_of_this_cluster(site).await?),
         None => None,
@@ -217,9 +164,17 @@ pub async fn find_latest(
     let wanted = |set: &BackupSet| {
         set.manifest.snapshot.is_some() && is_ours.as_ref().is_none_or(|is_ours| is_ours(set))
     };
+    Ok(list_names(places, &wanted, sink).await?.into_iter().next())
+}
 
-    let name = list_names(places, &wanted, sink).await?.into_iter().next();
-    let name = name.ok_or_else(|| {
+/// Like [`find_latest`], for the word `latest` in a command. Says which set that is, and fails if
+/// there is none.
+pub async fn require_latest(
+    places: &BackupLocations,
+    site: Option<&ClusterSite>,
+    sink: &dyn EventSink,
+) -> Result<String, StepFailure> {
+    let name = find_latest(places, site, sink).await?.ok_or_else(|| {
         StepFailure::new(
             "`latest` means nothing: this cluster has no usable backup set with an etcd snapshot",
         )
@@ -242,9 +197,19 @@ pub async fn fetch(
     let Some(name) = name else {
         let ours = cluster_identity::sets_of_this_cluster(site).await?;
         let wanted = |set: &BackupSet| set.manifest.node(node).is_some() && ours(set);
-        return newest(places, &wanted, sink).await.map(drop);
+        if let Some(newest) = list_names(places, &wanted, sink).await?.first() {
+            download_if_absent(places, newest, sink).await?;
+        }
+        return Ok(());
     };
+    download_if_absent(places, name, sink).await
+}
 
+async fn download_if_absent(
+    places: &BackupLocations,
+    name: &str,
+    sink: &dyn EventSink,
+) -> Result<(), StepFailure> {
     let SetListing { sets, damaged } = kopsrun_backup::list(&places.here)?;
     let here = sets.iter().map(|set| &set.manifest.set);
     let mut here = here.chain(damaged.iter().map(|(set, _)| set));
@@ -252,30 +217,6 @@ pub async fn fetch(
         Ok(())
     } else {
         find_set(places, name, sink).await.map(drop)
-    }
-}
-
-/// Returns the newest `wanted` set on the controller, or else downloads the newest from a store.
-pub async fn newest(
-    places: &BackupLocations,
-    wanted: &(dyn Fn(&BackupSet) -> bool + Sync),
-    sink: &dyn EventSink,
-) -> Result<Option<BackupSet>, StepFailure> {
-    let here = kopsrun_backup::list(&places.here)?.sets;
-    if let Some(set) = here.into_iter().rev().find(|set| wanted(set)) {
-        return Ok(Some(set));
-    }
-
-    let (listings, closed) = list_locations(places).await?;
-    let sets = listings
-        .iter()
-        .flat_map(|location_listing| &location_listing.found.sets);
-    let found = sets
-        .filter(|set| wanted(set))
-        .max_by_key(|set| set.manifest.taken);
-    match found {
-        Some(set) => find_set(places, &set.manifest.set, sink).await,
-        None => closed.into_iter().next().map_or(Ok(None), Err),
     }
 }
 

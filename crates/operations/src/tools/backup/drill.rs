@@ -43,22 +43,6 @@ pub enum DrillDepth<'a> {
     ApiServer(&'a CancellationToken),
 }
 
-/// Returns the newest set with a snapshot that may belong to this cluster: from the controller, or
-/// else from a store.
-pub async fn newest(
-    site: &ClusterSite,
-    sink: &dyn EventSink,
-) -> Result<Option<BackupSet>, StepFailure> {
-    let meant = cluster_identity::expected_cluster(site).await?;
-    let ours = |set: &BackupSet| {
-        meant
-            .as_ref()
-            .is_none_or(|meant| cluster_identity::check_same_cluster(set, meant).is_ok())
-    };
-    let wanted = |set: &BackupSet| set.manifest.snapshot.is_some() && ours(set);
-    backup_locations::newest(&site.places(), &wanted, sink).await
-}
-
 /// Runs the restore drill inside an operation, where it checks only etcd's data.
 pub async fn drill(
     site: &ClusterSite,

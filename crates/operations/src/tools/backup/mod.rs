@@ -12,6 +12,7 @@ pub mod safety_set;
 pub mod schedule;
 pub mod snapshot;
 pub mod stored_objects;
+pub(crate) mod unpacked_set;
 
 pub(crate) use drill_api_server::read_set_encryption;
 pub use drill_api_server::trial_start;

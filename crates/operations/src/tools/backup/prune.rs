@@ -4,8 +4,8 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::run_identity::lock_machines;
+use crate::facts::backup_catalog::{self, LocationListing};
 use crate::facts::cluster_identity;
-use crate::tools::backup::backup_locations::{self, LocationListing};
 use kopsrun_backup::retention::{PruneCandidate, RetentionDecision, RetentionPolicy, plan};
 use kopsrun_backup::{BackupError, BackupSet, KnownCluster, store};
 use kopsrun_journal::LockHolder;
@@ -56,7 +56,7 @@ pub async fn plan_prune(
             .hint("when the cluster is reachable, a new backup records its identity: kopsrun backup create")
     })?;
 
-    let (listings, mut closed) = backup_locations::list_locations(&site.places()).await?;
+    let (listings, mut closed) = backup_catalog::list_locations(&site.places()).await?;
     let mut plans = Vec::new();
     for listing in listings {
         match decide_on_intact_sets(site, listing, policy, &meant).await {

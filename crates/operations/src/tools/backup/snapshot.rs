@@ -35,13 +35,8 @@ pub async fn import(
     seal: SetEncryption,
 ) -> Result<BackupSet, StepFailure> {
     let remotes = status::remotes(site).await;
-    let members = join_all(remotes.iter().map(stored_data::member_with_data)).await;
-    let disks: Vec<_> = members
-        .into_iter()
-        .flatten()
-        .flatten()
-        .map(|(_, identity)| identity)
-        .collect();
+    let members = join_all(remotes.iter().map(stored_data::read_identity)).await;
+    let disks: Vec<_> = members.into_iter().flatten().flatten().collect();
 
     let root = site.backups.clone();
     let imported =
@@ -138,6 +133,26 @@ pub fn verify(set: &BackupSet, keys: &DecryptionKeys) -> SnapshotVerdict {
         verdict.add(error);
     }
     verdict
+}
+
+/// Verifies every file of the set against its manifest, and returns the decrypted snapshot.
+pub(crate) fn verify_and_open(
+    set: &BackupSet,
+    keys: &DecryptionKeys,
+) -> Result<PlainFile, StepFailure> {
+    let verdict = verify(set, keys);
+    if !verdict.wrong.is_empty() {
+        return Err(StepFailure::new(format!(
+            "{} can't be restored: {}",
+            set.manifest.set,
+            verdict.wrong.join("; ")
+        )));
+    }
+
+    let Some(snapshot_manifest) = &set.manifest.snapshot else {
+        return Err(StepFailure::new("the backup set has no etcd snapshot"));
+    };
+    Ok(open(set, snapshot_manifest, keys)?)
 }
 
 impl SnapshotVerdict {

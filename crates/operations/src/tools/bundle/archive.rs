@@ -2,8 +2,8 @@
 //! for each image.
 
 use super::image_name::ImageName;
-use super::platform::MachinePlatform;
 use crate::engine::StepFailure;
+use crate::facts::platform::MachinePlatform;
 use kopsrun_backup::archive::digest;
 use kopsrun_safe_types::foreign::{FileName, JoinName};
 use serde::{Deserialize, Serialize};

@@ -3,9 +3,10 @@
 
 use super::image_name::ImageName;
 use super::image_store::LOCAL_FLAG;
-use super::platform::MachinePlatform;
+use super::supply::refuse_platform;
 use crate::engine::StepFailure;
 use crate::facts::copy_binary::{self, SHA256};
+use crate::facts::platform::MachinePlatform;
 use crate::facts::proxy::ProxyEnvironment;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::{RemoteHost, quote};
@@ -32,6 +33,7 @@ impl ConnectedMachine {
         minor: &str,
     ) -> Result<Self, StepFailure> {
         let platform = MachinePlatform::read_from(&remote).await?;
+        let platform = platform.ok_or_else(|| refuse_platform(&remote.name))?;
         let directory = remote
             .command(&["mktemp", "-d", "/var/tmp/kopsrun-bundle.XXXXXX"])
             .await?;

@@ -8,7 +8,6 @@ mod connected_machine;
 pub(crate) mod image_name;
 pub(crate) mod image_store;
 pub(crate) mod peer_images;
-mod platform;
 pub(crate) mod supply;
 mod wanted_content;
 

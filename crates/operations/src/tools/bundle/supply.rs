@@ -3,14 +3,14 @@
 use super::archive::BundleArchive;
 use super::image_name::ImageName;
 use super::image_store::NodeImageStore;
-use super::platform::MachinePlatform;
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::copy_binary;
-use futures::future::try_join_all;
+use crate::facts::platform::MachinePlatform;
+use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use futures::{StreamExt, TryStreamExt, stream};
-use kopsrun_cluster::RemoteHost;
 use kopsrun_safe_types::foreign::JoinName;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,33 +33,39 @@ pub(crate) enum BundleVersion<'a> {
 }
 
 /// A host and its bundle, which is unpacked and verified.
+#[derive(Clone)]
 pub(crate) struct HostBundle {
-    remote: RemoteHost,
+    host: String,
     is_control_plane: bool,
     archive: BundleArchive,
     unpacked: PathBuf,
 }
 
 /// The hosts that have a bundle. Without `kube_bundle`, it is empty and its methods do nothing.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct BundleSupply(Vec<HostBundle>);
 
 impl BundleSupply {
     /// Finds and unpacks the bundle of each host, and changes nothing on the hosts. Refuses a
     /// bundle that is damaged, or made for another platform.
-    pub(crate) async fn find(
+    pub(crate) fn find(
         cx: &RunContext,
         hosts: &[String],
         version: BundleVersion<'_>,
-    ) -> Result<Self, StepFailure> {
-        let found = hosts.iter().map(|host| find_bundle(cx, host, version));
-        let supply = Self(try_join_all(found).await?.into_iter().flatten().collect());
-        for bundle in supply.distinct_bundles() {
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
+        let found = hosts
+            .iter()
+            .map(|host| find_bundle(cx, host, version, state));
+        let supply = Self(collect_all(found)?.into_iter().flatten().collect());
+
+        let unpack = |bundle: &HostBundle| {
             let archive = bundle.archive.clone();
             let dir = bundle.unpacked.clone();
-            let unpacked = tokio::task::spawn_blocking(move || archive.unpack(&dir)).await;
-            unpacked.map_err(|error| StepFailure::new(error.to_string()))??;
-        }
+            let key = ["unpacked_bundle", &bundle.unpacked.to_string_lossy()];
+            state.read_slow_input(&key, move || archive.unpack(&dir))
+        };
+        collect_all(supply.distinct_bundles().into_iter().map(unpack))?;
         Ok(supply)
     }
 
@@ -82,24 +88,18 @@ impl BundleSupply {
     }
 
     pub(crate) fn for_host(&self, host: &str) -> Option<&HostBundle> {
-        self.0.iter().find(|bundle| bundle.remote.name == host)
+        self.0.iter().find(|bundle| bundle.host == host)
     }
 
-    pub(crate) async fn copy_packages(&self) -> Result<(), StepFailure> {
-        run_limited(
-            self.0.iter().map(HostBundle::copy_packages).collect(),
-            HOSTS_AT_ONCE,
-        )
-        .await
+    pub(crate) async fn copy_packages(&self, site: &ClusterSite) -> Result<(), StepFailure> {
+        let copies = self.0.iter().map(|bundle| bundle.copy_packages(site));
+        run_limited(copies.collect(), HOSTS_AT_ONCE).await
     }
 
     /// Imports the missing images on all hosts. containerd must be running.
-    pub(crate) async fn import_images(&self) -> Result<(), StepFailure> {
-        run_limited(
-            self.0.iter().map(HostBundle::import_images).collect(),
-            HOSTS_AT_ONCE,
-        )
-        .await
+    pub(crate) async fn import_images(&self, site: &ClusterSite) -> Result<(), StepFailure> {
+        let imports = self.0.iter().map(|bundle| bundle.import_images(site));
+        run_limited(imports.collect(), HOSTS_AT_ONCE).await
     }
 }
 
@@ -129,8 +129,8 @@ impl HostBundle {
 
     /// Copies the packages to the host, but installs nothing. The script `install` is written last,
     /// so a directory that has it is complete.
-    pub(crate) async fn copy_packages(&self) -> Result<(), StepFailure> {
-        let remote = &self.remote;
+    pub(crate) async fn copy_packages(&self, site: &ClusterSite) -> Result<(), StepFailure> {
+        let remote = &site.host(&self.host).await?;
         let dir = self.directory();
         let manifest = &self.archive.manifest;
         remote.make_directories(&[&dir], "755").await?;
@@ -166,9 +166,9 @@ impl HostBundle {
     }
 
     /// Imports the images that the host lacks. containerd must be running.
-    pub(crate) async fn import_images(&self) -> Result<(), StepFailure> {
+    pub(crate) async fn import_images(&self, site: &ClusterSite) -> Result<(), StepFailure> {
         let store = NodeImageStore {
-            remote: &self.remote,
+            remote: &site.host(&self.host).await?,
             architecture: &self.archive.manifest.platform.architecture,
         };
         let present = store.list_images().await?;
@@ -187,25 +187,40 @@ impl HostBundle {
 }
 
 /// Chooses the bundle of `host`. Returns `None` if the host has no `kube_bundle`.
-async fn find_bundle(
+fn find_bundle(
     cx: &RunContext,
     host: &String,
     version: BundleVersion<'_>,
-) -> Result<Option<HostBundle>, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<Option<HostBundle>> {
     let Some(named) = cx.site.variable(host, variables::KUBE_BUNDLE)? else {
         return Ok(None);
     };
-    let bundles = open_bundles(&cx.site.resolve_path(host, &named))?;
-    let remote = cx.site.host(host).await?;
-    let platform = MachinePlatform::read_from(&remote).await?;
-    let archive = choose_bundle(&bundles, host, &platform, version)?.clone();
+
+    let path = cx.site.resolve_path(host, &named);
+    let key = ["bundles", &path.display().to_string()];
+    let bundles = state.read_input(&key, move |_| open_bundles(&path));
+    let platform = state.host(host).platform();
+    PlanChecks::default()
+        .and(&bundles)
+        .and(&platform)
+        .finish()?;
+
+    let platform = platform?.ok_or_else(|| refuse_platform(host))?;
+    let archive = choose_bundle(bundles?, host, platform, version)?.clone();
     let name = format!("bundle{}", archive.path.display());
     Ok(Some(HostBundle {
+        host: host.clone(),
         unpacked: copy_binary::binary_cache_dir(&cx.run).entry(name),
         is_control_plane: groups::control_plane_hosts(&cx.site).contains(host),
         archive,
-        remote,
     }))
+}
+
+pub(super) fn refuse_platform(host: &str) -> StepFailure {
+    StepFailure::new(format!(
+        "{host}: bundles need a distribution with apt or dnf"
+    ))
 }
 
 /// Opens the bundle at `path`, or all `*.tar` files if `path` is a directory.

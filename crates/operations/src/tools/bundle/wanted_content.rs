@@ -2,11 +2,11 @@
 
 use super::BundleOptions;
 use super::image_name::{ContainerImages, ImageName};
-use super::platform::BundleFormat;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::facts::package_manager;
+use crate::facts::platform::BundleFormat;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_language::yaml;

@@ -266,7 +266,7 @@ impl ApiServerDrill<'_> {
                     file: Some(file),
                     retired,
                     ..
-                }) = NodeEncryption::read(remote).await
+                }) = NodeEncryption::read(&remote).await
             {
                 let text = format!(
                     "the set has no encryption keys, so those of {host} are used; a set from `kopsrun backup create` has its own"

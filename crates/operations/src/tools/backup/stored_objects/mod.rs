@@ -40,6 +40,7 @@ pub(crate) enum ObjectRole {
 }
 
 /// An object that was read from a snapshot. The type has no `Debug`, because it may be a Secret.
+#[derive(Clone)]
 pub(crate) struct SnapshotObject {
     pub(crate) key: ObjectKey,
     pub(crate) resource: ServedResource,

@@ -31,7 +31,7 @@ use kopsrun_backup::{BackupSet, PlainFile};
 use kopsrun_cluster::etcd::temporary_etcd::NodeEtcd;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{KubeClient, KubeIdentity};
-use kopsrun_cluster::machine::{ComponentConfig, ComponentKind};
+use kopsrun_cluster::machine::{ComponentConfig, ComponentKind, MachineModel};
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
 use kopsrun_connection::HostTunnel;
 use kopsrun_safe_types::secret::Secret;
@@ -45,6 +45,8 @@ use std::time::{Duration, Instant};
 
 /// The limits of a trial start, as a sentence for the plan and the result.
 pub const NOT_SHOWN: &str = "a trial start can't show webhooks, aggregated APIs, identity providers, kubelets, or network and storage drivers";
+/// The reason for no trial start if no host is both a control-plane node and an etcd member.
+pub(crate) const NO_HOST: &str = "no control-plane node has etcd's programs";
 const PAUSE: Duration = Duration::from_millis(300);
 /// The time for the API server to become ready. One second per MiB of the snapshot is added.
 const START_LIMIT: Duration = Duration::from_secs(180);
@@ -71,7 +73,7 @@ struct TrialComponent {
 
 /// A prepared trial start, with its host and its programs.
 pub(crate) struct TrialStart {
-    remote: RemoteHost,
+    host: String,
     components: Vec<TrialComponent>,
     change: TrialChange,
 }
@@ -107,14 +109,7 @@ pub async fn try_version(
     let stored = set.manifest.snapshot.as_ref();
     let stored = stored.ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
 
-    let hosts = groups::control_plane_hosts(site);
-    let change = |_: &str| TrialChange {
-        version: Some(version),
-        ..TrialChange::default()
-    };
-    let trial = TrialStart::prepare(site, &hosts, change)
-        .await
-        .map_err(StepFailure::new)?;
+    let trial = prepare_for_version(site, version).await?;
 
     let file = snapshot::open(set, stored, &site.backup_keys)?;
     let data = TrialData {
@@ -126,40 +121,53 @@ pub async fn try_version(
     Box::pin(trial.run_with(site, &data, wait)).await
 }
 
+/// Prepares a trial start of `version` on the first control-plane node that can run one.
+///
+/// # Errors
+/// No node can. The message has the reason of the last one that was tried.
+async fn prepare_for_version(
+    site: &ClusterSite,
+    version: ReleaseVersion,
+) -> Result<TrialStart, StepFailure> {
+    let prepare = async |host: &str| {
+        let remote = site.host(host).await?;
+        let uses_kms = NodeEncryption::read(&remote).await?.uses_kms();
+        let change = TrialChange {
+            version: Some(version),
+            ..TrialChange::default()
+        };
+        TrialStart::new(site, host, &read_machine(&remote).await?, uses_kms, change)
+    };
+
+    let mut why = NO_HOST.to_owned();
+    let hosts = groups::control_plane_hosts(site);
+    for host in hosts.iter().filter(|host| groups::is_member(site, host)) {
+        match prepare(host).await {
+            Ok(trial) => return Ok(trial),
+            Err(failure) => why = failure.message,
+        }
+    }
+    Err(StepFailure::new(why))
+}
+
 impl TrialStart {
-    /// Prepares a trial start on the first of `hosts` that can run one.
+    /// Prepares a trial start on a control-plane host that is an etcd member.
     ///
     /// # Errors
-    /// No host can. The message has the reason of the last one that was tried.
-    pub(crate) async fn prepare(
-        site: &ClusterSite,
-        hosts: &[String],
-        change: impl Fn(&str) -> TrialChange,
-    ) -> Result<Self, String> {
-        let mut why = "no control-plane node has etcd's programs".to_owned();
-        for host in hosts.iter().filter(|host| groups::is_member(site, host)) {
-            match Self::prepare_on(site, host, change(host)).await {
-                Ok(trial) => return Ok(trial),
-                Err(failure) => why = failure.message,
-            }
-        }
-        Err(why)
-    }
-
-    async fn prepare_on(
+    /// The host can't run one.
+    pub(crate) fn new(
         site: &ClusterSite,
         host: &str,
+        machine: &MachineModel,
+        uses_kms: bool,
         change: TrialChange,
     ) -> Result<Self, StepFailure> {
-        let remote = site.host(host).await?;
-        let keys = NodeEncryption::read(remote.clone()).await?.file;
-        if keys.is_some_and(|file| file.content.has_kms()) {
+        if uses_kms {
             return Err(StepFailure::new(
                 "the API server needs its KMS plugin, which a trial start never calls",
             ));
         }
 
-        let machine = read_machine(&remote).await?;
         let mut components = Vec::new();
         for kind in ComponentKind::CONTROL_PLANE {
             let name = kind.program();
@@ -186,14 +194,14 @@ impl TrialStart {
         }
 
         Ok(Self {
-            remote,
+            host: host.to_owned(),
             components,
             change,
         })
     }
 
     pub(crate) fn host(&self) -> &str {
-        &self.remote.name
+        &self.host
     }
 
     /// Runs the trial start on a new snapshot. Returns a sentence about what has worked.
@@ -231,8 +239,8 @@ impl TrialStart {
         wait: WaitControl<'_>,
     ) -> Result<String, StepFailure> {
         let version = ReleaseVersion::parse(data.etcd_version).unwrap_or_default();
-        let etcd =
-            drill_host::on_node(site, version, None, None, Some(&self.remote), wait.sink).await;
+        let remote = site.host(&self.host).await?;
+        let etcd = drill_host::on_node(site, version, None, None, Some(&remote), wait.sink).await;
         let mut etcd = etcd.ok_or_else(|| {
             StepFailure::new(format!(
                 "{} has no etcd {version} with etcdctl",
@@ -267,7 +275,7 @@ impl TrialStart {
         let nodes = live.nodes().await?;
         let credentials = ClientCredentials::read(
             &live,
-            &self.remote,
+            &etcd.remote,
             node::find(site, &nodes, self.host()).map(node::name),
         )
         .await?;
@@ -396,7 +404,7 @@ impl TrialStart {
         launch::supervise(directory, &command).await?;
 
         let access = Arc::new(TrialAccess {
-            remote: self.remote.clone(),
+            remote: etcd.remote.clone(),
             socket,
         });
         let probe = async || {

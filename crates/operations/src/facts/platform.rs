@@ -7,13 +7,13 @@ use std::fmt;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum BundleFormat {
+pub(crate) enum BundleFormat {
     Apt,
     Dnf,
 }
 
 impl BundleFormat {
-    pub(super) fn manager(self) -> &'static str {
+    pub(crate) fn manager(self) -> &'static str {
         match self {
             Self::Apt => "apt",
             Self::Dnf => "dnf",
@@ -22,27 +22,23 @@ impl BundleFormat {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct MachinePlatform {
-    pub(super) distribution: String,
-    pub(super) release: String,
+pub(crate) struct MachinePlatform {
+    pub(crate) distribution: String,
+    pub(crate) release: String,
     /// The architecture as Kubernetes names it, such as `amd64`.
-    pub(super) architecture: String,
-    pub(super) format: BundleFormat,
+    pub(crate) architecture: String,
+    pub(crate) format: BundleFormat,
 }
 
 impl MachinePlatform {
-    pub(super) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
+    /// Returns `None` if the machine has neither apt nor dnf.
+    pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Option<Self>, StepFailure> {
         let (system, machine, dnf) = tokio::try_join!(
             remote.command(&["cat", "/etc/os-release"]),
             remote.command(&["uname", "-m"]),
             remote.stat("/usr/bin/dnf")
         )?;
-        Self::from_os_release(&system, &machine, dnf.is_some()).ok_or_else(|| {
-            StepFailure::new(format!(
-                "{}: bundles need a distribution with apt or dnf",
-                remote.name
-            ))
-        })
+        Ok(Self::from_os_release(&system, &machine, dnf.is_some()))
     }
 
     fn from_os_release(text: &str, machine: &str, has_dnf: bool) -> Option<Self> {
@@ -72,7 +68,7 @@ impl MachinePlatform {
 
     /// Parses four words, such as `debian 12 x86_64 apt`. Returns `None` for an unknown package
     /// manager, and for special characters: the words become part of a file name on the controller.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         let words: Vec<&str> = text.split_whitespace().collect();
         let [distribution, release, machine, manager] = words[..] else {

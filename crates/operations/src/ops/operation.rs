@@ -1,16 +1,17 @@
 //! The interface between the driver and an operation.
 
-use super::report::{OperationReport, OperationStop};
-use super::{OperationPlan, RunContext, StepsEnd};
+use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::{OperationPlan, RunContext, StepsEnd};
+use crate::state::{ClusterState, PlanResult};
 use kopsrun_journal::FileLock;
 
 /// An operation, implemented by the type that holds its options. CONTRIBUTING.md walks through a
 /// small one.
 ///
-/// Resuming repeats the whole operation: `observe` reads the live cluster, and steps that are done
+/// Resuming repeats the whole operation: `decide` sees the live cluster, and steps that are done
 /// are skipped.
 pub(crate) trait Operation {
-    /// The result of `observe`, including the connections that the steps will use.
+    /// The result of `decide`. It holds no connection: steps get theirs from the run.
     type Facts;
 
     /// False if the options are only meaningful at the moment when the command is typed.
@@ -39,17 +40,31 @@ pub(crate) trait Operation {
     /// Returns the command as it is typed, which is also the name of the operation's runs.
     fn command(&self) -> &'static str;
 
-    /// Takes the locks on the controller. `observe` takes the cluster lock, as soon as it has
-    /// reached etcd.
+    /// Takes the locks on the controller. `prepare` takes the cluster lock.
     fn lock_controller(&self, cx: &RunContext) -> Result<Vec<FileLock>, OperationStop> {
         cx.lock_controller()
     }
 
-    /// Reads the cluster and the hosts, and changes neither.
+    /// Does what must precede the reading of facts: it takes the cluster lock, and has new host keys
+    /// confirmed. It is skipped if the plan is made from a report.
     ///
     /// # Errors
-    /// Stops the operation if a precondition is not met, or if there is nothing to do.
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop>;
+    /// Another run has the lock, or a host key is not accepted.
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop>;
+
+    /// Decides what is to be done, or gives all reasons to refuse. It does no I/O, and is called
+    /// again and again until `state` has all the facts that it asks for.
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts>;
+
+    /// Adds the previews of the child runs that `decide` has chosen. Each is the decision of another
+    /// operation, with its own state, so no rule belongs here.
+    async fn preview_children(
+        &self,
+        _: &RunContext,
+        facts: Self::Facts,
+    ) -> Result<Self::Facts, OperationStop> {
+        Ok(facts)
+    }
 
     /// Builds the steps in their order. It cannot reach a host, so a test can call it with made-up
     /// facts.

@@ -1,0 +1,25 @@
+//! A failure that is part of a fact, but stays out of `doctor --report`.
+
+use crate::engine::StepFailure;
+use serde::{Deserialize, Serialize};
+
+/// The text that a recording has in place of a reason.
+pub(crate) const NOT_RECORDED: &str = "the reason is not recorded";
+
+/// A failure whose text may quote a login or the options of SSH.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UnrecordedFailure {
+    #[serde(skip, default = "describe_unrecorded")]
+    pub(crate) why: StepFailure,
+}
+
+impl UnrecordedFailure {
+    pub(crate) fn new(message: String) -> Self {
+        let why = StepFailure::new(message);
+        Self { why }
+    }
+}
+
+pub(crate) fn describe_unrecorded() -> StepFailure {
+    StepFailure::new(NOT_RECORDED)
+}

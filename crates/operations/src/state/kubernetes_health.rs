@@ -1,0 +1,81 @@
+//! The facts about the health of Kubernetes and its applications, which reports show.
+
+use super::{ClusterState, PlanResult};
+use crate::facts::api_extensions::{self, UnavailableApi, WebhookService};
+use crate::facts::attachments::AttachmentAge;
+use crate::facts::workloads::WorkloadSet;
+use crate::facts::{api_requests, controllers};
+use serde::{Deserialize, Serialize};
+
+/// The API server that has answered.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AnsweringServer {
+    pub(crate) version: String,
+    /// The host through which it was reached, or `None` with a kubeconfig on the controller.
+    pub(crate) through: Option<String>,
+}
+
+impl ClusterState {
+    pub(crate) fn answering_server(&self) -> PlanResult<&AnsweringServer> {
+        self.observe(&["answering_server"], async |reader| {
+            let server = reader.ask_kube(async |kube| {
+                Ok(AnsweringServer {
+                    version: kube.version().await?,
+                    through: kube.host(),
+                })
+            });
+            server.await
+        })
+    }
+
+    /// Like [`Self::stalled_controllers`], but it doesn't wait for a change of leader.
+    pub(crate) fn stalled_controllers_now(&self) -> PlanResult<&[String]> {
+        self.observe(&["stalled_controllers_now"], async |reader| {
+            let stalled = reader.ask_kube(async |kube| controllers::find_stalled_now(kube).await);
+            Ok(stalled.await?.into_iter().map(str::to_owned).collect())
+        })
+        .map(Vec::as_slice)
+    }
+
+    /// Returns a sentence for each workload that has fewer Ready pods than desired.
+    pub(crate) fn short_workloads(&self) -> PlanResult<&[String]> {
+        self.nodes()?;
+        self.observe(&["short_workloads"], async |reader| {
+            let nodes = reader.state.nodes()?;
+            let workloads = WorkloadSet::read(reader.kube().await?, nodes, None).await?;
+            Ok(workloads.find_short().into_values().collect())
+        })
+        .map(Vec::as_slice)
+    }
+
+    pub(crate) fn webhook_services(&self) -> PlanResult<&[WebhookService]> {
+        self.observe(&["webhook_services"], async |reader| {
+            api_extensions::list_webhook_services(reader.kube().await?).await
+        })
+        .map(Vec::as_slice)
+    }
+
+    /// Returns the API server's error if the dry run of a pod fails because a webhook can't be
+    /// called. Returns `None` for any other result.
+    pub(crate) fn webhook_call_failure(&self) -> PlanResult<Option<&str>> {
+        self.observe(&["webhook_call_failure"], async |reader| {
+            let rejection = api_requests::admit_pod(reader.kube().await?).await.err();
+            Ok(rejection.filter(|why| why.contains("failed calling webhook")))
+        })
+        .map(Option::as_deref)
+    }
+
+    pub(crate) fn unavailable_apis(&self) -> PlanResult<&[UnavailableApi]> {
+        self.observe(&["unavailable_apis"], async |reader| {
+            api_extensions::list_unavailable_apis(reader.kube().await?).await
+        })
+        .map(Vec::as_slice)
+    }
+
+    pub(crate) fn attachment_ages(&self) -> PlanResult<&[AttachmentAge]> {
+        self.observe(&["attachment_ages"], async |reader| {
+            AttachmentAge::read_all(reader.kube().await?).await
+        })
+        .map(Vec::as_slice)
+    }
+}

@@ -1,0 +1,80 @@
+//! The facts about the sources of a new etcd member's certificates: a backup set, or the etcd CA.
+
+use super::{ClusterState, PlanResult};
+use crate::engine::StepFailure;
+use crate::facts::certificate_order::CertificateOrder;
+use crate::facts::certs::etcd_member_certs::{self, FileVerdict};
+use crate::facts::cluster_identity;
+use kopsrun_backup::{ArchivedHost, BackupSet};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The newest backup set on the controller that has an archive of a host.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct NewestHostArchive {
+    pub(crate) set_name: String,
+    /// False if the host was a worker when the set was taken.
+    pub(crate) is_of_member: bool,
+    /// The steps restore files from it. It is not recorded, because it has hashes of private keys.
+    #[serde(skip)]
+    pub(crate) set: Option<BackupSet>,
+}
+
+impl ClusterState {
+    /// Returns the newest archive of `host` among the sets that may belong to this cluster. It
+    /// can't be read if there is none, or if a newer set is damaged.
+    pub(crate) fn newest_archive(&self, host: &str) -> PlanResult<&NewestHostArchive> {
+        let name = host.to_owned();
+        self.observe(&["hosts", host, "newest_archive"], async move |reader| {
+            let set = cluster_identity::newest(&reader.site, &name, None).await?;
+            Ok(NewestHostArchive {
+                set_name: set.manifest.set.clone(),
+                is_of_member: set.manifest.member_archive(&name).is_some(),
+                set: Some(set),
+            })
+        })
+    }
+
+    /// Returns the faults of the ordered certificates in the [`Self::newest_archive`] of the target.
+    pub(crate) fn archived_certificates(
+        &self,
+        order: &CertificateOrder,
+    ) -> PlanResult<&[FileVerdict]> {
+        let template = self.host(&order.template_host);
+        let live = template.etcd_authorities(&order.template_settings)?.clone();
+        let set = self.newest_archive(&order.target_host)?.set.clone();
+
+        let key = ["archived_certificates", &order.to_key()];
+        let order = order.clone();
+        self.observe(&key, async move |reader| {
+            let set = set.ok_or_else(|| StepFailure::new("the backup set was not read"))?;
+            let archive = ArchivedHost::open(&set, &order.target_host, &reader.site.backup_keys)?;
+            let settings = &order.target_settings;
+            let addresses = BTreeSet::new();
+            etcd_member_certs::check_member_certificates(&archive, settings, &addresses, &live)
+                .await
+        })
+        .map(Vec::as_slice)
+    }
+
+    /// Returns why the template host can't issue the ordered certificates, or `None` if it can.
+    /// Nothing is signed for this.
+    pub(crate) fn issuing_obstacle(&self, order: &CertificateOrder) -> PlanResult<Option<&str>> {
+        let key = ["issuing_obstacle", &order.to_key()];
+        let order = order.clone();
+        self.observe(&key, async move |reader| {
+            Ok(order.try_files(&reader.site).await?.err())
+        })
+        .map(Option::as_deref)
+    }
+
+    /// Returns the paths on the target that issuing the ordered certificates would write.
+    pub(crate) fn paths_to_issue(&self, order: &CertificateOrder) -> PlanResult<&[String]> {
+        let key = ["paths_to_issue", &order.to_key()];
+        let order = order.clone();
+        self.observe(&key, async move |reader| {
+            order.list_missing(&reader.site).await
+        })
+        .map(Vec::as_slice)
+    }
+}

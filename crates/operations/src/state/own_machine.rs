@@ -1,0 +1,88 @@
+//! Checks that a node and its inventory host are the same machine.
+
+use super::{ClusterHost, ClusterState, PlanOutcome, PlanResult};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{StepFailure, groups};
+use crate::facts::node;
+use crate::facts::node::own_machine::{self, MachineOwner};
+use kopsrun_cluster::kube::{Node, is_on};
+
+impl ClusterState {
+    /// Returns true if the host should be a node but isn't, as after a restore of etcd onto a new
+    /// machine. Returns false if that can't be determined, because etcd may need repair first.
+    pub(crate) fn lacks_node(&self, site: &ClusterSite, host: &str) -> PlanResult<bool> {
+        Ok(self.compare_with_node(site, host).attempt()? == Ok(true))
+    }
+
+    /// Does the check of [`Self::lacks_node`], but refuses if a fact can't be read.
+    fn compare_with_node(&self, site: &ClusterSite, host: &str) -> PlanResult<bool> {
+        if !self.has_kubernetes()? {
+            return Ok(false);
+        }
+        let nodes = self.nodes()?;
+        if let Some(own) = node::find(site, nodes, host) {
+            return Ok(!self.host(host).runs_node(own)?);
+        }
+
+        let control_plane_hosts = groups::control_plane_hosts(site);
+        let is_node = |other: &String| node::find(site, nodes, other).is_some();
+        Ok(control_plane_hosts.iter().any(|other| other == host)
+            && control_plane_hosts.iter().any(is_node))
+    }
+}
+
+impl<'a> ClusterHost<'a> {
+    /// Returns the node to which the machine at the host's address belongs. `own` is the node that
+    /// is expected there.
+    pub(crate) fn find_owner(self, own: &Node) -> PlanResult<MachineOwner<'a>> {
+        let id = self.machine_id();
+        let addresses = self.addresses();
+        let id = id?;
+
+        // In the usual case, the other nodes need not be listed.
+        if let Ok(addresses) = addresses.clone().attempt()?
+            && own_machine::has_id_and_address(own, id, addresses)
+        {
+            return Ok(MachineOwner::Own);
+        }
+
+        let nodes = self.state.nodes()?;
+        if own_machine::is_only_node_on(own, nodes, id) {
+            return Ok(MachineOwner::Own);
+        }
+        Ok(own_machine::find_owner(own, nodes, id, addresses?))
+    }
+
+    /// Returns true if the node runs on this machine, and not on an earlier one at the same address.
+    pub(crate) fn runs_node(self, node: &Node) -> PlanResult<bool> {
+        let id = self.machine_id();
+        Ok(self.has_kubelet()? && is_on(node, id?))
+    }
+
+    /// Refuses a machine that belongs to another node than `own`. A new machine is accepted.
+    pub(crate) fn refuse_other_node(self, own: &Node) -> PlanResult<()> {
+        Ok(self.find_owner(own)?.refuse_other_node(own, self.name)?)
+    }
+
+    /// Refuses unless the machine is that of the node `own`.
+    pub(crate) fn require_own_machine(self, own: &Node) -> PlanResult<()> {
+        let host = self.name;
+        let whose = match self.find_owner(own)? {
+            MachineOwner::Own => return Ok(()),
+            MachineOwner::OtherNode(other) => format!("the machine of the node {other}"),
+            MachineOwner::Unknown => "a machine that is no node of this cluster".to_owned(),
+            MachineOwner::Successor if self.is_of_other_cluster()? => {
+                "a node of another cluster".to_owned()
+            }
+            // The machine ID may just have changed: a kubelet reports a new one only after a
+            // restart.
+            MachineOwner::Successor if self.has_kubelet()? => return Ok(()),
+            MachineOwner::Successor => {
+                let refusal = format!("{host} has a new machine, which is not a node yet");
+                let hint = format!("make it the node: kopsrun replace-node {host}");
+                return Err(StepFailure::new(refusal).hint(hint).into());
+            }
+        };
+        Err(own_machine::refuse_address(own, host, &whose).into())
+    }
+}
