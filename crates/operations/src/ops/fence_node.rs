@@ -1,13 +1,14 @@
 //! `kopsrun node fence`. `recover` and `heal` run it too.
 
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
-use crate::facts::addresses;
-use crate::facts::fence::HostPower;
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::node;
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult};
 use crate::steps::fence::{self, HostFence};
 use crate::steps::lock_cluster;
-use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_cluster::kube::Node;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -21,18 +22,18 @@ pub struct FenceOptions {
     pub is_cluster_down: bool,
 }
 
-/// Returns a client and the host's node, or `None` if the inventory has no Kubernetes or the host
-/// is not a node.
-pub(super) async fn read_node(
-    cx: &RunContext,
+/// Returns the host's node, or `None` if the inventory has no Kubernetes or the host is not a node.
+pub(super) fn find_node(
+    site: &ClusterSite,
     host: &str,
-) -> Result<Option<(KubeClient, Node)>, StepFailure> {
-    let Some(kube) = node::open_if_there(&cx.site).await? else {
+    state: &ClusterState,
+) -> PlanResult<Option<Node>> {
+    if !state.has_kubernetes()? {
         return Ok(None);
-    };
-    let nodes = addresses::read_nodes_of_hosts(&cx.site, &kube, &[host.to_owned()]).await?;
-    node::refuse_contested(&cx.site, &nodes, host)?;
-    Ok(node::find(&cx.site, &nodes, host).map(|found| (kube, found.clone())))
+    }
+    let nodes = state.nodes_of_hosts(&[host.to_owned()])?;
+    node::refuse_contested(site, &nodes, host)?;
+    Ok(node::find(site, &nodes, host).cloned())
 }
 
 impl Operation for FenceOptions {
@@ -47,35 +48,36 @@ impl Operation for FenceOptions {
         "node fence"
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let host = &self.node;
-        let mut found = None;
-        if !self.is_cluster_down {
-            found = read_node(cx, host)
-                .await
-                .map_err(|why| why.hint("if the cluster is down: kopsrun recover --plan"))?;
-            lock_cluster(cx).await?;
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        if self.is_cluster_down {
+            return Ok(());
         }
+        lock_cluster(cx).await
+    }
 
-        let node = found.as_ref().map(|(_, node)| node);
-        let power = HostPower::require(&cx.site, host, node)?;
-        fence::require_own_device(&cx.site, host)?;
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        let host = state.host(&self.node);
+        let mut node = None;
+        let mut quorum = Ok(());
         if !self.is_cluster_down {
-            fence::check_live_quorum(cx, host).await?;
+            node = find_node(&cx.site, host.name, state)
+                .map_refusals(|why| why.hint("if the cluster is down: kopsrun recover --plan"))?;
+            quorum = fence::check_quorum(cx, host.name, state);
         }
+        PlanChecks::default()
+            .and(&host.require_fence_settings())
+            .and(&fence::require_own_device(&cx.site, host.name))
+            .and(&quorum)
+            .finish()?;
 
-        let device = power
-            .read_device()
-            .await
-            .map_err(|why| OperationReport::failed(why).hint(self.advise_by_hand()))?;
-        let cx = found
-            .as_ref()
-            .map_or_else(|| cx.clone(), |(kube, _)| cx.with_kube(kube));
+        let device = host.fence_device(node.as_ref()).attempt()?;
+        let device =
+            device.map_err(|why| OperationReport::failed(why).hint(self.advise_by_hand()))?;
         Ok(HostFence::new(
-            &cx,
-            host,
-            node,
-            device,
+            cx,
+            host.name,
+            node.as_ref(),
+            device.clone(),
             self.is_cluster_down,
         ))
     }

@@ -2,8 +2,9 @@
 
 use crate::engine::StepFailure;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, RunContext, StepsEnd};
-use crate::state::StateReader;
+use crate::engine::{OperationPlan, RunContext, StepsEnd};
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::lock_cluster;
 use crate::steps::maintenance_cordon;
 use crate::steps::remove::RemoveGoal;
@@ -28,14 +29,18 @@ impl Operation for RemoveOptions {
         }
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
         // Without Kubernetes there is nothing to lock or to plan.
         cx.kube().await?;
         lock_cluster(cx).await?;
         if self.goal == RemoveGoal::Remove {
             cx.supersede_intents(&self.node).await;
         }
-        Ok(remove::observe(&StateReader::new(cx), self).await?)
+        Ok(())
+    }
+
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        remove::decide(cx, self, state)
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {

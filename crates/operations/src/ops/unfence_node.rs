@@ -1,20 +1,21 @@
 //! `kopsrun node unfence`: powers the machine on, and removes the out-of-service taint from its
 //! node once the kubelet is back.
 
-use super::fence_node::read_node;
+use super::fence_node::find_node;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{
-    Operation, OperationPlan, PlanPart, RunContext, StepCheck, StepFailure, StepsEnd, groups,
+    OperationPlan, PlanPart, RunContext, StepCheck, StepFailure, StepsEnd, groups,
 };
 use crate::facts::etcd::host_members;
-use crate::facts::etcd::status;
-use crate::facts::fence::{HostPower, is_out_of_service};
+use crate::facts::fence::{HostPower, has_device, is_out_of_service};
 use crate::facts::node;
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanOutcome, PlanResult};
 use crate::steps::fence::release_pods::{FencedNode, set_out_of_service};
 use crate::steps::fence::switch_power;
 use crate::steps::lock_cluster;
-use kopsrun_cluster::kube::is_ready;
+use kopsrun_cluster::kube::{Node, is_ready};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,8 @@ pub struct UnfenceOptions {
 
 struct PowerOnContext {
     cx: RunContext,
-    power: HostPower,
+    host: String,
+    node: Option<Node>,
 }
 
 pub(crate) struct UnfenceFindings {
@@ -53,51 +55,47 @@ impl Operation for UnfenceOptions {
         "node unfence"
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
+    /// Releases the lock again before the boot, which takes long: another node may have to be fenced
+    /// meanwhile. So the lock only shows that no run is removing this node right now.
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        lock_cluster(cx).await?;
+        cx.unlock_cluster().await;
+        Ok(())
+    }
+
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
         let site = &cx.site;
         let host = &self.node;
-        let found = read_node(cx, host).await?;
+        let node = find_node(site, host, state)?;
 
-        // Release the lock again before the boot, which takes long: another node may have to be
-        // fenced meanwhile. So the lock only shows that no run is removing this node right now.
-        lock_cluster(cx).await?;
         let belongs = if groups::is_member(site, host) {
-            let view = status::open(site)
-                .await?
-                .0
-                .cluster_view()
-                .await
-                .map_err(StepFailure::from)?;
-            host_members::find_member(site, &view, host).is_some()
+            host_members::find_member(site, state.etcd()?, host).is_some()
         } else {
-            found.is_some()
+            node.is_some()
         };
-        cx.unlock_cluster().await;
         if !belongs {
             return Err(StepFailure::new(format!("{host} is no longer a part of the cluster, and would start with its old data"))
                 .hint(format!("reinstall its machine, then: kopsrun replace-node {host} --accept-new-host-key {host}")).into());
         }
 
-        let power = HostPower::from_inventory(site, host, found.as_ref().map(|(_, node)| node))?;
-        match &power {
-            Some(power) => drop(power.compare_uuid().await?),
-            None => drop(site.host(host).await.map_err(|why| {
-                StepFailure::from(why).hint(format!(
-                    "{host} has no variable `fence`, so power it on by hand first"
-                ))
-            })?),
+        let mut power = None;
+        if has_device(site, host) {
+            state.host(host).fence_device(node.as_ref())?;
+            power = Some(Arc::new(PowerOnContext {
+                cx: cx.clone(),
+                host: host.clone(),
+                node: node.clone(),
+            }));
+        } else {
+            let hint = format!("{host} has no variable `fence`, so power it on by hand first");
+            let reachable = state.host(host).require_reachable();
+            reachable.map_refusals(|why| why.hint(&hint))?;
         }
 
-        let node = found.map(|(kube, node)| {
+        let node = node.map(|node| {
             Arc::new(FencedNode {
-                cx: cx.with_kube(&kube),
-                name: node::name(&node).to_owned(),
-            })
-        });
-        let power = power.map(|power| {
-            Arc::new(PowerOnContext {
                 cx: cx.clone(),
-                power,
+                name: node::name(&node).to_owned(),
             })
         });
         Ok(UnfenceFindings { power, node })
@@ -144,8 +142,11 @@ impl Operation for UnfenceOptions {
     }
 }
 
-async fn power_on(PowerOnContext { cx, power }: &PowerOnContext) -> Result<String, StepFailure> {
-    switch_power(cx, power, true).await?;
+async fn power_on(
+    PowerOnContext { cx, host, node }: &PowerOnContext,
+) -> Result<String, StepFailure> {
+    let power = HostPower::require(&cx.site, host, node.as_ref())?;
+    switch_power(cx, &power, true).await?;
     Ok(format!("{} reports on", power.device_name()))
 }
 

@@ -2,7 +2,6 @@
 //! itself, whatever the steps have reported.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::fan_out::try_join_hosts;
 use crate::engine::first_answers::collect_answers;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
@@ -10,8 +9,9 @@ use crate::engine::{PlanEffects, RunContext, StepFailure, groups};
 use crate::facts::addresses;
 use crate::facts::controllers;
 use crate::facts::machine::read_machine;
-use crate::facts::node::{self, own_machine};
+use crate::facts::node;
 use crate::facts::workloads::WorkloadSet;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::drain::DOWNTIME_HINT;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, OnceCell};
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 /// The name of the file in which a run stores its [`WorkloadBaseline`].
@@ -126,6 +126,48 @@ impl ClusterHealth {
     }
 }
 
+/// Refuses if the address of a host leads to another machine than that of its node. If `hosts` is
+/// `None`, all nodes of the inventory are checked. Unless `refuses_new` is true, a node that isn't
+/// Ready may have a new machine, and so may one of the `dead_nodes`.
+pub(crate) fn check_machines(
+    site: &ClusterSite,
+    hosts: Option<Vec<String>>,
+    refuses_new: bool,
+    dead_nodes: &[String],
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let all_nodes = || {
+        groups::control_planes_and_workers(site)
+            .into_iter()
+            .collect()
+    };
+    let hosts = hosts.unwrap_or_else(all_nodes);
+    let nodes = state.nodes_of_hosts(&hosts)?;
+
+    let checks = hosts.iter().map(|host| {
+        let Some(own) = node::find(site, &nodes, host) else {
+            return Ok(());
+        };
+
+        // A Ready node has a running machine, so only then is its connection waited for.
+        let host = state.host(host);
+        let is_reachable = if is_ready(own) {
+            host.why_unreachable()?.is_none()
+        } else {
+            host.is_reachable_at_once()?
+        };
+        let is_dead = dead_nodes.iter().any(|name| name == node::name(own));
+        if !is_reachable {
+            Ok(())
+        } else if refuses_new || is_ready(own) && !is_dead {
+            host.require_own_machine(own)
+        } else {
+            host.refuse_other_node(own)
+        }
+    });
+    collect_all(checks).map(drop)
+}
+
 pub(crate) struct ClusterWatch<'a> {
     cx: &'a RunContext,
     kube: KubeClient,
@@ -167,53 +209,8 @@ impl<'a> ClusterWatch<'a> {
         Ok(Some(Self { cx, kube }))
     }
 
-    /// Checks that each host's address leads to the machine of its node. If `hosts` is `None`, all
-    /// nodes of the inventory are checked. Unless `refuses_new` is true, a node that isn't Ready
-    /// may have a new machine.
-    ///
-    /// # Errors
-    /// The address of a host leads to another machine than that of its node.
-    pub(crate) async fn check_machines(
-        &self,
-        hosts: Option<Vec<String>>,
-        refuses_new: bool,
-    ) -> Result<(), StepFailure> {
-        let site = &self.cx.site;
-        let hosts = hosts.unwrap_or_else(|| {
-            groups::control_planes_and_workers(site)
-                .into_iter()
-                .collect()
-        });
-        if hosts.is_empty() {
-            return Ok(());
-        }
-
-        let named = addresses::read_nodes_of_hosts(site, &self.kube, &hosts).await?;
-        let all = OnceCell::new();
-        let connections = hosts.iter().map(async |host| {
-            let own = node::find(site, &named, host)?;
-            // A Ready node has a running machine, so wait for the connection as long as usual.
-            let remote = if is_ready(own) {
-                site.host(host).await
-            } else {
-                site.host_within(host, CONNECT_LIMIT).await?
-            };
-            Some((own, remote.ok()?))
-        });
-        let machines = join_all(connections).await.into_iter().flatten();
-
-        let checks = machines.map(async |(own, remote)| {
-            if own_machine::has_id_and_address(own, &remote).await {
-                return Ok(());
-            }
-            let nodes = all.get_or_try_init(|| self.kube.nodes()).await?;
-            if refuses_new || is_ready(own) {
-                own_machine::check_machine(&self.kube, own, nodes, &remote).await
-            } else {
-                own_machine::refuse_other_node(own, nodes, &remote).await
-            }
-        });
-        try_join_hosts(checks.collect()).await.map(drop)
+    pub(crate) fn kube(&self) -> &KubeClient {
+        &self.kube
     }
 
     /// Reads the cluster's health, and records it for the steps and later attempts of `command`.
@@ -228,7 +225,7 @@ impl<'a> ClusterWatch<'a> {
         let servers = groups::servers(&self.cx.site);
         let read = async {
             Ok(self
-                .read_health(&self.kube, &servers, CONNECT_LIMIT)
+                .read_health(&self.kube, &servers, &effects.dead_nodes, CONNECT_LIMIT)
                 .await?)
         };
         let mut health = self.cx.read_before_steps(Box::pin(read)).await?;
@@ -267,10 +264,12 @@ impl<'a> ClusterWatch<'a> {
         Ok(health)
     }
 
+    /// Reads the health as if the `dead_nodes` were gone, so that their pods don't count as Ready.
     async fn read_health(
         &self,
         kube: &KubeClient,
         servers: &[String],
+        dead_nodes: &[String],
         patience: Duration,
     ) -> Result<ClusterHealth, StepFailure> {
         let components = servers.iter().map(async |host| {
@@ -291,7 +290,8 @@ impl<'a> ClusterWatch<'a> {
             Some(running.collect::<Vec<_>>())
         });
         let objects = async {
-            let nodes = kube.nodes().await?;
+            let mut nodes = kube.nodes().await?;
+            nodes.retain(|one| !dead_nodes.iter().any(|name| name == node::name(one)));
             let workloads = WorkloadSet::read(kube, &nodes, None).await?;
             Ok::<_, StepFailure>((nodes, workloads))
         };
@@ -337,7 +337,7 @@ impl<'a> ClusterWatch<'a> {
                 .collect();
             servers.dedup();
             servers.retain(|host| !effects.retired_hosts.contains(host));
-            self.read_health(&kube, &servers, OPEN_LIMIT).await
+            self.read_health(&kube, &servers, &[], OPEN_LIMIT).await
         };
         match read.await {
             Ok(now) => (

@@ -24,11 +24,16 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ste
     let kube = node::open(site).await?;
     let services = kube.services().await?.keep_namespaces(&NAMESPACES);
     let (namespace, name) = find(&services).ok_or_else(|| {
-        StepFailure::new("the Kubernetes dashboard isn't installed in this cluster").hint(format!(
-            "kopsrun looked for the services {} in the namespaces {}; for another service: kopsrun access tunnel HOST:PORT",
-            NAMES.join(", "),
-            NAMESPACES.join(", ")
-        ))
+        OperationError::new("the Kubernetes dashboard isn't installed in this cluster").hint(
+            suggest_command(
+                format!(
+                    "the services {} are not in the namespaces {}; for another service",
+                    NAMES.join(", "),
+                    NAMESPACES.join(", ")
+                ),
+                "kopsrun access tunnel HOST:PORT",
+            ),
+        )
     })?;
 
     let served = kube.endpoints(&namespace, &name).await?;

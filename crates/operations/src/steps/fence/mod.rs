@@ -9,7 +9,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, RunContext, StepFailure, groups};
 use crate::facts::fence::{self, DeviceReading, HostPower, describe_state};
 use crate::facts::node;
-use crate::state::{ClusterState, PlanResult, StateReader};
+use crate::state::{ClusterState, PlanOutcome, PlanResult, StateReader};
 use crate::steps::reconfigure::Reconfigure;
 use kopsrun_cluster::kube::{Node, is_ready};
 use kopsrun_cluster::machine::ComponentKind;
@@ -72,7 +72,7 @@ pub(crate) fn check_quorum(cx: &RunContext, host: &str, state: &ClusterState) ->
         ..Reconfigure::new(cx, host)
     };
     let obstacle = gate.find_obstacle_in(state);
-    match obstacle.map_err(|stop| stop.map_refusals(|why| refuse(&why.message)))? {
+    match obstacle.map_refusals(|why| refuse(&why.message))? {
         Some(why) => Err(refuse(&why).into()),
         None => Ok(()),
     }
@@ -81,8 +81,8 @@ pub(crate) fn check_quorum(cx: &RunContext, host: &str, state: &ClusterState) ->
 /// Does the check of [`check_quorum`] in the live cluster.
 pub(crate) async fn check_live_quorum(cx: &RunContext, host: &str) -> Result<(), StepFailure> {
     let cx = &cx.with_new_clients();
-    let reader = StateReader::new(cx);
-    reader.decide(|state| check_quorum(cx, host, state)).await
+    let mut reader = StateReader::new(cx);
+    Ok(reader.decide(|state| check_quorum(cx, host, state)).await?)
 }
 
 impl HostFence {

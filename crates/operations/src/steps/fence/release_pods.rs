@@ -4,11 +4,11 @@ use super::PAUSE;
 use crate::engine::step::StepDefinition;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::fence::OUT_OF_SERVICE;
-use crate::facts::workloads::pod_label;
+use crate::facts::workloads::{is_bound_to_node, pod_label};
 use crate::steps::taints::retaint;
 use crate::wording::{count_of, list_some};
 use futures::future::try_join_all;
-use kopsrun_cluster::kube::{KubeClient, NodeTaint, Pod, controller};
+use kopsrun_cluster::kube::{KubeClient, NodeTaint, Pod};
 use kopsrun_journal::EventSink;
 use std::time::Duration;
 
@@ -72,9 +72,7 @@ async fn run(FencedNode { cx, name }: &FencedNode) -> Result<String, StepFailure
     let pods = kube.pods_on(name, "").await?.take_for_own_object();
     set_out_of_service(kube, name, true).await?;
 
-    let movable = pods.iter().filter(|pod| {
-        controller(pod).is_none_or(|(kind, _)| kind != "Node" && kind != "DaemonSet")
-    });
+    let movable = pods.iter().filter(|pod| !is_bound_to_node(pod));
     let (staying, leaving): (Vec<&Pod>, Vec<&Pod>) =
         movable.partition(|pod| tolerates_taint(pod) && pod.metadata.deletion_timestamp.is_none());
     // Kubernetes would delete them too, but only once the node is NotReady, and then every 20 s.

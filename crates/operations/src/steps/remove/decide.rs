@@ -8,17 +8,16 @@ use super::{RemoveContext, RemoveFacts, RemoveFindings, RemoveGoal, RemoveOption
 use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure, groups};
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
-use crate::facts::machine::refuse_obstacles;
+use crate::facts::machine::{check_node_layout, refuse_obstacles};
 use crate::facts::workloads::pod_label;
-use crate::facts::{concurrent_maintenance, node, urls};
-use crate::state::{
-    ClusterHost, ClusterState, HostComponents, PlanChecks, PlanResult, collect_all,
-};
-use crate::steps::drain::{self, PodSurvey};
+use crate::facts::{concurrent_maintenance, control_plane, node, urls};
+use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use crate::steps::drain::{self, DrainSettings, PodSurvey};
 use crate::steps::fence::{self, HostFence};
 use crate::steps::maintenance_cordon;
 use crate::steps::route::{self, RouteFindings};
-use kopsrun_cluster::kube::{Node, Pod, controller};
+use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
+use kopsrun_cluster::kube::{Node, Pod, controller, is_ready};
 use std::sync::Arc;
 
 /// Returns everything that the steps of the drain or removal need, or all reasons to refuse it.
@@ -28,8 +27,11 @@ pub(crate) fn decide(
     state: &ClusterState,
 ) -> PlanResult<RemoveFindings> {
     let nodes = &select_nodes(&cx.site, options, state)?;
+    let host = find_host_name(&cx.site, nodes, &options.node);
+    let node = node::find(&cx.site, nodes, &host);
     let options = &RemoveOptions {
-        node: find_host_name(&cx.site, nodes, &options.node),
+        drain: ask_about_losses(cx, options, node, state)?,
+        node: host,
         ..options.clone()
     };
     let removal = NodeRemoval {
@@ -38,7 +40,7 @@ pub(crate) fn decide(
         state,
         nodes,
         host: state.host(&options.node),
-        node: node::find(&cx.site, nodes, &options.node),
+        node,
         identity: identify_node(&cx.site, options, nodes, state)?,
     };
 
@@ -79,6 +81,11 @@ pub(crate) fn decide(
 
     let options = adapt_options(options, &facts);
     let context = removal.build_context(&options, member, events_member.is_some())?;
+    PlanChecks::default()
+        .and(&context.check_step_file(state))
+        .and(&state.check_hooks(&options.hooks, super::REMOVE, &options.node))
+        .finish()?;
+
     Ok(RemoveFindings {
         facts,
         options,
@@ -88,6 +95,32 @@ pub(crate) fn decide(
         routes: routes?,
         fence,
     })
+}
+
+/// Returns the settings of the drain, with the losses to which the operator agrees on a terminal.
+/// Without that consent, `check_pods` refuses together with the other checks.
+fn ask_about_losses(
+    cx: &RunContext,
+    options: &RemoveOptions,
+    node: Option<&Node>,
+    state: &ClusterState,
+) -> PlanResult<DrainSettings> {
+    let is_lost = options.machine_is_new || options.kubelet_is_awaited;
+    let can_ask = !cx.mode.yes && !cx.mode.plan_only && !is_lost;
+    if can_ask
+        && let Some(node) = node.filter(|node| is_ready(node))
+        && let Ok(survey) = survey_pods(options, node::name(node), Some(node), state).attempt()?
+    {
+        let losses = survey.list_losses();
+        if let Ok(agreed) = options
+            .drain
+            .ask_for_consent(cx, &losses, state)
+            .attempt()?
+        {
+            return Ok(agreed);
+        }
+    }
+    Ok(options.drain.clone())
 }
 
 /// Returns the options as they count for a machine that is gone.
@@ -253,7 +286,7 @@ impl NodeRemoval<'_> {
         {
             return Ok(None);
         }
-        Ok(Some(self.state.backups()?.require_recent(limit)?))
+        Ok(Some(self.state.require_recent_backup(limit)?))
     }
 
     fn plan_fence(&self) -> PlanResult<Option<Arc<HostFence>>> {
@@ -265,8 +298,8 @@ impl NodeRemoval<'_> {
         fence::require_own_device(&self.cx.site, host)?;
         let by_hand =
             "or power the machine off by hand, then confirm that with this option: --fenced";
-        let device = self.host.fence_device();
-        let device = device.map_err(|stop| stop.map_refusals(|why| why.hint(by_hand)));
+        let device = self.host.fence_device(self.node);
+        let device = device.map_refusals(|why| why.hint(by_hand));
         PlanChecks::default()
             .and(&fence::check_quorum(self.cx, host, self.state))
             .and(&device)
@@ -312,48 +345,44 @@ impl NodeRemoval<'_> {
             return Ok(());
         }
         let directories = self.check_shared_directories();
-        let components = self.host.components();
-        let components = components.and_then(|components| self.check_components(components));
+        let instances = self.host.etcd_instances(EtcdClusterKind::Main);
+        let components = instances.and_then(|instances| self.check_components(&instances));
         PlanChecks::default()
             .and(&components)
             .and(&directories)
             .finish()
     }
 
-    fn check_components(&self, components: &HostComponents) -> PlanResult<()> {
-        let node_obstacles = if self.identity.plane {
-            &components.control_plane_obstacles
-        } else {
-            &components.worker_obstacles
-        };
+    fn check_components(&self, instances: &EtcdInstances) -> PlanResult<()> {
+        let layout = check_node_layout(self.host.name, &instances.machine, self.identity.plane);
         let mut member_obstacles = Vec::new();
         if self.identity.member
-            && let Some(member) = &components.member
+            && let Some(member) = &instances.member
         {
-            member_obstacles.clone_from(&member.obstacles);
+            member_obstacles = member.obstacles();
             member_obstacles.retain(|obstacle| obstacle.prevents_stop);
         }
 
         PlanChecks::default()
-            .and(&refuse_obstacles(self.host.name, node_obstacles.clone()))
-            .and(&self.check_unlisted_roles(components))
+            .and(&layout)
+            .and(&self.check_unlisted_roles(instances))
             .and(&refuse_obstacles(self.host.name, member_obstacles))
             .finish()
     }
 
     /// Refuses a machine that runs an etcd member or an API server although its host is not in the
     /// matching inventory group. An etcd that no API server uses belongs to another cluster.
-    fn check_unlisted_roles(&self, components: &HostComponents) -> PlanResult<()> {
+    fn check_unlisted_roles(&self, instances: &EtcdInstances) -> PlanResult<()> {
         let identity = &self.identity;
         if !identity.member
-            && let Some(member) = &components.member
-            && member.is_running
-            && (identity.plane || self.is_used_by_api_server(&member.client_urls)?)
+            && let Some(member) = &instances.member
+            && member.state.process.is_some()
+            && (identity.plane || self.is_used_by_api_server(&member.settings.client_urls())?)
         {
             return Err(refuse_unlisted_member(&identity.node).into());
         }
 
-        if !identity.plane && components.runs_api_server {
+        if !identity.plane && control_plane::api_address(&instances.machine).is_some() {
             return Err(StepFailure::new(format!(
                 "{} runs an API server, but is not in the inventory group '{}'",
                 identity.node,
@@ -372,13 +401,13 @@ impl NodeRemoval<'_> {
         let servers = collect_all(
             hosts
                 .iter()
-                .map(|host| self.state.host(host).try_components()),
+                .map(|host| self.state.host(host).machine().attempt()),
         )?;
         let mut named = servers
             .into_iter()
             .flatten()
-            .flat_map(|server| &server.etcd_servers);
-        Ok(named.any(|url| !urls::is_local(url) && client_urls.contains(url)))
+            .flat_map(control_plane::etcd_servers_of);
+        Ok(named.any(|url| !urls::is_local(&url) && client_urls.contains(&url)))
     }
 
     fn check_shared_directories(&self) -> PlanResult<()> {
@@ -415,7 +444,8 @@ impl NodeRemoval<'_> {
         let identity = &self.identity;
         let mut own_units = Vec::new();
         if self.has_machine() {
-            own_units = list_own_units(self.host.components()?, identity.member, has_events_etcd);
+            let instances = self.host.etcd_instances(EtcdClusterKind::Main)?;
+            own_units = list_own_units(&instances, identity.member, has_events_etcd);
         }
 
         Ok(RemoveContext {
@@ -425,7 +455,7 @@ impl NodeRemoval<'_> {
             node: identity.node.clone(),
             has_machine: self.has_machine(),
             is_retired: self.is_removal() && !losses::comes_back(options),
-            plane: identity.plane || identity.member,
+            is_server: identity.plane || identity.member,
             own_units,
             member_id: member.map(|member| member.id),
             mark: maintenance_cordon::mark(&self.cx.run),

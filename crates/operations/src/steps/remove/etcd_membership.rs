@@ -82,7 +82,7 @@ impl MemberRemoval for RemoveContext {
     }
 
     async fn etcd(&self) -> Result<&EtcdCluster, StepFailure> {
-        self.cx.etcd().await
+        Ok(self.cx.etcd().await?)
     }
 
     fn cx(&self) -> &RunContext {
@@ -105,7 +105,7 @@ impl MemberRemoval for EventsMembership {
     }
 
     async fn etcd(&self) -> Result<&EtcdCluster, StepFailure> {
-        let etcd = self.cx.events_etcd().await?;
+        let etcd = self.cx.events_etcd().await?.map(AsRef::as_ref);
         etcd.ok_or_else(|| events::label_failure(StepFailure::new("no host has a member of it")))
     }
 

@@ -5,12 +5,10 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
 use crate::facts::api_route::former_address;
 use crate::facts::fence;
-use crate::facts::node::{self, own_machine};
-use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
-use crate::steps::drain::{PodLoss, PodSurvey};
-use kopsrun_cluster::kube::{
-    Node, cordoned_by, is_on, is_ready, is_unreachable, machine_id, ready,
-};
+use crate::facts::node;
+use crate::state::{ClusterHost, ClusterState, PlanResult};
+use crate::steps::drain::PodSurvey;
+use kopsrun_cluster::kube::{Node, cordoned_by, is_on, is_unreachable, machine_id, ready};
 use std::borrow::Cow;
 
 /// Returns the nodes that the plan needs. A drain needs only its own node and the cordoned ones,
@@ -60,22 +58,6 @@ pub(super) fn survey_pods(
     Ok(options.drain.sort_pods(pods.to_vec(), node))
 }
 
-/// Returns the losses to which the operator can still agree. Only a Ready node has any.
-pub(super) fn list_pod_losses(
-    site: &ClusterSite,
-    options: &RemoveOptions,
-    state: &ClusterState,
-) -> PlanResult<Vec<(PodLoss, String)>> {
-    let nodes = select_nodes(site, options, state)?;
-    let host = find_host_name(site, &nodes, &options.node);
-    match node::find(site, &nodes, &host) {
-        Some(node) if is_ready(node) && !options.machine_is_new => {
-            Ok(survey_pods(options, node::name(node), Some(node), state)?.list_losses())
-        }
-        _ => Ok(Vec::new()),
-    }
-}
-
 /// Returns the facts about the node, its roles and its machine. Those about its pods are still
 /// empty. `options.node` must be the result of [`find_host_name`].
 ///
@@ -97,7 +79,7 @@ pub(super) fn identify_node(
     }
 
     let readiness = match node {
-        Some(node) if !options.machine_is_new => ready(node),
+        Some(node) if !options.machine_is_new && !options.kubelet_is_awaited => ready(node),
         _ => "Unknown",
     };
     let mut facts = RemoveFacts {
@@ -144,24 +126,17 @@ fn identify_machine(
     facts: &mut RemoveFacts,
 ) -> PlanResult<()> {
     if let Some(why) = host.why_unreachable()? {
-        facts.unreachable = Some(why.clone());
+        facts.unreachable = Some(why);
         return Ok(());
     }
     let Some(node) = node else {
         return refuse_machine_in_use(site, nodes, host);
     };
 
-    PlanChecks::default()
-        .and(&host.machine_id())
-        .and(&host.has_kubelet())
-        .finish()?;
-    let id = host.machine_id()?;
-    if !own_machine::is_only_node_on(node, nodes, id) {
-        let owner = own_machine::find_owner(node, nodes, id, host.addresses()?);
-        owner.refuse_other_node(node, host.name)?;
-    }
+    let has_kubelet = host.has_kubelet();
+    host.refuse_other_node(node)?;
 
-    facts.other_machine = !(host.has_kubelet()? && is_on(node, id));
+    facts.other_machine = !(has_kubelet? && is_on(node, host.machine_id()?));
     let addresses = list_internal_addresses(node);
     if facts.other_machine && former_address::has_none_of(host.addresses()?, &addresses) {
         facts.former_address = addresses.into_iter().next();

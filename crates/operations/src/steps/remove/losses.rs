@@ -4,11 +4,11 @@
 use super::{RemoveFacts, RemoveGoal, RemoveOptions};
 use crate::engine::{PlanEffects, StepFailure};
 use crate::facts::node::{self, selector::HOSTNAME};
+use crate::facts::placement::{PodPlacement, StrandedPod};
 use crate::facts::pod_census::PodCensus;
 use crate::facts::volumes::{ClaimedVolumes, LocalVolume, list_host_paths};
 use crate::facts::workloads::{is_bound_to_node, pod_label};
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
-use crate::steps::drain::placement::{PodPlacement, StrandedPod};
 use crate::steps::drain::{DOWNTIME_HINT, PodSurvey};
 use crate::wording::list_some;
 use kopsrun_cluster::kube::{Node, Pod, controller, node_of};

@@ -20,9 +20,8 @@ pub(crate) use decide::decide;
 pub(crate) use losses::advise_wiping;
 pub use plan::{RemoveFacts, RemoveGoal};
 
+use crate::engine::RunContext;
 use crate::engine::hooks::HookFiles;
-use crate::engine::{RunContext, StepFailure};
-use crate::state::StateReader;
 use crate::steps::drain;
 use crate::steps::fence::HostFence;
 use crate::steps::route::RouteFindings;
@@ -63,6 +62,10 @@ pub struct RemoveOptions {
     /// so is assumed to be a different machine.
     #[serde(skip)]
     pub machine_is_new: bool,
+    /// True if an earlier step waits until Kubernetes marks the node unreachable, and else stops the
+    /// run. The removal is planned as if that had happened.
+    #[serde(skip)]
+    pub kubelet_is_awaited: bool,
 }
 
 /// Everything that the steps of one run work with.
@@ -78,7 +81,7 @@ pub(crate) struct RemoveContext {
     /// True if the node is removed and doesn't come back under its name.
     is_retired: bool,
     /// True for a control-plane node, or a node with an etcd member.
-    plane: bool,
+    is_server: bool,
     /// The systemd units of the node's etcd members and of kube-proxy, without `.service`.
     own_units: Vec<String>,
     /// The id of the node's etcd member, if that is removed too.
@@ -111,34 +114,4 @@ impl RemoveFindings {
     pub(crate) fn has_machine(&self) -> bool {
         self.facts.in_inventory && !self.facts.machine_is_gone()
     }
-}
-
-/// Reads what [`decide`] needs, and returns its result. On a terminal, it first asks whether data in
-/// emptyDir volumes may be lost.
-///
-/// # Errors
-/// The plan refuses, or a step file or a hook has an error.
-pub(crate) async fn observe(
-    reader: &StateReader<'_>,
-    options: &RemoveOptions,
-) -> Result<RemoveFindings, StepFailure> {
-    let cx = reader.cx;
-    let mut options = options.clone();
-    // Without consent the plan refuses, together with its other reasons.
-    if !cx.mode.yes
-        && let Ok(losses) = reader
-            .decide(|state| leaving_node::list_pod_losses(&cx.site, &options, state))
-            .await
-        && let Ok(agreed) = options.drain.ask_for_consent(cx, &losses).await
-    {
-        options.drain = agreed;
-    }
-
-    let findings = reader.decide(|state| decide(cx, &options, state)).await?;
-    findings.context.check_step_file()?;
-    findings
-        .options
-        .hooks
-        .check(cx, REMOVE, &findings.context.host)?;
-    Ok(findings)
 }

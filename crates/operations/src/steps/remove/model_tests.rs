@@ -10,12 +10,11 @@ use super::{RemoveFacts, RemoveGoal, RemoveOptions};
 use crate::engine::report::OperationReport;
 use crate::engine::{PlanEffects, StepFailure};
 use crate::facts::node::selector::HOSTNAME;
+use crate::facts::placement::PodPlacement;
 use crate::facts::pod_census::PodCensus;
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::WorkloadSet;
 use crate::hint_commands::find_commands;
-use crate::state::PlanStop;
-use crate::steps::drain::placement::PodPlacement;
 use crate::steps::outcome::{ClusterHealth, report_outcome};
 use crate::test_objects::{make_node, make_pod, make_volume, use_claim};
 use fuzz_support::chaos::{
@@ -216,7 +215,7 @@ impl ClusterModel {
             ..RemoveFacts::for_test(name)
         };
 
-        check_rules(&facts, &options).map_err(PlanStop::into_failure)?;
+        check_rules(&facts, &options).map_err(StepFailure::from)?;
         Ok(facts.list_effects(&options))
     }
 

@@ -221,6 +221,7 @@ impl RemoveFindings {
                 without: Some(self.context.host.clone()),
                 with: None,
                 has_new_address: true,
+                has_events_etcd: true,
             })
     }
 }

@@ -1,9 +1,8 @@
 use super::*;
 use crate::facts::pod_census::PodCensus;
-use crate::state::PlanStop;
 
+use crate::facts::placement::{PodPlacement, StrandedPod};
 use crate::facts::volumes::{ClaimedVolumes, LocalVolume};
-use crate::steps::drain::placement::{PodPlacement, StrandedPod};
 use crate::test_cluster::TestCluster;
 use crate::test_objects::{make_node, make_pod};
 use serde_json::json;
@@ -20,7 +19,7 @@ fn remove() -> RemoveOptions {
 }
 
 fn plan(facts: &RemoveFacts, options: &RemoveOptions) -> Result<PlanPart, StepFailure> {
-    check_rules(facts, options).map_err(PlanStop::into_failure)?;
+    check_rules(facts, options).map_err(StepFailure::from)?;
     Ok(RemoveFindings::for_test(&TestCluster::new(), facts.clone(), options.clone()).plan_part())
 }
 

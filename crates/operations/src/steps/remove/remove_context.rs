@@ -3,14 +3,16 @@
 use super::RemoveContext;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{StepCheck, StepFailure};
+use crate::facts::etcd::events;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
-use crate::state::HostComponents;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::leave::{self, STEP_FILE};
 use crate::steps::remove_keys;
-use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
+use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::kube::{Node, is_unreachable};
+use kopsrun_cluster::machine::ComponentKind;
 use serde_json::json;
 use std::time::Duration;
 
@@ -28,22 +30,22 @@ const CONTROL_PLANE_SERVICES: &[&str] = &[
 /// Returns the names of the systemd units that run the host's etcd members and kube-proxy, without
 /// `.service`.
 pub(super) fn list_own_units(
-    components: &HostComponents,
+    instances: &EtcdInstances,
     is_member: bool,
     with_events: bool,
 ) -> Vec<String> {
-    let mut units = Vec::new();
+    let mut components = Vec::new();
     if is_member {
-        units.extend(components.member.iter().flat_map(|member| &member.unit));
+        components.extend(instances.member.as_ref().map(|member| &member.state));
         if with_events {
-            units.extend(&components.events_unit);
+            components.extend(events::find_member(instances).map(|member| &member.state));
         }
     }
-    units.extend(&components.kube_proxy_unit);
+    components.extend(instances.machine.component(ComponentKind::KubeProxy));
 
-    let units = units
+    let units = components
         .into_iter()
-        .filter_map(|unit| unit.strip_suffix(".service"));
+        .filter_map(|component| component.supervisor.unit()?.strip_suffix(".service"));
     // The shell would interpret a backslash.
     units
         .filter(|unit| !unit.contains('\\'))
@@ -80,7 +82,7 @@ impl RemoveContext {
     }
 
     fn static_pods(&self) -> &[&str] {
-        if self.plane {
+        if self.is_server {
             &CONTROL_PLANE_SERVICES[1..]
         } else {
             &[]
@@ -89,7 +91,7 @@ impl RemoveContext {
 
     /// Returns the services that are stopped when the node is removed.
     pub(super) fn services(&self) -> Vec<&str> {
-        let usual = if self.plane {
+        let usual = if self.is_server {
             CONTROL_PLANE_SERVICES
         } else {
             &CONTROL_PLANE_SERVICES[..1]
@@ -100,20 +102,19 @@ impl RemoveContext {
     }
 
     /// Checks the step file, so that its errors are found before anything is changed.
-    pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
-        if self.has_machine {
-            for part in [
-                "stop-pods",
-                "stop",
-                "start",
-                "save-keys",
-                "reset",
-                remove_keys::TAG,
-            ] {
-                self.parts().check(&self.host, part, IndexMap::new())?;
-            }
+    pub(super) fn check_step_file(&self, state: &ClusterState) -> PlanResult<()> {
+        if !self.has_machine {
+            return Ok(());
         }
-        Ok(())
+        let tags = [
+            "stop-pods",
+            "stop",
+            "start",
+            "save-keys",
+            "reset",
+            remove_keys::TAG,
+        ];
+        state.check_step_file(STEP_FILE, &self.host, &tags)
     }
 
     pub(super) async fn node(&self) -> Result<Option<Node>, StepFailure> {

@@ -10,36 +10,10 @@ use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingControlPla
 use crate::facts::api_route::{AddressHolder, NodeRoute};
 use crate::facts::node;
 use crate::facts::urls::host_and_port;
-use crate::state::{ClusterState, PlanChecks, PlanResult, StateReader, collect_all};
-use kopsrun_cluster::kube::{self, KubeClient};
+use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use kopsrun_cluster::kube;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// Reads what [`decide`] needs, for an operation whose plan has no [`ClusterState`] of its own.
-pub(crate) async fn observe(
-    cx: &RunContext,
-    kube: &KubeClient,
-    leaving: Option<LeavingControlPlane<'_>>,
-    coming: Option<&str>,
-) -> Result<RouteFindings, StepFailure> {
-    let cx = &cx.with_kube(kube);
-    let reader = StateReader::new(cx);
-    reader
-        .decide(|state| decide(cx, leaving, coming, state))
-        .await
-}
-
-/// Reads what [`choose_endpoint`] needs, for an operation whose plan has no [`ClusterState`] of its
-/// own.
-pub(crate) async fn find_endpoint_change(
-    cx: &RunContext,
-    leaving: LeavingControlPlane<'_>,
-) -> Result<Option<EndpointChange>, StepFailure> {
-    let reader = StateReader::new(cx);
-    reader
-        .decide(|state| choose_endpoint(&cx.site, leaving, state))
-        .await
-}
 
 /// Returns what must change in the routes to the API servers. `coming` is the host that joins.
 /// Refuses if a node would lose the last address that it knows.
@@ -117,7 +91,7 @@ fn list_routes(
 ) -> PlanResult<(Vec<NodeRoute>, Vec<String>)> {
     let mut hosts = groups::control_planes_and_workers(site);
     hosts.retain(|host| Some(host.as_str()) != except);
-    let attempts = collect_all(hosts.iter().map(|host| state.host(host).try_route()))?;
+    let attempts = collect_all(hosts.iter().map(|host| state.host(host).route().attempt()))?;
 
     let mut routes = Vec::new();
     let mut unreachable = Vec::new();
@@ -132,7 +106,7 @@ fn list_routes(
 
 /// Returns a change to the first other control-plane node that can be the endpoint, or `None` if
 /// there is no such node.
-fn choose_endpoint(
+pub(crate) fn choose_endpoint(
     site: &ClusterSite,
     leaving: LeavingControlPlane<'_>,
     state: &ClusterState,

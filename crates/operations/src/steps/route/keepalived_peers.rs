@@ -13,7 +13,7 @@ use crate::engine::{groups, host_files};
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::api_route::virtual_ip::RELOAD_DUE;
 use crate::facts::node;
-use crate::state::{ClusterState, PlanResult, collect_all};
+use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use futures::future::join_all;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::RemoteHost;
@@ -101,7 +101,7 @@ impl PeerChange {
     pub(super) fn is_needed(&self, state: &ClusterState) -> PlanResult<bool> {
         let hosts = self.list_staying_hosts();
         let is_outdated = hosts.iter().map(|host| {
-            Ok(match state.host(host).try_keepalived()? {
+            Ok(match state.host(host).keepalived().attempt()? {
                 Ok(Some(config)) => {
                     config.is_reload_due
                         || self.rewrite_config(host, &config.outline) != config.outline

@@ -8,7 +8,7 @@ pub(crate) mod keepalived_peers;
 pub(crate) mod move_endpoint;
 mod virtual_address;
 
-pub(crate) use decide::{decide, find_endpoint_change, observe};
+pub(crate) use decide::{choose_endpoint, decide};
 
 use crate::engine::PlanPart;
 use crate::engine::RunContext;

@@ -3,8 +3,9 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::facts::placement::list_spreads;
 use crate::facts::workloads::workload_name;
-use crate::steps::drain::{self, placement::list_spreads};
+use crate::steps::drain;
 use crate::steps::outcome;
 use crate::steps::remove::RemoveContext;
 use std::collections::BTreeSet;
@@ -39,7 +40,7 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     let settings = &removal.drain;
     let pods = settings.survey(kube, &removal.node).await?.evict;
     settings
-        .check_before_drain(kube, &removal.node, &pods, removal.cx.wait())
+        .check_before_drain(&removal.cx, &removal.node, &pods)
         .await?;
 
     for _ in 0..MAX_DRAIN_ATTEMPTS {

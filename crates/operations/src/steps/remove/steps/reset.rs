@@ -39,7 +39,7 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
     let host = &removal.host;
 
     // kubeadm reset empties the directory of the CAs, so first save keys that no other host has.
-    let last_copies = if removal.plane {
+    let last_copies = if removal.is_server {
         remove_keys::list_last_copies(&cx.site, host).await?
     } else {
         Vec::new()
