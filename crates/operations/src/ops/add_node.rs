@@ -4,10 +4,11 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{self, is_member};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
-use crate::facts::addresses;
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
-use crate::ops::replace_node::{NewMachine, NodeReplacement, ReplaceOptions};
+use crate::ops::Operation;
+use crate::ops::replace_node::{NewMachine, NodeReplacement, ReplaceOptions, wait_for_kubelet};
+use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::steps::join::state_before_replacement;
 use crate::steps::join::{self, COMMAND, JoinFindings, JoinRequest, is_meant_as_node};
 use crate::steps::lock_cluster;
@@ -17,7 +18,7 @@ use crate::steps::outcome;
 use crate::steps::route::balancers::UpdateBalancers;
 use crate::steps::route::{self, RouteFindings};
 use crate::steps::{maintenance_cordon, readiness};
-use kopsrun_cluster::kube::{KubeClient, Node, is_ready};
+use kopsrun_cluster::kube::is_ready;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -92,57 +93,38 @@ impl Operation for AddOptions {
         COMMAND
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        for host in &self.nodes {
-            self.hooks.check(cx, COMMAND, host)?;
-        }
-
-        let Some(host) = self.nodes.iter().find(|host| is_member(&cx.site, host)) else {
-            let kube = node::open(&cx.site).await?;
-            lock_cluster(cx).await?;
-            for host in &self.nodes {
-                cx.supersede_intents(host).await;
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        match self.find_member(cx) {
+            // `decide` refuses this, so there is nothing to lock.
+            Some(_) if self.nodes.len() > 1 => Ok(()),
+            Some(host) => membership::prepare(cx, &self.build_member_request(host)).await,
+            None => {
+                // Without Kubernetes there is nothing to lock or to plan.
+                cx.kube().await?;
+                lock_cluster(cx).await?;
+                for host in &self.nodes {
+                    cx.supersede_intents(host).await;
+                }
+                Ok(())
             }
-            let nodes = self
-                .observe_nodes(
-                    cx,
-                    &kube,
-                    &addresses::list_nodes(&cx.site, &kube).await?,
-                    false,
-                )
-                .await?;
-            return Ok(AddFindings {
-                nodes: Some(nodes),
-                member: None,
-            });
-        };
-
-        if self.nodes.len() > 1 {
-            return Err(StepFailure::new(format!(
-                "{host} will be an etcd member, and members must be added one at a time"
-            ))
-            .hint(format!("add it alone first: kopsrun add-node {host}"))
-            .into());
         }
+    }
 
-        let request = MembershipRequest {
-            node: host.clone(),
-            adds: true,
-            backup_age: self.backup_age,
-            ..MembershipRequest::default()
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        let check_hooks = |host: &String| state.check_hooks(&self.hooks, COMMAND, host);
+        let hooks = collect_all(self.nodes.iter().map(check_hooks));
+        let facts = match self.find_member(cx) {
+            Some(host) => self.decide_with_member(cx, host, state),
+            None => self
+                .decide_nodes(cx, false, state)
+                .map(|nodes| AddFindings {
+                    nodes: Some(nodes),
+                    member: None,
+                }),
         };
-        let member = membership::observe(cx, &request).await?;
-        let nodes = match &member.kube {
-            Some(kube) => Some(
-                self.observe_member_node(cx, kube, host, member.new_key.is_some())
-                    .await?,
-            ),
-            None => None,
-        };
-        Ok(AddFindings {
-            nodes,
-            member: Some(member),
-        })
+
+        PlanChecks::default().and(&hooks).and(&facts).finish()?;
+        facts
     }
 
     fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
@@ -166,6 +148,7 @@ impl Operation for AddOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
+        wait_for_kubelet::refuse_if_failed(&ended)?;
         if let Some(member) = &facts.member {
             return Ok(member.report(cx, ended).await);
         }
@@ -183,27 +166,65 @@ impl Operation for AddOptions {
 }
 
 impl AddOptions {
-    /// Observes the node of an etcd member's host. A node whose machine is gone is replaced, as
-    /// with `replace-node`. An earlier run may already have deleted that node.
-    async fn observe_member_node(
+    /// Returns the first of the hosts to add that is in the group `etcd`.
+    fn find_member(&self, cx: &RunContext) -> Option<&String> {
+        self.nodes.iter().find(|host| is_member(&cx.site, host))
+    }
+
+    fn build_member_request(&self, host: &str) -> MembershipRequest {
+        MembershipRequest {
+            node: host.to_owned(),
+            adds: true,
+            backup_age: self.backup_age,
+            ..MembershipRequest::default()
+        }
+    }
+
+    fn decide_with_member(
         &self,
         cx: &RunContext,
-        kube: &KubeClient,
+        host: &str,
+        state: &ClusterState,
+    ) -> PlanResult<AddFindings> {
+        if self.nodes.len() > 1 {
+            return Err(StepFailure::new(format!(
+                "{host} will be an etcd member, and members must be added one at a time"
+            ))
+            .hint(format!("add it alone first: kopsrun add-node {host}"))
+            .into());
+        }
+
+        let member = membership::decide(cx, &self.build_member_request(host), state)?;
+        let mut nodes = None;
+        if member.has_kubernetes {
+            nodes = Some(self.decide_member_node(cx, host, member.new_key.is_some(), state)?);
+        }
+        Ok(AddFindings {
+            nodes,
+            member: Some(member),
+        })
+    }
+
+    /// Decides about the node of an etcd member's host. A node whose machine is gone is replaced, as
+    /// with `replace-node`. An earlier run may already have deleted that node.
+    fn decide_member_node(
+        &self,
+        cx: &RunContext,
         host: &str,
         is_unconfirmed: bool,
-    ) -> Result<NewNodes, StepFailure> {
-        let nodes = addresses::list_nodes(&cx.site, kube).await?;
-        let now = node::find(&cx.site, &nodes, host);
-        let before = state_before_replacement(cx, kube, host, host, now).await?;
+        state: &ClusterState,
+    ) -> PlanResult<NewNodes> {
+        let now = node::find(&cx.site, state.nodes()?, host);
+        let before = state_before_replacement(host, host, now, state)?;
         let is_lost = match now.and_then(|node| node.metadata.uid.as_ref()) {
             Some(uid) if *uid == before.uid => {
-                is_unconfirmed || node::lacks_node(&cx.site, host).await
+                is_unconfirmed || state.lacks_node(&cx.site, host)?
             }
             _ => !before.uid.is_empty(),
         };
 
         if !is_lost {
-            return self.observe_nodes(cx, kube, &nodes, is_unconfirmed).await;
+            return self.decide_nodes(cx, is_unconfirmed, state);
         }
 
         let replacement = ReplaceOptions {
@@ -215,17 +236,17 @@ impl AddOptions {
             has_member: true,
             is_unconfirmed,
         };
-        let found = replacement.observe_node(cx, kube, machine).await?;
+        let found = replacement.decide_node(cx, machine, state)?;
         Ok(NewNodes::Replace(Box::new((replacement, found))))
     }
 
-    async fn observe_nodes(
+    fn decide_nodes(
         &self,
         cx: &RunContext,
-        kube: &KubeClient,
-        all: &[Node],
         is_unconfirmed: bool,
-    ) -> Result<NewNodes, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<NewNodes> {
+        let all = state.nodes()?;
         let mut joining = None;
         // The host of an etcd member may lack only the member. But a killed run may have left its
         // node half joined.
@@ -244,11 +265,12 @@ impl AddOptions {
                 patience: self.ready_timeout,
                 is_unconfirmed,
             };
-            joining = Some(join::observe(cx, request, all, kube).await?);
+            joining = Some(join::decide(cx, request, state)?);
         }
 
+        // This reads all hosts, and waits for those that are down. So it follows the other refusals.
         let routes = match self.find_control_plane(cx) {
-            Some(plane) => route::observe(cx, kube, None, Some(plane)).await?,
+            Some(host) => route::decide(cx, None, Some(host), state)?,
             None => RouteFindings::default(),
         };
         Ok(NewNodes::Join(joining, routes))
@@ -266,10 +288,10 @@ impl AddOptions {
         let mut parts = match found {
             NewNodes::Replace(replacement) => replacement.0.plan_node(cx, &replacement.1),
             NewNodes::Join(joining, routes) => {
-                let balancers = self.find_control_plane(cx).map(|plane| UpdateBalancers {
+                let balancers = self.find_control_plane(cx).map(|host| UpdateBalancers {
                     cx: cx.clone(),
                     without: None,
-                    with: Some(plane.clone()),
+                    with: Some(host.clone()),
                     later: None,
                     former: BTreeSet::new(),
                 });
@@ -277,7 +299,7 @@ impl AddOptions {
                     move_clients: routes.move_clients(),
                     keepalived: routes.update_keepalived().followed_by(
                         self.find_control_plane(cx)
-                            .map(|plane| routes.start_keepalived(cx, plane))
+                            .map(|host| routes.start_keepalived(cx, host))
                             .unwrap_or_default(),
                     ),
                     balancers: PlanPart::from_steps(balancers.map(UpdateBalancers::step)),

@@ -1,12 +1,11 @@
 //! Confirms the host key of a machine that is new at its address. The key is stored once an
 //! option, the inventory or the operator confirms it.
 
-use crate::engine::cluster_site::LinkFailure;
 use crate::engine::variables::KOPSRUN_HOST_KEY;
 use crate::engine::{PlanPart, RunContext, StepFailure};
 use crate::facts::addresses;
-use kopsrun_cluster::RemoteHost;
-use kopsrun_connection::{HostKeyVerdict, LinkError};
+use crate::facts::host_key::{UntrustedKey, is_key_rejected};
+use crate::state::{ClusterState, PlanResult};
 use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RunEvent};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -39,6 +38,31 @@ pub struct UnconfirmedKey {
 }
 
 impl UnconfirmedKey {
+    /// Refuses a revoked key, which nobody can confirm.
+    fn new(host: &str, key: &UntrustedKey) -> Result<Self, StepFailure> {
+        if key.is_revoked {
+            return Err(StepFailure::new(format!(
+                "{host} presents a revoked host key: {}",
+                key.fingerprint
+            ))
+            .hint("don't connect: generate new host keys on the machine's console"));
+        }
+        Ok(Self {
+            host: host.to_owned(),
+            presented: format!("{} {}", key.fingerprint, key.algorithm),
+            known: key.known.clone(),
+        })
+    }
+
+    /// Writes the key into the run record. The web page reads it there, so that it needn't parse
+    /// the fingerprint out of messages.
+    fn write_to_record(&self, cx: &RunContext) -> Result<(), StepFailure> {
+        let text = serde_json::to_vec(self).unwrap_or_default();
+        cx.run.write_file(FILE, &text).map_err(|error| {
+            StepFailure::new(format!("cannot write {FILE} to the run record: {error}"))
+        })
+    }
+
     /// Reads the key from the run record of a plan. Returns `None` if the record has no such key.
     pub fn from_record(dir: &Path) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(dir.join(FILE)).ok()?).ok()
@@ -97,24 +121,17 @@ impl UnconfirmedKey {
     }
 }
 
-/// Connects to the new machine of `host`, and learns its address in the cluster. Also returns the
-/// host key if it is unconfirmed, which happens only when a plan is shown.
+/// Has the host key of the new machine of `host` confirmed, and learns its address in the cluster.
+/// An unreachable machine is no error here.
 ///
 /// # Errors
 /// The host key is revoked, isn't the one that `consent` names, or the operator doesn't confirm it.
-pub(crate) async fn enter(
+pub(crate) async fn prepare(
     cx: &RunContext,
     host: &str,
     consent: &KeyConsent,
-) -> Result<(Result<RemoteHost, LinkFailure>, Option<UnconfirmedKey>), StepFailure> {
-    let listed = cx
-        .site
-        .variable(host, KOPSRUN_HOST_KEY)?
-        .map(KeyConsent::Fingerprint);
-    let consent = match (consent, &listed) {
-        (KeyConsent::None, Some(listed)) => listed,
-        _ => consent,
-    };
+) -> Result<(), StepFailure> {
+    let consent = &complete_consent(cx, host, consent)?;
 
     // Pin the key: neither a known key nor a lax policy may admit another machine, now or on a
     // reconnect.
@@ -124,32 +141,58 @@ pub(crate) async fn enter(
         cx.site.pool.pin_host_key(&target, fingerprint).await;
     }
 
-    let mut entered = cx.site.host(host).await;
-    let is_about_key = |error: &LinkError| {
-        matches!(
-            error,
-            LinkError::HostKeyChanged { .. } | LinkError::UnknownHostKey { .. }
-        )
-    };
-    let mut unconfirmed = None;
-    if matches!(&entered, Err(LinkFailure::Link(error)) if is_about_key(error)) {
-        unconfirmed = confirm(cx, host, consent).await?;
-        if unconfirmed.is_none() {
-            entered = cx.site.host(host).await;
-        }
+    if is_key_rejected(&cx.site, host).await && !stays_unconfirmed(cx, consent) {
+        confirm(cx, host, consent).await?;
     }
-
     addresses::observe(&cx.site, Some(host)).await;
-    Ok((entered, unconfirmed))
+    Ok(())
 }
 
-/// Scans the host key, and stores it if it is new and confirmed. Returns the key if it stays
-/// unconfirmed because only a plan is shown, and `None` if it is known or was stored.
-async fn confirm(
+/// Returns the host key if it is still unconfirmed after [`prepare`]. That happens only when a plan
+/// is shown. The machine can't be read then.
+pub(crate) fn decide(
     cx: &RunContext,
     host: &str,
     consent: &KeyConsent,
-) -> Result<Option<UnconfirmedKey>, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<Option<UnconfirmedKey>> {
+    if !stays_unconfirmed(cx, &complete_consent(cx, host, consent)?) {
+        return Ok(None);
+    }
+    let Some(key) = state.host(host).untrusted_key()? else {
+        return Ok(None);
+    };
+
+    let key = UnconfirmedKey::new(host, key)?;
+    if !cx.is_preview() {
+        let shown = key.clone();
+        state.read_input(&["shown_host_key", host], move |reader| {
+            shown.write_to_record(reader.require_run()?)
+        })?;
+    }
+    Ok(Some(key))
+}
+
+/// Returns the consent of the command line, or else that of the inventory.
+fn complete_consent(
+    cx: &RunContext,
+    host: &str,
+    consent: &KeyConsent,
+) -> Result<KeyConsent, StepFailure> {
+    Ok(match (consent, cx.site.variable(host, KOPSRUN_HOST_KEY)?) {
+        (KeyConsent::None, Some(listed)) => KeyConsent::Fingerprint(listed),
+        _ => consent.clone(),
+    })
+}
+
+/// Returns true if a new key is only shown. A plan asks no question, and a plan from a report can't
+/// store a key.
+fn stays_unconfirmed(cx: &RunContext, consent: &KeyConsent) -> bool {
+    cx.site.recording.is_some() || cx.mode.plan_only && matches!(consent, KeyConsent::None)
+}
+
+/// Scans the host key, and stores it if it is new and confirmed.
+async fn confirm(cx: &RunContext, host: &str, consent: &KeyConsent) -> Result<(), StepFailure> {
     let target = (cx.site.target)(host)?;
     let scanned = kopsrun_connection::scan_host_key(&target, &cx.site.pool).await?;
     if let KeyConsent::Fingerprint(confirmed) = consent
@@ -163,26 +206,10 @@ async fn confirm(
         .hint(COMPARE));
     }
 
-    let known = match &scanned.verdict {
-        HostKeyVerdict::Known => return Ok(None),
-        HostKeyVerdict::Revoked => {
-            return Err(StepFailure::new(format!(
-                "{host} presents a revoked host key: {}",
-                scanned.fingerprint
-            ))
-            .hint("don't connect: generate new host keys on the machine's console"));
-        }
-        HostKeyVerdict::Unknown => Vec::new(),
-        HostKeyVerdict::Changed(known) => known
-            .iter()
-            .map(|key| format!("{} {}", key.fingerprint, key.algorithm))
-            .collect(),
+    let Some(key) = UntrustedKey::from_scan(&scanned) else {
+        return Ok(());
     };
-    let key = UnconfirmedKey {
-        host: host.to_owned(),
-        presented: format!("{} {}", scanned.fingerprint, scanned.algorithm),
-        known,
-    };
+    let key = UnconfirmedKey::new(host, &key)?;
 
     let by = if cx.site.variable(host, KOPSRUN_HOST_KEY)?.as_ref() == Some(&scanned.fingerprint) {
         "the inventory (kopsrun_host_key)"
@@ -190,16 +217,6 @@ async fn confirm(
         "--host-key"
     } else if let KeyConsent::AnyKey = consent {
         "--accept-new-host-key"
-    } else if cx.mode.plan_only {
-        if cx.is_preview() {
-            return Ok(Some(key));
-        }
-        // The web page reads this file, so that it needn't parse the fingerprint out of messages.
-        let text = serde_json::to_vec(&key).unwrap_or_default();
-        cx.run.write_file(FILE, &text).map_err(|error| {
-            StepFailure::new(format!("cannot write {FILE} to the run record: {error}"))
-        })?;
-        return Ok(Some(key));
     } else {
         let question = format!("Is the machine at {} the new {host}?", scanned.name);
         let details = [key.fingerprints(), vec![COMPARE.to_owned()]].concat();
@@ -219,5 +236,5 @@ async fn confirm(
         let host = Some(host.to_owned());
         cx.emit(RunEvent::Note { level, text, host });
     }
-    Ok(None)
+    Ok(())
 }

@@ -1,128 +1,21 @@
 //! Checks that a machine can become a node, before anything is changed on it.
 
-use crate::engine::StepFailure;
-use crate::facts::machine::FIND_SWAP_AT_BOOT;
-use crate::facts::node;
-use crate::facts::template::node_system::USUAL_MODULES;
-use crate::facts::{kubelet, urls};
-use crate::steps::machine_rules::{KubeletMachine, READ_CGROUPS};
-use jiff::Timestamp;
-use kopsrun_cluster::host_access::HostAccess;
+use crate::facts::new_machine::NewMachineInspection;
+use crate::facts::{node, urls};
+use crate::state::{ClusterHost, PlanOutcome, PlanResult};
+use crate::steps::machine_rules::KubeletMachine;
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::kube::{Node, machine_id};
-use kopsrun_cluster::{ReleaseVersion, RemoteHost};
-use kopsrun_health::{clock, disk};
-use std::time::Duration;
+use kopsrun_health::clock;
 
 /// The free space that images and logs need, in MiB.
 const MIN_FREE_MIB: u64 = 1024;
-const CONNECT_LIMIT: Duration = Duration::from_secs(10);
-
-/// The result of one inspection of a machine.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[allow(
-    clippy::struct_excessive_bools,
-    reason = "findings that have nothing to do with each other"
-)]
-pub(crate) struct NewMachineInspection {
-    /// The machine ID.
-    pub(crate) id: String,
-    /// The difference between its clock and the controller's, in seconds.
-    pub(crate) skew: i64,
-    /// The free space below `/var`, in MiB.
-    pub(crate) free: u64,
-    pub(crate) swap: bool,
-    /// True if a reboot would turn swap on.
-    pub(crate) swaps_at_boot: bool,
-    pub(crate) systemd: bool,
-    /// The CA in the kubeconfig of the machine's kubelet, in base64. Empty if there is none.
-    pub(crate) authority: String,
-    pub(crate) kernel: Option<ReleaseVersion>,
-    pub(crate) has_cgroup_v1: bool,
-    /// The kernel modules that every node needs and this machine lacks.
-    pub(crate) missing_modules: Vec<&'static str>,
-    /// The entries of [`PROGRAM_DIRECTORIES`] that are mounted `noexec`.
-    pub(crate) noexec_directories: Vec<&'static str>,
-}
 
 /// The hint for missing kernel modules. The cloud images of Red Hat's family have `br_netfilter`
 /// in a separate package, which must match the running kernel.
 pub(crate) const INSTALL_MODULES: &str = "install the modules of the running kernel: dnf install kernel-modules-extra-$(uname -r), or apt-get install linux-modules-extra-$(uname -r)";
 
-/// Directories that must allow programs to run: dpkg runs the scripts of packages in the first,
-/// and the container runtime its network plugins in the second.
-const PROGRAM_DIRECTORIES: [&str; 2] = ["/var/lib/dpkg/info", "/opt/cni/bin"];
-
-const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
-[ ! -d /run/systemd/system ] || echo systemd
-echo "kernel $(uname -r)"
-# A container has the modules of its host.
-for name in $modules; do [ -d /sys/module/$name ] || modprobe -qn $name || systemd-detect-virt -qc || echo "lacks $name"; done 2>/dev/null
-for name in $directories; do
-  dir=$name
-  case $name in /opt/*) until [ -e "$dir" ]; do dir=$(dirname "$dir"); done ;; esac
-  ! findmnt -no OPTIONS -T "$dir" | tail -n 1 | grep -qw noexec || echo "noexec $name"
-done 2>/dev/null"#;
-
 impl NewMachineInspection {
-    pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
-        let before = Timestamp::now();
-        let lists = format!(
-            "modules='{}' directories='{}'",
-            USUAL_MODULES.join(" "),
-            PROGRAM_DIRECTORIES.join(" ")
-        );
-        let script = [
-            clock::SCRIPT,
-            disk::FUNCTION,
-            READ_CGROUPS,
-            &lists,
-            SCRIPT,
-            FIND_SWAP_AT_BOOT,
-        ]
-        .join("\n");
-
-        let (text, kernel, authority) = tokio::join!(
-            remote.script(&script),
-            remote.read_kernel(),
-            kubelet::read_authority(remote)
-        );
-        let readings = Self::read(&text?, [before, Timestamp::now()]);
-        Ok(Self {
-            swap: kernel?.has_swap,
-            authority: authority?,
-            ..readings
-        })
-    }
-
-    fn read(text: &str, asked: [Timestamp; 2]) -> Self {
-        let mut inspection = Self {
-            skew: clock::offset(text, asked).as_secs().abs(),
-            free: disk::read(text)
-                .get("/var")
-                .map_or(u64::MAX, |disk| disk.free_mib),
-            ..Self::default()
-        };
-
-        for line in text.lines() {
-            let (word, value) = line.split_once(' ').unwrap_or((line, ""));
-            match word {
-                "id" => inspection.id = value.to_owned(),
-                "swap" => inspection.swaps_at_boot = true,
-                "systemd" => inspection.systemd = true,
-                "kernel" => inspection.kernel = ReleaseVersion::parse(value),
-                "cgroup-v1" => inspection.has_cgroup_v1 = true,
-                "noexec" => inspection
-                    .noexec_directories
-                    .extend(PROGRAM_DIRECTORIES.iter().find(|name| **name == value)),
-                "lacks" => inspection
-                    .missing_modules
-                    .extend(USUAL_MODULES.iter().find(|name| **name == value)),
-                _ => {}
-            }
-        }
-        inspection
-    }
-
     /// Describes the machine as it will be with these versions of the kubelet and containerd.
     pub(crate) fn for_rules(
         &self,
@@ -197,28 +90,25 @@ impl NewMachineInspection {
     }
 }
 
-/// Checks that the machine can connect to the API server, as its kubelet will have to.
-pub(crate) async fn can_reach_api(remote: &RemoteHost, server: &str) -> Result<(), String> {
-    let (host, port) =
-        urls::host_and_port(server).ok_or_else(|| format!("'{server}' is not a URL"))?;
+/// Returns why the machine can't connect to the API server, as its kubelet will have to. Returns
+/// `None` if it can.
+pub(crate) fn find_api_obstacle(host: ClusterHost<'_>, server: &str) -> PlanResult<Option<String>> {
+    let Some((address, port)) = urls::host_and_port(server) else {
+        return Ok(Some(format!("'{server}' is not a URL")));
+    };
     // A local address is the node's own load balancer, which doesn't run yet.
     if urls::is_local(server) {
-        return Ok(());
+        return Ok(None);
     }
 
-    let dialled = remote.connect_port(&host, port);
-    match tokio::time::timeout(CONNECT_LIMIT, dialled).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(why)) => Err(format!("it can't reach the API server at {server}: {why}")),
-        Err(_) => Err(format!(
-            "it can't reach the API server at {server}: timed out (check the firewall)"
-        )),
-    }
+    let failure = host.require_open_port(&address, port).attempt()?.err();
+    Ok(failure.map(|why| format!("it can't reach the API server at {server}: {why}")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use jiff::Timestamp;
 
     #[test]
     fn rules_of_a_version_hold_for_a_new_machine() {

@@ -4,6 +4,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure, tagged_playbook};
 use crate::facts::settings::parse_document;
+use crate::state::{ClusterState, PlanResult};
 use indexmap::IndexMap;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_language::semantics::release_for_kubespray;
@@ -30,25 +31,46 @@ pub(crate) struct KubesprayCheckout(PathBuf);
 
 impl KubesprayCheckout {
     /// Returns the checkout that the inventory names for this host.
-    pub(crate) fn for_host(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
+    pub(crate) fn for_host(
+        site: &ClusterSite,
+        host: &str,
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
         let dir = PathBuf::from(
             site.variable(host, variables::KUBESPRAY_DIR)?
                 .unwrap_or_default(),
         );
-        if dir.is_absolute() && find_file(&dir, WORKERS).is_some() {
+        let path = dir.clone();
+        let is_checkout = state
+            .read_input(&["is_kubespray", &dir.to_string_lossy()], move |_| {
+                Ok(path.is_absolute() && find_file(&path, WORKERS).is_some())
+            })?;
+
+        if *is_checkout {
             Ok(Self(dir))
         } else {
             Err(StepFailure::new(format!(
                 "{host}: kubespray_dir '{}' is not a kubespray checkout",
                 dir.display()
             ))
-            .hint("set it to the absolute path of a checkout on the controller"))
+            .hint("set it to the absolute path of a checkout on the controller")
+            .into())
         }
     }
 
     /// Returns the versions of Kubernetes that this checkout can install: it downloads none without
     /// a checksum. Returns `None` if the checksums are in an unknown place or form.
-    pub(crate) fn list_versions(&self) -> Option<BTreeSet<ReleaseVersion>> {
+    pub(crate) fn list_versions<'a>(
+        &self,
+        state: &'a ClusterState,
+    ) -> PlanResult<Option<&'a BTreeSet<ReleaseVersion>>> {
+        let checkout = self.clone();
+        let key = ["kubespray_versions", &self.0.to_string_lossy()];
+        let versions = state.read_input(&key, move |_| Ok(checkout.read_versions()))?;
+        Ok(versions.as_ref())
+    }
+
+    fn read_versions(&self) -> Option<BTreeSet<ReleaseVersion>> {
         let checksums = parse_document(&std::fs::read(find_file(&self.0, CHECKSUMS)?).ok()?)?;
         let versions = checksums["kubelet_checksums"]["amd64"].as_object()?.keys();
         Some(
@@ -85,7 +107,21 @@ impl KubesprayCheckout {
 
     /// Finds the faults that would stop the playbook before its first task, such as a missing
     /// module. No host is contacted.
-    pub(crate) fn check(&self, site: &ClusterSite, names: &[&str]) -> Result<(), StepFailure> {
+    pub(crate) fn check(
+        &self,
+        names: &'static [&'static str],
+        state: &ClusterState,
+    ) -> PlanResult<()> {
+        let checkout = self.clone();
+        let key = ["kubespray_faults", &self.0.to_string_lossy(), names[0]];
+        state
+            .read_input(&key, move |reader| {
+                checkout.check_files(&reader.site, names)
+            })
+            .copied()
+    }
+
+    fn check_files(&self, site: &ClusterSite, names: &[&str]) -> Result<(), StepFailure> {
         let Some(request) = self.prepare_request(site, names, None, IndexMap::new()) else {
             return Ok(());
         };
@@ -168,7 +204,7 @@ mod tests {
                 format!("- hosts: all\n  tasks: [{task}]"),
             )
             .expect("written");
-            checkout.check(&cluster.cx.site, WORKERS)
+            checkout.check_files(&cluster.cx.site, WORKERS)
         };
 
         assert_eq!(check("package: {pkg: git}"), Ok(()));
@@ -181,7 +217,7 @@ mod tests {
         for (file, prefix) in CHECKSUMS.iter().zip(["", "v"]) {
             let dir = tempfile::tempdir().expect("a directory");
             let checkout = KubesprayCheckout(dir.path().to_owned());
-            assert_eq!(checkout.list_versions(), None);
+            assert_eq!(checkout.read_versions(), None);
 
             let path = dir.path().join(file);
             std::fs::create_dir_all(path.parent().expect("a directory")).expect("made");
@@ -189,7 +225,7 @@ mod tests {
                 "kubelet_checksums:\n  amd64:\n    {prefix}1.31.10: a\n    {prefix}1.31.9: b\n"
             );
             std::fs::write(path, text).expect("written");
-            let newest = checkout.list_versions().and_then(|all| all.last().copied());
+            let newest = checkout.read_versions().and_then(|all| all.last().copied());
             assert_eq!(newest, ReleaseVersion::parse("1.31.10"));
         }
     }

@@ -3,12 +3,10 @@
 //! module does no I/O.
 
 use crate::engine::StepFailure;
+use crate::facts::new_machine::accepts_cgroup_v1;
 use kopsrun_cluster::ReleaseVersion;
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
-
-/// A shell command that prints `cgroup-v1` if the machine uses cgroup v1.
-pub(crate) const READ_CGROUPS: &str = "[ -e /sys/fs/cgroup/cgroup.controllers ] || echo cgroup-v1";
 
 /// The facts about a machine that the rules check.
 #[derive(Debug, Clone, Default)]
@@ -218,13 +216,13 @@ pub(crate) fn ignores_check(ignored: &str, check: &str) -> bool {
 /// `ignored` is as for [`ignores_check`], or `None` if kubeadm doesn't check the machine. That
 /// check refuses cgroup v1 even if the kubelet accepts it.
 pub(crate) fn allows_cgroup_v1(settings: &str, ignored: Option<&str>) -> bool {
-    let is_setting = |line: &str| {
-        let line = line.split('#').next().unwrap_or_default();
-        let line = line.replace([' ', '"'], "");
-        line.contains("failCgroupV1:false") || line.contains("--fail-cgroupv1=false")
-    };
-    settings.lines().any(is_setting)
-        && ignored.is_none_or(|ignored| ignores_check(ignored, "SystemVerification"))
+    accepts_cgroup_v1(settings) && ignored.is_none_or(ignores_cgroup_check)
+}
+
+/// Returns true if kubeadm ignores its check of the cgroup version. `ignored` is as for
+/// [`ignores_check`].
+pub(crate) fn ignores_cgroup_check(ignored: &str) -> bool {
+    ignores_check(ignored, "SystemVerification")
 }
 
 /// Returns a deprecation note if the `KubeProxyConfiguration` has the mode ipvs, otherwise `None`.

@@ -3,6 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::kubespray::KubesprayCheckout;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +25,8 @@ impl NodeProvisioner {
         site: &ClusterSite,
         host: &str,
         choices: &str,
-    ) -> Result<Option<Self>, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<Option<Self>> {
         let setting = site
             .variable(host, variables::PROVISIONER)?
             .unwrap_or_default();
@@ -32,11 +34,11 @@ impl NodeProvisioner {
             "" => return Ok(None),
             "binaries" => Self::Binaries,
             "kubeadm" => Self::Kubeadm,
-            "kubespray" => Self::Kubespray(KubesprayCheckout::for_host(site, host)?),
+            "kubespray" => Self::Kubespray(KubesprayCheckout::for_host(site, host, state)?),
             path if path.starts_with('/') => Self::Own(path.to_owned()),
             other => {
                 let why = format!("{host}: unknown provisioner '{other}'");
-                return Err(StepFailure::new(why).hint(choices));
+                return Err(StepFailure::new(why).hint(choices).into());
             }
         }))
     }

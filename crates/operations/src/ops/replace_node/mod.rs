@@ -2,8 +2,9 @@
 //! new one, in the order of `steps::order`. If the host is an etcd member, they surround the steps
 //! of `steps::membership`.
 
-mod collect_facts;
+mod decide;
 mod plan;
+pub(super) mod wait_for_kubelet;
 #[cfg(test)]
 mod whole_plan_tests;
 
@@ -13,8 +14,10 @@ use crate::engine::hooks::HookFiles;
 use crate::engine::intents;
 use crate::engine::playbook_path;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanEffects, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationPlan, PlanEffects, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanResult, PlanStop, StateReader};
 use crate::steps::lock_cluster_for_intents;
 use crate::steps::membership::{self, MemberFindings, MembershipRequest};
 use crate::steps::order::{MemberParts, NodePlacement, order_steps};
@@ -122,7 +125,7 @@ fn describe_unknown_host(site: &ClusterSite, name: &str) -> StepFailure {
 fn is_control_plane_host(site: &ClusterSite, host: &str) -> bool {
     groups::control_plane_hosts(site)
         .iter()
-        .any(|plane| plane == host)
+        .any(|other| other == host)
 }
 
 pub(crate) struct ReplaceFindings {
@@ -139,6 +142,8 @@ pub(crate) struct ReplaceFindings {
 #[derive(Default)]
 pub(crate) struct NodeReplacement {
     placement: NodePlacement,
+    /// The name of the old node, if the run must first wait until it is marked unreachable.
+    awaited_node: Option<String>,
     before: Option<join::ReplacedNode>,
     /// The removal of the old node, or `None` if an earlier run has already removed it.
     leave: Option<remove::RemoveFindings>,
@@ -160,9 +165,23 @@ impl Operation for ReplaceOptions {
         COMMAND
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let observed = self.observe_hosts(cx).await;
-        observed.map_err(|stop| stop.hint_refusal(|| replaced_lately(cx, self)))
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        let prepared = self.prepare_hosts(cx).await;
+        prepared.map_err(|stop| stop.hint_refusal(|| replaced_lately(cx, &self.node)))
+    }
+
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        let mut facts = self.decide_hosts(cx, state);
+        if let Err(PlanStop::Refused(refusals)) = &mut facts
+            && let Some(last) = refusals.last_mut()
+        {
+            let node = self.node.clone();
+            let hint = state.read_input(&["replaced_lately", &self.node], move |reader| {
+                Ok(replaced_lately(reader.require_run()?, &node))
+            })?;
+            last.hints.extend(hint.clone());
+        }
+        facts
     }
 
     fn plan(&self, cx: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
@@ -214,6 +233,7 @@ impl Operation for ReplaceOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
+        wait_for_kubelet::refuse_if_failed(&ended)?;
         if let Some(member) = &facts.member {
             return Ok(member.report(cx, ended).await);
         }
@@ -236,18 +256,17 @@ impl Operation for ReplaceOptions {
 
 /// Returns a hint if this node was replaced in the last hour, so that a repeated command is not a
 /// surprise.
-fn replaced_lately(cx: &RunContext, options: &ReplaceOptions) -> Option<String> {
+fn replaced_lately(cx: &RunContext, node: &str) -> Option<String> {
     let now = Timestamp::now();
     let tries = cx.list_tries(&[COMMAND], now - SignedDuration::from_hours(24));
     let run = tries.ok()?.into_iter().find(|run| {
         run.state == RunState::Ended(RunEnd::Done)
             && now.duration_since(run.last) < SignedDuration::from_hours(1)
-            && run.meta.options["node"] == options.node
+            && run.meta.options["node"] == node
             && !run.meta.only_plans()
     })?;
 
     let ago = now.duration_since(run.last).as_mins();
-    let node = &options.node;
     let id = &run.meta.id;
     Some(format!(
         "{node} was replaced {ago} min ago: kopsrun runs show {id}"
@@ -264,52 +283,80 @@ pub(crate) struct NewMachine {
 }
 
 impl ReplaceOptions {
-    async fn observe_hosts(&self, cx: &RunContext) -> Result<ReplaceFindings, OperationStop> {
+    /// Returns true if only a Kubernetes node is replaced, because neither host has an etcd member.
+    fn is_without_member(&self, site: &ClusterSite, state: &ClusterState) -> PlanResult<bool> {
         let (old, new) = self.hosts();
+        Ok(!is_member(site, old) && !is_member(site, new) && state.has_kubernetes()?)
+    }
 
-        if !is_member(&cx.site, old)
-            && !is_member(&cx.site, new)
-            && let Some(kube) = node::open_if_there(&cx.site).await?
-        {
-            if !cx.site.inventory.has_host(new) {
-                return Err(describe_unknown_host(&cx.site, new).into());
-            }
-            let (_, key) = host_key::enter(cx, new, &self.key_consent()).await?;
-            lock_cluster_for_intents(cx).await?;
-            let machine = NewMachine {
-                has_member: false,
-                is_unconfirmed: key.is_some(),
-            };
-            return Ok(ReplaceFindings {
-                node: Some(self.observe_node(cx, &kube, machine).await?),
-                member: None,
-                new_key: key,
-            });
-        }
-
-        let request = MembershipRequest {
+    fn build_member_request(&self) -> MembershipRequest {
+        MembershipRequest {
             node: self.node.clone(),
-            with: self.with.clone().filter(|with| with != old),
+            with: self.with.clone().filter(|with| *with != self.node),
             adds: false,
             in_place: self.in_place,
             discard_data: self.discard_data,
             key_consent: self.key_consent(),
             backup_age: self.backup_age,
-        };
-        let member = membership::observe(cx, &request).await?;
+        }
+    }
 
+    async fn prepare_hosts(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        let mut reader = StateReader::new(cx);
+        let is_without_member = reader.decide(|state| self.is_without_member(&cx.site, state));
+        if !is_without_member.await? {
+            return membership::prepare(cx, &self.build_member_request()).await;
+        }
+
+        // An unknown host has no key to confirm, and `decide` refuses it.
+        let new = self.target_host();
+        if cx.site.inventory.has_host(new) {
+            host_key::prepare(cx, new, &self.key_consent()).await?;
+            lock_cluster_for_intents(cx).await?;
+        }
+        Ok(())
+    }
+
+    fn decide_hosts(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<ReplaceFindings> {
+        if self.is_without_member(&cx.site, state)? {
+            return self.decide_without_member(cx, state);
+        }
+
+        let member = membership::decide(cx, &self.build_member_request(), state)?;
         let machine = NewMachine {
             has_member: true,
             is_unconfirmed: member.new_key.is_some(),
         };
-        let node = match &member.kube {
-            Some(kube) => Some(self.observe_node(cx, kube, machine).await?),
-            None => None,
-        };
+        let mut node = None;
+        if member.has_kubernetes {
+            node = Some(self.decide_node(cx, machine, state)?);
+        }
         Ok(ReplaceFindings {
             node,
             member: Some(member),
             new_key: None,
+        })
+    }
+
+    fn decide_without_member(
+        &self,
+        cx: &RunContext,
+        state: &ClusterState,
+    ) -> PlanResult<ReplaceFindings> {
+        let new = self.target_host();
+        if !cx.site.inventory.has_host(new) {
+            return Err(describe_unknown_host(&cx.site, new).into());
+        }
+
+        let new_key = host_key::decide(cx, new, &self.key_consent(), state)?;
+        let machine = NewMachine {
+            has_member: false,
+            is_unconfirmed: new_key.is_some(),
+        };
+        Ok(ReplaceFindings {
+            node: Some(self.decide_node(cx, machine, state)?),
+            member: None,
+            new_key,
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Plans the steps for the Kubernetes node: the old one leaves, and the new one joins with its
 //! labels and taints. `steps::order` decides their order.
 
-use super::{COMMAND, NodeReplacement, ReplaceOptions, is_control_plane_host};
+use super::{COMMAND, NodeReplacement, ReplaceOptions, is_control_plane_host, wait_for_kubelet};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::{PlanPart, RunContext};
 use crate::steps::join::JoinFindings;
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 impl ReplaceOptions {
     pub(crate) fn plan_node(&self, cx: &RunContext, found: &NodeReplacement) -> NodeParts {
         let (old, new) = self.hosts();
-        let was_plane = is_control_plane_host(&cx.site, old);
+        let was_control_plane = is_control_plane_host(&cx.site, old);
         let moves = old != new;
 
         let mut parts = found
@@ -22,6 +22,9 @@ impl ReplaceOptions {
             .map(JoinFindings::plan_parts)
             .unwrap_or_default();
         parts.placement = found.placement;
+        if let Some(node) = &found.awaited_node {
+            parts.wait = wait_for_kubelet::plan_part(cx, node);
+        }
         parts.leave = found
             .leave
             .as_ref()
@@ -33,7 +36,7 @@ impl ReplaceOptions {
 
         // The API server of a leaving node may stop together with its etcd member, so the hook runs
         // and the clients move before all else. For a worker, the hook is a step of `leave`.
-        if was_plane {
+        if was_control_plane {
             let files = HookFiles {
                 machine_is_off: found.is_old_machine_off,
                 ..self.hooks.clone()
@@ -52,7 +55,7 @@ impl ReplaceOptions {
                 .ends_with(balancers.map(UpdateBalancers::step));
         }
 
-        if was_plane || is_control_plane_host(&cx.site, new) {
+        if was_control_plane || is_control_plane_host(&cx.site, new) {
             let balancers = UpdateBalancers {
                 cx: cx.clone(),
                 without: moves.then(|| old.to_owned()),

@@ -95,3 +95,31 @@ fn clients_leave_a_control_plane_node_before_its_member_does() {
     );
     assert_plan("replace-control-plane-with-another", &plan);
 }
+
+#[test]
+fn nothing_precedes_the_wait_for_the_old_kubelet() {
+    let cluster = TestCluster::new();
+    let options = ReplaceOptions {
+        node: "node3".to_owned(),
+        hooks: HookFiles {
+            before: Some("/before.yml".into()),
+            ..HookFiles::default()
+        },
+        ..ReplaceOptions::default()
+    };
+    let request = options.build_member_request();
+    let facts = ReplaceFindings {
+        node: Some(NodeReplacement {
+            awaited_node: Some("node3".to_owned()),
+            ..NodeReplacement::default()
+        }),
+        member: Some(MemberFindings::for_test(&cluster, &request, "++-")),
+        new_key: None,
+    };
+
+    let plan = options.plan(&cluster.cx, &facts);
+    let plan = plan.unwrap_or_else(|stop| panic!("{:?}", stop.into_report()));
+
+    assert_eq!(plan.part.planned[0].id, "wait-unreachable");
+    assert_eq!(plan.part.effects.dead_nodes, ["node3"]);
+}

@@ -1,111 +1,104 @@
 //! Checks that no firewall blocks the ports between a new machine and the cluster.
 
 use super::join_context::{JoinContext, NewNode};
-use crate::engine::StepFailure;
-use crate::engine::groups;
-use crate::engine::groups::is_member;
+use crate::engine::groups::{self, is_member};
 use crate::facts::node;
-use crate::steps::closed_ports::{
-    ClosedPort, ETCD_PORTS, KUBELET_PORT, can_connect, refuse_closed, while_listening,
-};
-use futures::future::join_all;
-use kopsrun_cluster::kube::{Node, is_ready};
-use std::time::Duration;
+use crate::facts::ports::{PROBE_LIMIT, PortListener, PortProbe};
+use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
+use crate::steps::closed_ports::{ClosedPort, ETCD_PORTS, KUBELET_PORT, refuse_closed};
+use kopsrun_cluster::kube::is_ready;
 
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
+/// A connection that the new node needs.
+struct NeededConnection {
+    probe: PortProbe,
+    /// The host that has the probe's address.
+    to: String,
+    /// The same connection with the template in place of the new node.
+    usual: PortProbe,
+}
 
 impl JoinContext {
     /// Checks the ports to and from each Ready control-plane node. A closed port counts only if it
     /// is open for the template, because clusters have firewalls on purpose.
-    pub(super) async fn check_ports(
-        &self,
-        new_node: &NewNode,
-        all: &[Node],
-    ) -> Result<(), StepFailure> {
+    pub(super) fn check_ports(&self, new_node: &NewNode, state: &ClusterState) -> PlanResult<()> {
         let mut ports = vec![KUBELET_PORT];
-        if self.plane {
+        if self.is_control_plane {
             ports.push(self.api_port);
-            if is_member(&self.cx.site, &self.peer.remote.name) {
+            if is_member(&self.cx.site, &self.peer.host) {
                 ports.extend(ETCD_PORTS);
             }
         }
 
-        let mut control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
-        control_plane_hosts.retain(|plane| *plane != new_node.host);
-        let probes: Vec<_> = control_plane_hosts
+        let mut hosts = groups::control_plane_hosts(&self.cx.site);
+        hosts.retain(|host| *host != new_node.host);
+        let needed = hosts
             .iter()
-            .map(|plane| self.list_closed_ports(new_node, plane, &ports, all))
-            .collect();
-        let found = while_listening(&[(&new_node.remote, ports.clone())], join_all(probes)).await?;
+            .map(|host| self.list_connections(new_node, host, &ports, state));
+        let mut needed: Vec<_> = collect_all(needed)?.into_iter().flatten().collect();
 
-        let closed: Vec<_> = found.into_iter().flatten().flatten().collect();
-        refuse_closed(&closed).await.map_err(|why| {
+        let listener = PortListener {
+            host: new_node.host.clone(),
+            ports,
+        };
+        let probes: Vec<_> = needed.iter().map(|one| one.probe.clone()).collect();
+        let failing = state.failing_probes(&[listener], &probes)?;
+        needed.retain(|one| failing.contains(&one.probe));
+
+        let probes: Vec<_> = needed.iter().map(|one| one.usual.clone()).collect();
+        let failing = state.failing_probes(&[], &probes)?;
+        needed.retain(|one| !failing.contains(&one.usual));
+
+        let closed = needed.into_iter().map(|one| ClosedPort {
+            from: one.probe.from,
+            to: one.to,
+            port: one.probe.port,
+        });
+        refuse_closed(&closed.collect::<Vec<_>>(), state).map_refusals(|why| {
             why.hint(format!(
                 "{} ({}) needs the same rules as {}",
-                new_node.host, new_node.identity.address, self.peer.remote.name
+                new_node.host, new_node.identity.address, self.peer.host
             ))
         })
     }
 
-    /// Returns the closed ports between the new machine and the control-plane host `plane`, or
-    /// `None` if that host is not a Ready node with an address, or is unreachable.
-    async fn list_closed_ports(
+    /// Returns the connections between the new machine, which has these `ports`, and the
+    /// control-plane host `host`. There are none if that host is not a Ready node with an address,
+    /// or is unreachable.
+    fn list_connections(
         &self,
         new_node: &NewNode,
-        plane: &str,
+        host: &str,
         ports: &[u16],
-        all: &[Node],
-    ) -> Option<Vec<ClosedPort>> {
-        let node = node::find(&self.cx.site, all, plane).filter(|node| is_ready(node))?;
-        let address = node::internal_addresses(node)
-            .take_from_administrator()
-            .next()?;
-        let remote = tokio::time::timeout(CONNECT_LIMIT, self.cx.site.host(plane))
-            .await
-            .ok()?
-            .ok()?;
-
-        let template = &self.peer;
-        let inbound: Vec<_> = ports
-            .iter()
-            .map(|port| {
-                (
-                    &remote,
-                    new_node.identity.address.as_str(),
-                    &remote,
-                    template.identity.address.as_str(),
-                    *port,
-                    &new_node.remote,
-                )
-            })
-            .collect();
-        let wanted = if self.plane { ports } else { &[self.api_port] };
-        let outbound = wanted.iter().map(|port| {
-            (
-                &new_node.remote,
-                address,
-                &template.remote,
-                address,
-                *port,
-                &remote,
-            )
+        state: &ClusterState,
+    ) -> PlanResult<Vec<NeededConnection>> {
+        let node = node::find(&self.cx.site, state.nodes()?, host).filter(|node| is_ready(node));
+        let address = node.and_then(|node| {
+            node::internal_addresses(node)
+                .take_from_administrator()
+                .next()
         });
+        let Some(address) = address else {
+            return Ok(Vec::new());
+        };
+        if !state.host(host).is_reachable_within(PROBE_LIMIT)? {
+            return Ok(Vec::new());
+        }
 
-        let probes: Vec<_> = inbound
-            .into_iter()
-            .chain(outbound)
-            .map(
-                |(from, to, usual_from, usual_to, port, target)| async move {
-                    let is_closed = !can_connect(from, to, port).await
-                        && can_connect(usual_from, usual_to, port).await;
-                    is_closed.then(|| ClosedPort {
-                        from: from.name.clone(),
-                        to: target.clone(),
-                        port,
-                    })
-                },
-            )
-            .collect();
-        Some(join_all(probes).await.into_iter().flatten().collect())
+        let inbound = ports.iter().map(|port| NeededConnection {
+            probe: PortProbe::new(host, &new_node.identity.address, *port),
+            to: new_node.host.clone(),
+            usual: PortProbe::new(host, &self.peer.identity.address, *port),
+        });
+        let wanted = if self.is_control_plane {
+            ports
+        } else {
+            &[self.api_port]
+        };
+        let outbound = wanted.iter().map(|port| NeededConnection {
+            probe: PortProbe::new(&new_node.host, address, *port),
+            to: host.to_owned(),
+            usual: PortProbe::new(&self.peer.host, address, *port),
+        });
+        Ok(inbound.chain(outbound).collect())
     }
 }

@@ -3,7 +3,7 @@
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
 use crate::engine::variables;
-use crate::facts::package_manager;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::create::prepare::MachinePreparation;
 use crate::steps::machine_rules;
 use crate::steps::provisioner::NodeProvisioner;
@@ -17,13 +17,14 @@ impl JoinContext {
     ///
     /// # Errors
     /// A machine can't get its packages, or its kubelet wouldn't start.
-    pub(super) async fn check_rules(
+    pub(super) fn check_rules(
         &self,
         template: &Node,
         packages: Option<&MachinePreparation>,
-    ) -> Result<Vec<String>, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<Vec<String>> {
         let installed = match packages {
-            Some(packages) => packages.check_sources().await?,
+            Some(packages) => packages.check_sources(state)?,
             None => BTreeMap::new(),
         };
         let Some(version) = ReleaseVersion::parse(&self.version) else {
@@ -38,42 +39,35 @@ impl JoinContext {
             )
         });
 
-        let mut machines = Vec::new();
-        for new_node in &self.new_nodes {
+        let machines = self.new_nodes.iter().map(|new_node| {
             // Each release of a distribution has its own version of containerd.
             let package = new_node.plan.packages.missing.get("containerd");
             let containerd = if packages.is_some() {
                 installed.get(&new_node.host).copied()
             } else if package.is_some_and(|package| package.is_of_distribution) {
-                package_manager::find_containerd(&self.cx.site, &new_node.remote).await?
+                state.host(&new_node.host).find_containerd(&self.cx.site)?
             } else {
                 copied
             };
             let allows_cgroup_v1 = self.allows_cgroup_v1(new_node)?;
-            machines.push(new_node.inspection.for_rules(
-                &new_node.host,
-                version,
-                containerd,
-                allows_cgroup_v1,
-            ));
-        }
+            Ok(new_node
+                .inspection
+                .for_rules(&new_node.host, version, containerd, allows_cgroup_v1))
+        });
 
-        machine_rules::apply(&machines, version)
+        Ok(machine_rules::apply(&collect_all(machines)?, version)?)
     }
 
     /// Returns true if the new kubelet, which gets the template's settings, may run with cgroup v1.
     fn allows_cgroup_v1(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
-        let mut files = self.peer.files.values();
         let ignored = self
             .cx
             .site
             .variable(&new_node.host, variables::KUBEADM_IGNORE_PREFLIGHT_ERRORS)?;
         // A control-plane node joins without kubeadm's checks.
-        let is_checked = self.provisioner == NodeProvisioner::Kubeadm && !self.plane;
-        let ignored = is_checked.then(|| ignored.unwrap_or_default().to_string());
-        Ok(files.any(|file| {
-            let settings = String::from_utf8_lossy(file.bytes.expose());
-            machine_rules::allows_cgroup_v1(&settings, ignored.as_deref())
-        }))
+        let is_checked = self.provisioner == NodeProvisioner::Kubeadm && !self.is_control_plane;
+        let ignored = ignored.unwrap_or_default().to_string();
+        Ok(self.peer.summary.accepts_cgroup_v1
+            && (!is_checked || machine_rules::ignores_cgroup_check(&ignored)))
     }
 }

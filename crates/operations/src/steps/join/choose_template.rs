@@ -4,125 +4,83 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::variables;
-use crate::facts::host::read_architecture;
 use crate::facts::node;
-use crate::facts::template::compare_nodes::{self, NodeSoftware, TemplateChoice};
+use crate::facts::template::compare_nodes::{
+    self, DifferenceNames, MAX_COMPARED_NODES, TemplateCandidate, TemplateChoice,
+};
 use crate::facts::template::diff;
-use crate::facts::template::node_system::ProgramCheck;
 use crate::facts::template::template_node::TemplateNode;
-use futures::future::join_all;
+use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_cluster::kube::{Node, is_ready};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Once a template is found, the search for nodes to compare it with ends after this number of
 /// unsuitable nodes.
 const MAX_UNFIT: usize = 10;
 
-pub(super) struct ChosenTemplate {
-    pub(super) template: TemplateNode,
-    pub(super) node: Node,
+pub(super) struct ChosenTemplate<'a> {
+    pub(super) template: &'a TemplateNode,
+    pub(super) node: &'a Node,
     /// The node of the same role that is most similar to the template.
-    pub(super) witness: Option<TemplateNode>,
+    pub(super) witness: Option<&'a TemplateNode>,
     /// Notes for the plan on how the template differs from the other nodes.
     pub(super) notes: Vec<String>,
 }
 
-/// Chooses a healthy node with the role of the new nodes as their template. `plane` is true if
-/// they join the control plane.
-pub(super) async fn choose_template(
+/// Chooses a healthy node with the role of the new nodes as their template.
+pub(super) fn choose_template<'a>(
     site: &ClusterSite,
-    hosts: &[String],
-    plane: bool,
+    hosts: &'a [String],
+    is_control_plane: bool,
     replaced: Option<&String>,
-    all: &[Node],
-) -> Result<ChosenTemplate, StepFailure> {
+    state: &'a ClusterState,
+) -> PlanResult<ChosenTemplate<'a>> {
+    let nodes = state.nodes();
+    let architecture = find_copied_architecture(site, hosts, state);
+    let mut search = CandidateSearch {
+        site,
+        state,
+        nodes: nodes?,
+        is_control_plane,
+        architecture: architecture?,
+        found: Vec::new(),
+        rejected: Vec::new(),
+    };
+
     let control_plane_hosts = groups::control_plane_hosts(site);
-    let (alike, others) = list_candidates(site, hosts, plane, replaced, &control_plane_hosts);
-    let architecture = copied_architecture(site, hosts).await?;
+    let (alike, others) = list_candidates(
+        site,
+        hosts,
+        is_control_plane,
+        replaced,
+        &control_plane_hosts,
+    );
+    search.add_candidates(&alike, true)?;
+    search.add_candidates(&others, false)?;
 
-    let mut rejected = Vec::new();
-    let mut read: Vec<(TemplateNode, Node)> = Vec::new();
-    for (candidates, is_alike) in [(&alike, true), (&others, false)] {
-        // With so few nodes, each one counts for the comparison.
-        let waits_if_slow = candidates.len() <= compare_nodes::MAX_COMPARED_NODES;
-        let mut rest = candidates
-            .iter()
-            .filter_map(|host| Some((host, node::find(site, all, host)?)));
-        let mut answering = VecDeque::new();
-        let mut failures = 0usize;
-        let mut unfit = 0;
+    let comparison = search.compare()?;
+    let Some(choice) = comparison.choose_best() else {
+        let kind = if is_control_plane {
+            "control-plane node"
+        } else {
+            "node"
+        };
+        let failure = StepFailure::new(format!(
+            "no healthy {kind} is available as a template for the new node"
+        ));
+        return Err(failure.with_causes(&search.rejected).into());
+    };
 
-        while read.len() < compare_nodes::MAX_COMPARED_NODES
-            && (read.is_empty() || unfit < MAX_UNFIT)
-        {
-            // Read nodes of the other role only while something of the template is unconfirmed.
-            if !is_alike
-                && choose_best(&read, &control_plane_hosts).is_some_and(|choice| {
-                    choice.programs.is_empty() && choice.unconfirmed.is_empty()
-                })
-            {
-                break;
-            }
-            let count = if is_alike {
-                compare_nodes::MAX_COMPARED_NODES - read.len()
-            } else {
-                1
-            };
-
-            if answering.is_empty() {
-                // The batch grows with the cube of the failures: one dead host costs only one more
-                // login, and thousands of dead hosts are passed in four batches.
-                let batch: Vec<_> = rest
-                    .by_ref()
-                    .take(count.max(failures.saturating_pow(3)))
-                    .collect();
-                if batch.is_empty() {
-                    break;
-                }
-                let attempts: Vec<_> = batch
-                    .iter()
-                    .map(|(host, node)| connect_candidate(site, host, node, plane, waits_if_slow))
-                    .collect();
-                let results = join_all(attempts).await;
-                for ((host, node), result) in batch.into_iter().zip(results) {
-                    match result {
-                        Ok(()) => answering.push_back((host, node)),
-                        Err(why) => {
-                            // A node that is NotReady has cost no time, so it doesn't count.
-                            failures += usize::from(is_ready(node));
-                            rejected.push((host.clone(), why));
-                        }
-                    }
-                }
-            }
-
-            let batch: Vec<_> = answering.drain(..count.min(answering.len())).collect();
-            let reads: Vec<_> = batch
-                .iter()
-                .map(|(host, node)| {
-                    read_candidate(site, host, node, plane, architecture.as_deref())
-                })
-                .collect();
-            for ((host, _), result) in batch.iter().zip(join_all(reads).await) {
-                match result {
-                    Ok(peer) => read.push(peer),
-                    Err(why) => {
-                        unfit += 1;
-                        rejected.push(((*host).clone(), why));
-                    }
-                }
-            }
-        }
-    }
-
-    if let Some(choice) = choose_best(&read, &control_plane_hosts) {
-        return Ok(take_chosen(&choice, read, &control_plane_hosts));
-    }
-    let kind = if plane { "control-plane node" } else { "node" };
-    let failure = StepFailure::new(format!(
-        "no healthy {kind} is available as a template for the new node"
-    ));
-    Err(failure.with_causes(&rejected))
+    let template = search.found[choice.index];
+    Ok(ChosenTemplate {
+        template,
+        node: node::require_node(site, search.nodes, &template.host)?,
+        witness: choice
+            .settings
+            .as_ref()
+            .map(|(index, _)| search.found[*index]),
+        notes: comparison.describe(&choice),
+    })
 }
 
 /// Returns the hosts with the role of the new nodes, the most suitable first, and the hosts of the
@@ -130,7 +88,7 @@ pub(super) async fn choose_template(
 fn list_candidates(
     site: &ClusterSite,
     hosts: &[String],
-    plane: bool,
+    is_control_plane: bool,
     replaced: Option<&String>,
     control_plane_hosts: &[String],
 ) -> (Vec<String>, Vec<String>) {
@@ -138,7 +96,7 @@ fn list_candidates(
     let known = inventory.iter().map(ToString::to_string);
     let (mut alike, others): (Vec<String>, Vec<String>) = known
         .filter(|host| !hosts.contains(host))
-        .partition(|host| control_plane_hosts.contains(host) == plane);
+        .partition(|host| control_plane_hosts.contains(host) == is_control_plane);
 
     // Prefer hosts with the same groups, because a pool of special nodes usually has a group.
     let groups_of = |host: &str| -> BTreeSet<String> {
@@ -155,113 +113,168 @@ fn list_candidates(
     alike.sort_by_cached_key(|host| (Some(host) == replaced, distance(host)));
 
     // A control-plane node can be the template of the first worker, but not the other way round.
-    let others = if plane { Vec::new() } else { others };
+    let others = if is_control_plane { Vec::new() } else { others };
     (alike, others)
 }
 
-/// Connects to a candidate for the template. Fails if its node is NotReady or it is unreachable.
-async fn connect_candidate(
-    site: &ClusterSite,
-    host: &str,
-    node: &Node,
-    plane: bool,
-    waits_if_slow: bool,
-) -> Result<(), StepFailure> {
-    // A control-plane node may be NotReady only because its kubelet asks the API server that has
-    // died.
-    if !(is_ready(node) || plane && node::api::answers(site, host).await) {
-        return Err(StepFailure::new("the node is NotReady"));
-    }
-    if waits_if_slow {
-        site.host(host).await?;
-    } else {
-        site.host_unless_silent(host).await?;
-    }
-    Ok(())
+/// The search for a few healthy nodes, which reads as few hosts as possible.
+struct CandidateSearch<'s, 'a> {
+    site: &'s ClusterSite,
+    state: &'a ClusterState,
+    nodes: &'a [Node],
+    /// True if the new nodes join the control plane.
+    is_control_plane: bool,
+    /// The result of [`find_copied_architecture`].
+    architecture: Option<&'a str>,
+    /// The suitable nodes. Those with the role of the new nodes come first.
+    found: Vec<&'a TemplateNode>,
+    /// The unsuitable hosts, each with the reason.
+    rejected: Vec<(String, StepFailure)>,
 }
 
-/// Reads the programs and settings of a candidate. Fails if it hasn't the required `architecture`.
-async fn read_candidate(
-    site: &ClusterSite,
-    host: &str,
-    node: &Node,
-    plane: bool,
-    architecture: Option<&str>,
-) -> Result<(TemplateNode, Node), StepFailure> {
-    let peer = diff::read_host(site, host, node, plane, ProgramCheck::Checksum).await?;
-    match architecture {
-        Some(wanted) if wanted != peer.system.architecture => Err(StepFailure::new(format!(
-            "its binaries don't run on {wanted}"
-        ))),
-        _ => Ok((peer, node.clone())),
+impl<'a> CandidateSearch<'_, 'a> {
+    /// Tries the `candidates` in their order, until enough nodes are found. `is_alike` is true if
+    /// they have the role of the new nodes.
+    fn add_candidates(&mut self, candidates: &[String], is_alike: bool) -> PlanResult<()> {
+        // With so few nodes, each one counts for the comparison.
+        let waits_if_slow = candidates.len() <= MAX_COMPARED_NODES;
+        let site = self.site;
+        let nodes = self.nodes;
+        let mut rest = candidates
+            .iter()
+            .filter_map(|host| Some((host, node::find(site, nodes, host)?)));
+        let mut answering = VecDeque::new();
+        let mut failures = 0usize;
+        let mut unfit = 0;
+
+        while self.found.len() < MAX_COMPARED_NODES && (self.found.is_empty() || unfit < MAX_UNFIT)
+        {
+            // Read nodes of the other role only while something of the template is unconfirmed.
+            if !is_alike && self.has_confirmed_template()? {
+                break;
+            }
+            let count = if is_alike {
+                MAX_COMPARED_NODES - self.found.len()
+            } else {
+                1
+            };
+
+            if answering.is_empty() {
+                // The batch grows with the cube of the failures: one dead host costs only one more
+                // login, and thousands of dead hosts are passed in four batches.
+                let size = count.max(failures.saturating_pow(3));
+                let batch: Vec<_> = rest.by_ref().take(size).collect();
+                if batch.is_empty() {
+                    break;
+                }
+
+                let attempts = batch
+                    .iter()
+                    .map(|(host, node)| self.check_alive(host, node, waits_if_slow).attempt());
+                let results = collect_all(attempts)?;
+                for ((host, node), result) in batch.into_iter().zip(results) {
+                    match result {
+                        Ok(()) => answering.push_back(host),
+                        Err(why) => {
+                            // A node that is NotReady has cost no time, so it doesn't count.
+                            failures += usize::from(is_ready(node));
+                            self.rejected.push((host.clone(), why));
+                        }
+                    }
+                }
+            }
+
+            let batch: Vec<_> = answering.drain(..count.min(answering.len())).collect();
+            let results = collect_all(batch.iter().map(|host| self.require_fit(host).attempt()))?;
+            for (host, result) in batch.into_iter().zip(results) {
+                match result {
+                    Ok(template) => self.found.push(template),
+                    Err(why) => {
+                        unfit += 1;
+                        self.rejected.push((host.clone(), why));
+                    }
+                }
+            }
+        }
+        Ok(())
     }
-}
 
-/// Chooses the node that the others confirm best. Returns `None` if no node was read.
-fn choose_best(
-    read: &[(TemplateNode, Node)],
-    control_plane_hosts: &[String],
-) -> Option<TemplateChoice> {
-    let nodes: Vec<NodeSoftware<'_>> = read.iter().map(|(peer, _)| peer.into()).collect();
-    // The nodes were read role by role, so those of the preferred role come first.
-    let is_control_plane =
-        |(peer, _): &(TemplateNode, Node)| control_plane_hosts.contains(&peer.remote.name);
-    let alike = read
-        .iter()
-        .take_while(|candidate| is_control_plane(candidate) == is_control_plane(&read[0]));
-    compare_nodes::choose(&nodes, alike.count())
-}
+    /// Refuses a candidate whose node is NotReady, or that is unreachable.
+    fn check_alive(&self, host: &str, node: &Node, waits_if_slow: bool) -> PlanResult<()> {
+        let host = self.state.host(host);
+        // A control-plane node may be NotReady only because its kubelet asks the API server that has
+        // died.
+        if !(is_ready(node) || self.is_control_plane && host.is_api_server_ready()?) {
+            return Err(StepFailure::new("the node is NotReady").into());
+        }
+        if waits_if_slow {
+            host.require_reachable()
+        } else {
+            host.require_answer()
+        }
+    }
 
-/// Takes the chosen template and its witness out of the nodes that were read.
-fn take_chosen(
-    choice: &TemplateChoice,
-    mut read: Vec<(TemplateNode, Node)>,
-    control_plane_hosts: &[String],
-) -> ChosenTemplate {
-    let notes = describe_comparison(choice, &read, control_plane_hosts);
-    let witness = choice
-        .settings
-        .as_ref()
-        .map(|(index, _)| read[*index].0.remote.name.clone());
+    /// Returns the programs and settings of a candidate. Refuses one of another architecture.
+    fn require_fit(&self, host: &str) -> PlanResult<&'a TemplateNode> {
+        let template = self.state.template_of(host, self.is_control_plane)?;
+        match self.architecture {
+            Some(wanted) if wanted != template.system.architecture => {
+                Err(StepFailure::new(format!("its binaries don't run on {wanted}")).into())
+            }
+            _ => Ok(template),
+        }
+    }
 
-    let (template, node) = read.swap_remove(choice.index);
-    let witness = read
-        .into_iter()
-        .map(|(peer, _)| peer)
-        .find(|peer| Some(&peer.remote.name) == witness.as_ref());
-    ChosenTemplate {
-        template,
-        node,
-        witness,
-        notes,
+    /// Returns true if other nodes confirm all programs and settings of the best node so far.
+    fn has_confirmed_template(&self) -> PlanResult<bool> {
+        let best = self.compare()?.choose_best();
+        Ok(best.is_some_and(|choice| choice.programs.is_empty() && choice.unconfirmed.is_empty()))
+    }
+
+    /// Compares each node that was found with each other one.
+    fn compare(&self) -> PlanResult<NodeComparison<'a>> {
+        let mut pairs = Vec::new();
+        for (index, one) in self.found.iter().enumerate() {
+            for (other_index, other) in self.found.iter().enumerate() {
+                if index != other_index {
+                    let names = self.state.template_differences(one, other);
+                    pairs.push(names.map(|names| ((index, other_index), names)));
+                }
+            }
+        }
+        Ok(NodeComparison {
+            nodes: self.found.clone(),
+            differences: collect_all(pairs)?.into_iter().collect(),
+        })
     }
 }
 
 /// Returns the processor architecture of the new machines that get copies of a node's programs, or
-/// `None` if none of them can be read. Unreachable machines are refused later.
-async fn copied_architecture(
+/// `None` if none of them can be read.
+fn find_copied_architecture<'a>(
     site: &ClusterSite,
-    hosts: &[String],
-) -> Result<Option<String>, StepFailure> {
+    hosts: &'a [String],
+    state: &'a ClusterState,
+) -> PlanResult<Option<&'a str>> {
     let mut copied = Vec::new();
     for host in hosts {
         let provisioner = site.variable(host, variables::PROVISIONER)?;
         if provisioner.as_deref() != Some("kubespray") && !has_packages(site, host)? {
-            copied.push(host);
+            copied.push(state.host(host));
         }
     }
 
-    let asked = copied
-        .into_iter()
-        .map(|host| async move { read_architecture(&site.host(host).await.ok()?).await.ok() });
-    let mut all: BTreeSet<String> = join_all(asked).await.into_iter().flatten().collect();
-    match all.len() {
-        0 | 1 => Ok(all.pop_first()),
-        _ => Err(
+    // A machine that can't be read is refused later.
+    let attempts = collect_all(copied.into_iter().map(|host| host.architecture().attempt()))?;
+    let mut all: BTreeSet<&str> = attempts.into_iter().flatten().collect();
+    if all.len() > 1 {
+        return Err(
             StepFailure::new("the new machines have different processor architectures")
-                .hint("add the machines of one architecture at a time"),
-        ),
+                .hint("add the machines of one architecture at a time")
+                .into(),
+        );
     }
+    Ok(all.pop_first())
 }
 
 /// Returns true if the inventory names the Kubernetes packages for this host.
@@ -289,76 +302,104 @@ fn describe_lone_programs(
     }
 }
 
-/// Returns what the operator should know before new nodes are copied from this template. All files
-/// are named, because an attacker could hide one among many.
-fn describe_comparison(
-    choice: &TemplateChoice,
-    read: &[(TemplateNode, Node)],
-    control_plane_hosts: &[String],
-) -> Vec<String> {
-    let name_of = |index: usize| &read[index].0.remote.name;
-    let name = name_of(choice.index);
-    let mut notes = Vec::new();
-    if read.len() > 1 && !choice.programs.is_empty() {
-        let template = &read[choice.index].0;
-        let is_peer = |host: &String| {
-            host != name && control_plane_hosts.contains(host) == control_plane_hosts.contains(name)
-        };
-        let peers = read
-            .iter()
-            .map(|(peer, _)| peer)
-            .filter(|peer| is_peer(&peer.remote.name));
-        let versions: Vec<&str> = peers.map(|peer| peer.version.as_str()).collect();
-        notes.push(describe_lone_programs(
-            name,
-            &template.version,
-            &versions,
-            &choice.programs,
-        ));
+/// A few healthy nodes, and how they differ.
+struct NodeComparison<'a> {
+    /// Those with the role of the new nodes come first.
+    nodes: Vec<&'a TemplateNode>,
+    /// The differences between any two of the `nodes`, by their indexes.
+    differences: BTreeMap<(usize, usize), &'a DifferenceNames>,
+}
+
+impl NodeComparison<'_> {
+    /// Chooses the node that the others confirm best. Returns `None` if there is no node.
+    fn choose_best(&self) -> Option<TemplateChoice> {
+        let candidates = self.nodes.iter().map(|node| TemplateCandidate {
+            system: &node.system,
+            summary: &node.summary,
+        });
+        let alike = (0..self.nodes.len()).take_while(|index| self.have_same_role(0, *index));
+        compare_nodes::choose(
+            &candidates.collect::<Vec<_>>(),
+            alike.count(),
+            |one, other| self.differences[&(one, other)].settings.clone(),
+        )
     }
 
-    match &choice.settings {
-        None => notes.push(format!(
-            "no other node with the role of {name} was read: its settings are copied without a comparison"
-        )),
-        Some((_, paths)) if paths.is_empty() => {}
-        Some((other, paths)) => {
-            // Files of one directory share its name, to keep the note short.
-            let mut by_directory = std::collections::BTreeMap::<&str, Vec<&str>>::new();
-            for path in paths {
-                let (directory, file) = path.rsplit_once('/').unwrap_or(("", path));
-                by_directory.entry(directory).or_default().push(file);
-            }
-            let listed = by_directory
+    fn have_same_role(&self, one: usize, other: usize) -> bool {
+        self.nodes[one].is_on_control_plane() == self.nodes[other].is_on_control_plane()
+    }
+
+    /// Returns what the operator should know before new nodes are copied from this template. All
+    /// files are named, because an attacker could hide one among many.
+    fn describe(&self, choice: &TemplateChoice) -> Vec<String> {
+        let template = self.nodes[choice.index];
+        let name = &template.host;
+        let peers: Vec<usize> = (0..self.nodes.len())
+            .filter(|index| *index != choice.index && self.have_same_role(*index, choice.index))
+            .collect();
+
+        let mut notes = Vec::new();
+        if self.nodes.len() > 1 && !choice.programs.is_empty() {
+            let versions = peers
                 .iter()
-                .map(|(directory, files)| match *directory { "" => files.join(", "), _ => format!("{} in {directory}", files.join(", ")), });
-            let source = if choice.unconfirmed.is_empty() { "" } else { "; the new node gets them unconfirmed" };
-            notes.push(format!(
-                "the settings of {name} differ from those of {}: {}{source}",
-                name_of(*other),
-                listed.collect::<Vec<_>>().join(", ")
+                .map(|index| self.nodes[*index].version.as_str());
+            notes.push(describe_lone_programs(
+                name,
+                &template.version,
+                &versions.collect::<Vec<_>>(),
+                &choice.programs,
             ));
         }
-    }
 
-    for (index, (other, _)) in read.iter().enumerate() {
-        let host = &other.remote.name;
-        if choice
-            .settings
-            .as_ref()
-            .is_some_and(|(witness, _)| *witness != index)
-            && control_plane_hosts.contains(host) == control_plane_hosts.contains(name)
-        {
-            let differences = diff::list_differences(other, &read[choice.index].0);
-            if !differences.is_empty() {
+        let Some((witness, paths)) = &choice.settings else {
+            notes.push(format!(
+                "no other node with the role of {name} was read: its settings are copied without a comparison"
+            ));
+            return notes;
+        };
+        if !paths.is_empty() {
+            let source = if choice.unconfirmed.is_empty() {
+                ""
+            } else {
+                "; the new node gets them unconfirmed"
+            };
+            notes.push(format!(
+                "the settings of {name} differ from those of {}: {}{source}",
+                self.nodes[*witness].host,
+                list_by_directory(paths)
+            ));
+        }
+
+        for index in peers.into_iter().filter(|index| index != witness) {
+            let differences = self.differences[&(index, choice.index)];
+            let names = [differences.programs.as_slice(), &differences.settings].concat();
+            if !names.is_empty() {
                 notes.push(format!(
-                    "{host} is not copied; it differs from {name} in: {}",
-                    diff::summarize_differences(&differences)
+                    "{} is not copied; it differs from {name} in: {}",
+                    self.nodes[index].host,
+                    diff::summarize_names(&names)
                 ));
             }
         }
+        notes
     }
-    notes
+}
+
+/// Lists the paths on one line. Files of one directory share its name, to keep the line short.
+fn list_by_directory(paths: &BTreeSet<String>) -> String {
+    let mut by_directory = BTreeMap::<&str, Vec<&str>>::new();
+    for path in paths {
+        let (directory, file) = path.rsplit_once('/').unwrap_or(("", path));
+        by_directory.entry(directory).or_default().push(file);
+    }
+
+    let listed = by_directory
+        .iter()
+        .map(|(directory, files)| match *directory {
+            "" => files.join(", "),
+            _ => format!("{} in {directory}", files.join(", ")),
+        });
+    listed.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

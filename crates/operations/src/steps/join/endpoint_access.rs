@@ -2,17 +2,15 @@
 //! the endpoint's virtual IP.
 
 use super::join_context::{JoinContext, NewNode};
-use crate::engine::StepFailure;
 use crate::facts::node::kubeconfig;
 use crate::facts::node::rewrite_settings::{NodeNames, replace_whole_word};
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::template::node_system::is_plain_word;
 use crate::facts::template::template_node::TemplateNode;
 use crate::facts::urls::{host_and_port, short_name};
+use crate::state::{ClusterHost, ClusterState, PlanResult, collect_all};
 use crate::steps::route::keepalived_peers;
-use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::machine::layout::{ADMIN_KUBECONFIG, KEEPALIVED_CONFIG};
+use kopsrun_cluster::machine::layout::KEEPALIVED_CONFIG;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -22,36 +20,30 @@ pub(super) type HostEntries = BTreeMap<String, IpAddr>;
 
 /// Returns the entries for API endpoints that are in the template's `/etc/hosts`, but not in that
 /// of the new machine.
-pub(super) async fn find_missing_entries(
+pub(super) fn find_missing_entries(
     template: &TemplateNode,
-    new: &RemoteHost,
-) -> Result<HostEntries, StepFailure> {
-    let admin = template.files.get(ADMIN_KUBECONFIG);
-    let admin = admin.map(|file| String::from_utf8_lossy(file.bytes.expose()));
-    let kubeconfigs = [template.kubeconfig.as_str()]
+    new: ClusterHost<'_>,
+    state: &ClusterState,
+) -> PlanResult<HostEntries> {
+    let server = kubeconfig::value(&template.kubeconfig, "server");
+    let server = server.and_then(|url| Some(host_and_port(&url)?.0));
+    let names = server
         .into_iter()
-        .chain(admin.as_deref());
-    let servers = kubeconfigs.filter_map(|text| host_and_port(&kubeconfig::value(text, "server")?));
-    let mut names: Vec<String> = servers.map(|(name, _)| name).collect();
-    names.retain(|name| {
+        .chain(template.summary.admin_server.clone());
+    let names = names.filter(|name| {
         name != "localhost" && name.parse::<IpAddr>().is_err() && is_plain_word(name)
     });
-    if names.is_empty() {
-        return Ok(HostEntries::new());
-    }
 
-    let (known, own) = tokio::try_join!(read_hosts_file(&template.remote), read_hosts_file(new))?;
-    names.retain(|name| look_up(&own, name).is_none());
-    let entries = names.into_iter().filter_map(|name| {
-        let address = adapt_address(
-            &name,
-            look_up(&known, &name)?,
-            &template.identity,
-            template.has_same_role,
-        )?;
-        Some((name, address))
-    });
-    Ok(entries.collect())
+    let entries = collect_all(names.map(|name| {
+        let known = state.host(&template.host).hosts_entry(&name);
+        let own = new.hosts_entry(&name);
+        let (Some(address), None) = (known?, own?) else {
+            return Ok(None);
+        };
+        let address = adapt_address(&name, address, &template.identity, template.has_same_role);
+        Ok(address.map(|address| (name, address)))
+    }))?;
+    Ok(entries.into_iter().flatten().collect())
 }
 
 /// Returns the address that the new node needs for `name`. A loopback address becomes the
@@ -69,34 +61,6 @@ fn adapt_address(
     Some(address)
 }
 
-async fn read_hosts_file(remote: &RemoteHost) -> Result<String, StepFailure> {
-    let content = remote.read("/etc/hosts").await;
-    let content = content.map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
-    Ok(content.map_or_else(String::new, |bytes| {
-        String::from_utf8_lossy(bytes.expose()).into_owned()
-    }))
-}
-
-/// Returns the first address that a hosts file gives the name.
-fn look_up(hosts_file: &str, name: &str) -> Option<IpAddr> {
-    hosts_file.lines().find_map(|line| {
-        let mut words = line.split('#').next()?.split_whitespace();
-        let address = words.next()?.parse().ok()?;
-        words
-            .any(|word| word.eq_ignore_ascii_case(name))
-            .then_some(address)
-    })
-}
-
-/// Returns the name of the network interface that has this address, or `None` if none has it.
-async fn find_interface(remote: &RemoteHost, address: &str) -> Result<Option<String>, StepFailure> {
-    let rows = remote
-        .query(&["ip", "-o", "addr", "show", "to", address])
-        .await?;
-    let name = rows.output.split_whitespace().nth(1);
-    Ok(name.filter(|name| is_plain_word(name)).map(str::to_owned))
-}
-
 fn configures_virtual_ip(path: &str) -> bool {
     path == KEEPALIVED_CONFIG || path.contains("/manifests/kube-vip.")
 }
@@ -104,21 +68,21 @@ fn configures_virtual_ip(path: &str) -> bool {
 impl JoinContext {
     /// Writes the new machine's interface into the settings of keepalived and kube-vip, and adds
     /// the template to its keepalived peers.
-    pub(super) async fn adapt_virtual_ip(
+    pub(super) fn adapt_virtual_ip(
         &self,
         new_node: &NewNode,
         files: &mut [NodeFile],
-    ) -> Result<(), StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<()> {
         if !files.iter().any(|file| configures_virtual_ip(file.path())) {
             return Ok(());
         }
 
         let template = &self.peer.identity.address;
         let own = &new_node.identity.address;
-        let interfaces = tokio::try_join!(
-            find_interface(&self.peer.remote, template),
-            find_interface(&new_node.remote, own)
-        )?;
+        let old = state.host(&self.peer.host).interface_with(template);
+        let new = state.host(&new_node.host).interface_with(own);
+        let interfaces = [old?, new?].map(|name| name.filter(|name| is_plain_word(name)));
 
         for file in files
             .iter_mut()
@@ -128,7 +92,7 @@ impl JoinContext {
                 continue;
             };
             let mut text = String::from_utf8_lossy(content.expose()).into_owned();
-            if let (Some(old), Some(new)) = &interfaces {
+            if let [Some(old), Some(new)] = interfaces {
                 text = replace_whole_word(&text, old, new);
             }
             if path == KEEPALIVED_CONFIG {
@@ -162,13 +126,5 @@ mod tests {
         assert_eq!(adapt("api", "127.0.0.1", false), "10.0.0.1");
         assert_eq!(adapt("api", "127.0.0.1", true), "127.0.0.1");
         assert_eq!(adapt("api", "10.0.0.100", false), "10.0.0.100");
-    }
-
-    #[test]
-    fn a_name_is_looked_up_as_the_resolver_does() {
-        let file =
-            "# 10.0.0.9 api\n127.0.0.1 localhost\n10.0.0.100\tapi.corp API # old\n10.0.0.1 api\n";
-        assert_eq!(look_up(file, "api"), "10.0.0.100".parse().ok());
-        assert_eq!(look_up(file, "old"), None);
     }
 }

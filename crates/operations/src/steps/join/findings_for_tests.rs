@@ -11,27 +11,16 @@ impl JoinFindings {
     /// With `etcd_pod`, the hosts are control-plane nodes whose kubelets run etcd.
     pub(crate) fn for_test(cluster: &TestCluster, hosts: &[&str], etcd_pod: bool) -> Self {
         let peer = TemplateNode {
-            identity: Default::default(),
-            remote: cluster.remote(if etcd_pod { "node1" } else { "node5" }),
-            services: Vec::new(),
-            units: Vec::new(),
-            system: Default::default(),
-            version: String::new(),
+            host: if etcd_pod { "node1" } else { "node5" }.to_owned(),
             is_control_plane: etcd_pod,
             has_same_role: true,
-            withheld: Vec::new(),
-            files: Default::default(),
-            kubeconfig: String::new(),
-            runtime: None,
             kubeadm: true,
             etcd_pod,
-            swaps: false,
-            kubeconfig_path: String::new(),
+            ..TemplateNode::default()
         };
 
         let context = JoinContext {
             cx: cluster.cx.clone(),
-            kube: cluster.kube.clone(),
             peer,
             api_port: kopsrun_cluster::kube::PORT,
             witness: None,
@@ -39,7 +28,7 @@ impl JoinFindings {
             version: String::new(),
             socket: None,
             provisioner: NodeProvisioner::Kubeadm,
-            plane: etcd_pod,
+            is_control_plane: etcd_pod,
             new_nodes: Vec::new(),
             bundles: Default::default(),
             bringing: Default::default(),

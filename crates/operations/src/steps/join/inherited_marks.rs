@@ -6,12 +6,12 @@
 
 use crate::facts::node;
 use crate::facts::node::field_writers::{FieldWriter, describes_machine, find_writer};
+use crate::facts::node::node_details::NodeDetails;
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::maintenance_cordon::by_a_run;
 use crate::wording::list_some;
-use kopsrun_cluster::kube::{Node, annotations, cordoned_by};
+use kopsrun_cluster::kube::{annotations, cordoned_by};
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
 use std::collections::BTreeMap;
 
 /// Prefixes of annotations that describe one Node object and are never inherited.
@@ -40,14 +40,13 @@ pub(super) struct InheritedMarks {
 }
 
 impl InheritedMarks {
-    /// Selects what the successor of `node` inherits. `node` must have its managed fields.
-    /// `topology_keys` are the labels by which its storage drivers locate it, and `healing` is the
-    /// state in healing's ConfigMap, or null.
-    pub(super) fn from_node(node: &Node, topology_keys: &[&str], healing: &Json) -> Self {
+    /// Selects what the successor of this node inherits.
+    pub(super) fn from_node(details: &NodeDetails) -> Self {
+        let node = &details.node;
         let follows = |key: &str| match find_writer(node, "labels", key) {
             FieldWriter::Controller => false,
             FieldWriter::Kubelet | FieldWriter::Merged => {
-                !describes_machine(key) && !topology_keys.contains(&key)
+                !describes_machine(key) && !details.topology_keys.iter().any(|own| own == key)
             }
             FieldWriter::Person | FieldWriter::Unknown => true,
         };
@@ -59,10 +58,10 @@ impl InheritedMarks {
             .cloned()
             .collect();
         marks.labels.retain(|key, _| follows(key));
-        if let Some(isolation) = find_healing_taint(node, healing) {
+        if let Some(isolation) = &details.healing_taint {
             marks
                 .taints
-                .retain(|taint| taint.to_string().replace("=:", ":") != isolation);
+                .retain(|taint| taint.to_string().replace("=:", ":") != *isolation);
         }
 
         let mut annotations = annotations(node).take_for_own_node().clone();
@@ -134,25 +133,11 @@ impl InheritedMarks {
     }
 }
 
-/// Returns the taint with which healing has isolated the node, as `key=value:Effect` or
-/// `key:Effect`. The managed fields name no writer for a single taint, but healing records its own
-/// in the incident.
-fn find_healing_taint(node: &Node, healing: &Json) -> Option<String> {
-    let incident = &healing["slots"][node::name(node)]["incident"];
-    if incident["uid"].as_str() != node.metadata.uid.as_deref() {
-        return None;
-    }
-    Some(
-        incident["record"]["ours"]["taint"]
-            .as_str()?
-            .replace("=:", ":"),
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use crate::facts::node::node_details::find_healing_taint;
+    use serde_json::{Value as Json, json};
 
     fn written_by(manager: &str, section: &str, keys: &[&str]) -> Json {
         let fields: BTreeMap<String, Json> = keys
@@ -190,11 +175,13 @@ mod tests {
 
         let incident =
             json!({ "uid": "1", "record": { "ours": { "taint": "unhealthy=:NoSchedule" } } });
-        InheritedMarks::from_node(
-            &serde_json::from_value(node).expect("a node"),
-            &["csi.example.org/node"],
-            &json!({ "slots": { "node4": { "incident": incident } } }),
-        )
+        let healing = json!({ "slots": { "node4": { "incident": incident } } });
+        let node = serde_json::from_value(node).expect("a node");
+        InheritedMarks::from_node(&NodeDetails {
+            topology_keys: vec!["csi.example.org/node".to_owned()],
+            healing_taint: find_healing_taint(&node, &healing),
+            node,
+        })
     }
 
     #[test]
@@ -224,11 +211,11 @@ mod tests {
                 written_by("ancient-changes", "annotations", &["rack"]),
             ],
         }});
-        let inherited = InheritedMarks::from_node(
-            &serde_json::from_value(node).expect("a node"),
-            &[],
-            &Json::Null,
-        );
+        let inherited = InheritedMarks::from_node(&NodeDetails {
+            node: serde_json::from_value(node).expect("a node"),
+            topology_keys: Vec::new(),
+            healing_taint: None,
+        });
         assert!(inherited.marks.labels.keys().eq(["team"]));
         assert_eq!(inherited.of_unknown_writer, ["rack"]);
     }

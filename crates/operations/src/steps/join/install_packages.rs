@@ -5,17 +5,19 @@ use super::choose_template::has_packages;
 use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::spec::ClusterSpec;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::create::{self, prepare::MachinePreparation};
 use kopsrun_cluster::ReleaseVersion;
 use std::sync::Arc;
 
 /// Plans the installation of the packages, or returns `None` if no host gets them. `version` is
 /// that of the template node, so that its binaries match the packages.
-pub(super) async fn observe(
+pub(super) fn decide(
     cx: &RunContext,
     new_hosts: &[String],
     version: &str,
-) -> Result<Option<Arc<MachinePreparation>>, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<Option<Arc<MachinePreparation>>> {
     let mut hosts = Vec::new();
     for host in new_hosts {
         let provisioner = cx.site.variable(host, variables::PROVISIONER)?;
@@ -29,7 +31,5 @@ pub(super) async fn observe(
 
     let version = ReleaseVersion::parse(version)
         .ok_or_else(|| StepFailure::new(format!("'{version}' is not a valid kubelet version")))?;
-    create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version)
-        .await
-        .map(Some)
+    create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version, state).map(Some)
 }

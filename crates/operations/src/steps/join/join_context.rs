@@ -3,37 +3,35 @@
 use super::endpoint_access::HostEntries;
 use super::machine_plan::MachinePlan;
 use crate::engine::groups;
-use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::new_machine::NewMachineInspection;
 use crate::facts::node::kubeconfig::{self, KubeconfigCluster};
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
 use crate::facts::template::container_runtime;
 use crate::facts::template::template_node::TemplateNode;
 use crate::facts::urls::{is_local, url_host};
 use crate::facts::{node, proxy};
-use crate::steps::inspect_new_machine::NewMachineInspection;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::kubespray;
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::maintenance_cordon;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::tools::bundle::supply::BundleSupply;
-use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::kube::{KubeClient, Node, annotations, is_on, is_ready};
+use kopsrun_cluster::kube::{Node, is_on, is_ready};
 use serde_json::Value as Json;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 pub(super) const STEP_FILE: &str = "add-node.yml";
 pub(super) const PAUSE: Duration = Duration::from_millis(300);
-pub(super) const SOCKET: &str = "kubeadm.alpha.kubernetes.io/cri-socket";
 
 /// A machine that is becoming a node.
 pub(super) struct NewNode {
     pub(super) host: String,
     /// The name and address of the node in Kubernetes.
     pub(super) identity: NodeNames,
-    pub(super) remote: RemoteHost,
     pub(super) inspection: NewMachineInspection,
     pub(super) marks: NodeMarks,
     pub(super) plan: MachinePlan,
@@ -45,7 +43,6 @@ pub(super) struct NewNode {
 
 pub(super) struct JoinContext {
     pub(super) cx: RunContext,
-    pub(super) kube: KubeClient,
     /// The port at which the API servers listen. A load balancer may have another.
     pub(super) api_port: u16,
     pub(super) peer: TemplateNode,
@@ -57,7 +54,7 @@ pub(super) struct JoinContext {
     pub(super) socket: Option<String>,
     pub(super) provisioner: NodeProvisioner,
     /// True if the new nodes are control-plane nodes.
-    pub(super) plane: bool,
+    pub(super) is_control_plane: bool,
     pub(super) new_nodes: Vec<NewNode>,
     /// The annotations that the new node inherits from the node that it replaces.
     pub(super) annotations: std::collections::BTreeMap<String, String>,
@@ -69,11 +66,20 @@ pub(super) struct JoinContext {
 }
 
 impl JoinContext {
-    fn parts(&self) -> StepFileRun<'_> {
-        self.cx.step_file(match &self.provisioner {
+    /// Returns the step file that has the tags `prepare`, `join` and `start`.
+    fn main_step_file(&self) -> &str {
+        match &self.provisioner {
             NodeProvisioner::Own(path) => path,
             _ => STEP_FILE,
-        })
+        }
+    }
+
+    pub(super) async fn connect(&self, new_node: &NewNode) -> Result<RemoteHost, StepFailure> {
+        Ok(self.cx.site.host(&new_node.host).await?)
+    }
+
+    pub(super) async fn connect_template(&self) -> Result<RemoteHost, StepFailure> {
+        Ok(self.cx.site.host(&self.peer.host).await?)
     }
 
     pub(super) fn is_kubesprays(&self) -> bool {
@@ -81,7 +87,7 @@ impl JoinContext {
     }
 
     pub(super) fn choose_kubespray_playbook(&self) -> &'static [&'static str] {
-        if self.plane {
+        if self.is_control_plane {
             kubespray::CONTROL_PLANE
         } else {
             kubespray::WORKERS
@@ -89,20 +95,20 @@ impl JoinContext {
     }
 
     /// Checks the step file for faults before anything is changed.
-    pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
+    pub(super) fn check_step_file(&self, state: &ClusterState) -> PlanResult<()> {
         if let NodeProvisioner::Kubespray(checkout) = &self.provisioner {
-            return checkout.check(&self.cx.site, self.choose_kubespray_playbook());
+            return checkout.check(self.choose_kubespray_playbook(), state);
         }
         let last = match self.provisioner {
             NodeProvisioner::Kubeadm => "join",
             _ => "start",
         };
-        for new_node in &self.new_nodes {
-            for part in ["prepare", last] {
-                self.parts().check(&new_node.host, part, IndexMap::new())?;
-            }
-        }
-        Ok(())
+        let file = self.main_step_file();
+        let checks = self
+            .new_nodes
+            .iter()
+            .map(|new_node| state.check_step_file(file, &new_node.host, &["prepare", last]));
+        collect_all(checks).map(drop)
     }
 
     /// Returns the substitution of the template's names and addresses by those of the new node.
@@ -121,22 +127,24 @@ impl JoinContext {
         variables: [(&str, Json); N],
     ) -> Result<(), StepFailure> {
         let file = match part {
-            "prepare" | "join" | "start" => self.parts(),
+            "prepare" | "join" | "start" => self.main_step_file(),
             // The operator's own playbook has only the three tags above.
-            _ => self.cx.step_file(STEP_FILE),
+            _ => STEP_FILE,
         };
         let proxy = proxy::step_variable(&self.cx.site, [&*new_node.host])?;
-        file.run(
-            &new_node.host,
-            part,
-            vars(variables.into_iter().chain([proxy])),
-        )
-        .await
+        self.cx
+            .step_file(file)
+            .run(
+                &new_node.host,
+                part,
+                vars(variables.into_iter().chain([proxy])),
+            )
+            .await
     }
 
     /// Returns the node with the machine's name, or `None` if none runs on this very machine.
     pub(super) async fn node_of(&self, new_node: &NewNode) -> Result<Option<Node>, StepFailure> {
-        let node = self.kube.node(&new_node.identity.name).await?;
+        let node = self.cx.kube().await?.node(&new_node.identity.name).await?;
         Ok(node.filter(|node| is_on(node, &new_node.inspection.id)))
     }
 
@@ -147,14 +155,27 @@ impl JoinContext {
 
     pub(super) async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
         let mark = maintenance_cordon::join_mark(&self.cx.run);
-        maintenance_cordon::cordon_for_run(&self.kube, name, &mark).await
+        maintenance_cordon::cordon_for_run(self.cx.kube().await?, name, &mark).await
     }
 
     /// Returns the API server and CA for the new kubelet, derived from the template's kubeconfig.
-    pub(super) fn cluster(&self, new_node: &NewNode) -> Result<KubeconfigCluster, StepFailure> {
+    pub(super) async fn cluster(
+        &self,
+        new_node: &NewNode,
+    ) -> Result<KubeconfigCluster, StepFailure> {
+        let api_host = self.cx.kube().await?.host();
+        self.derive_cluster(new_node, api_host.as_deref())
+    }
+
+    /// Does the work of [`Self::cluster`]. `api_host` is as for [`Self::choose_server`].
+    pub(super) fn derive_cluster(
+        &self,
+        new_node: &NewNode,
+        api_host: Option<&str>,
+    ) -> Result<KubeconfigCluster, StepFailure> {
         let text = self.adoption(new_node).settings(&self.peer.kubeconfig);
         // If this kubelet will run etcd, the node's own API server doesn't exist yet.
-        let has_own = self.plane && !self.peer.etcd_pod;
+        let has_own = self.is_control_plane && !self.peer.etcd_pod;
         let text = if has_own {
             text.as_str()
         } else {
@@ -168,24 +189,24 @@ impl JoinContext {
         let mut cluster = KubeconfigCluster::read(text, read).ok_or_else(|| {
             StepFailure::new(format!(
                 "{}: {} has no server or no CA certificate",
-                self.peer.remote.name, self.peer.kubeconfig_path
+                self.peer.host, self.peer.kubeconfig_path
             ))
         })?;
 
         // A local address is the API server itself on the template, but would be the load balancer
         // on a worker.
         if self.peer.is_on_control_plane() && !has_own && is_local(&cluster.server) {
-            cluster.server = self.any_server()?;
+            cluster.server = self.choose_server(api_host)?;
         }
         Ok(cluster)
     }
 
-    /// Returns the URL of one API server, preferably of the one that kopsrun is connected to.
-    pub(super) fn any_server(&self) -> Result<String, StepFailure> {
+    /// Returns the URL of one API server, preferably that of `api_host`, to which kopsrun is
+    /// connected.
+    pub(super) fn choose_server(&self, api_host: Option<&str>) -> Result<String, StepFailure> {
         let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
-        let live = self.kube.host();
-        let plane = live.as_ref().or(control_plane_hosts.first());
-        let address = plane.and_then(|host| node::address(&self.cx.site, host));
+        let host = api_host.or(control_plane_hosts.first().map(String::as_str));
+        let address = host.and_then(|host| node::address(&self.cx.site, host));
         let address = address.ok_or_else(|| {
             StepFailure::new("the IP address of the control-plane node is unknown")
                 .hint("set `ip` for the control-plane hosts in the inventory")
@@ -197,13 +218,20 @@ impl JoinContext {
 /// Returns the socket of the container runtime, as kubeadm has annotated it on the template's Node.
 /// The kubelet can write that annotation, so this returns `None` unless the socket is a usual one
 /// or appears in the template's settings, which are compared with another node's.
-pub(super) fn socket(node: &Node, template: &TemplateNode) -> Option<String> {
-    let socket = annotations(node).take_to_confirm().get(SOCKET)?;
+pub(super) fn find_socket(
+    node: &Node,
+    template: &TemplateNode,
+    state: &ClusterState,
+) -> PlanResult<Option<String>> {
+    let Some(socket) = state.runtime_socket(node)? else {
+        return Ok(None);
+    };
+
     let is_usual = container_runtime::is_usual_socket(socket);
     let is_configured = template.files.values().any(|file| {
         let text = String::from_utf8_lossy(file.bytes.expose());
         text.lines()
-            .any(|line| !line.trim_start().starts_with('#') && line.contains(socket.as_str()))
+            .any(|line| !line.trim_start().starts_with('#') && line.contains(socket))
     });
-    (kubeconfig::is_plain(socket) && (is_usual || is_configured)).then(|| socket.clone())
+    Ok((is_usual || is_configured).then(|| socket.to_owned()))
 }

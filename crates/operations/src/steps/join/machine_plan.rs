@@ -7,8 +7,6 @@ use super::join_context::{JoinContext, NewNode};
 use super::node_packages::PackagePlan;
 use super::saved_settings::SavedSettings;
 use crate::engine::StepFailure;
-use crate::engine::variables::KOPSRUN_KEEP_NODE_SETTINGS;
-use crate::facts::host::has_path;
 use crate::facts::node::field_writers::without_machine_labels;
 use crate::facts::node::kubeconfig;
 use crate::facts::node::rewrite_settings::HostSubstitution;
@@ -16,27 +14,17 @@ use crate::facts::template::container_runtime::list_paths;
 use crate::facts::template::machine_identity::{WitnessFile, rewrite_file};
 use crate::facts::template::node_files::{NodeFile, files_to_copy, is_verbatim};
 use crate::facts::template::node_system::{
-    KUBERNETES_PACKAGES, NodeProgram, NodeSystem, SystemQuery, USUAL_SYSCTLS, is_plain_word,
+    KUBERNETES_PACKAGES, NodeProgram, NodeSystem, is_plain_word,
 };
-use crate::steps::inspect_new_machine::INSTALL_MODULES;
+use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::steps::provisioner::NodeProvisioner;
-use futures::future::try_join_all;
 use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::machine::layout::{
-    KUBE_DIR, KUBEADM_CONFIG, KUBEADM_FLAGS, SUPER_ADMIN_KUBECONFIG, UNIT_DIRECTORY,
+    KUBE_DIR, KUBEADM_FLAGS, SUPER_ADMIN_KUBECONFIG, UNIT_DIRECTORY,
 };
-use kopsrun_cluster::quote;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
-
-/// The file that the role `kubernetes_node` writes.
-const SYSCTL_FILE: &str = "/etc/sysctl.d/99-kubernetes.conf";
-/// Name prefixes of the kernel modules that Kubernetes needs. Other modules may be specific to the
-/// template's hardware.
-const NEEDED_MODULES: [&str; 5] = ["overlay", "br_netfilter", "ip_vs", "nf_conntrack", "vxlan"];
 
 #[derive(Debug, Default)]
 pub(super) struct MachinePlan {
@@ -59,15 +47,6 @@ pub(super) struct PrivateDirectory {
     pub(super) group: String,
 }
 
-/// Something that a new machine must already have.
-struct MachineRequirement {
-    /// A shell command that succeeds if the requirement is met.
-    test: String,
-    /// The missing thing, as the message of the refusal names it.
-    what: String,
-    hint: String,
-}
-
 /// Returns true for a directory that other programs use too, and that is never made private. A
 /// private `/etc` would even lock kopsrun out.
 fn is_system_directory(path: &str) -> bool {
@@ -86,29 +65,30 @@ fn is_system_directory(path: &str) -> bool {
 impl JoinContext {
     /// Returns the parent directories of `files` that are private on the template. All others are
     /// created with the mode 0755.
-    async fn read_private_directories(
+    fn list_private_directories(
         &self,
         files: &[NodeFile],
-    ) -> Result<Vec<PrivateDirectory>, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<Vec<PrivateDirectory>> {
         let parents: BTreeSet<&str> = files
             .iter()
             .filter_map(|file| Some(file.path().rsplit_once('/')?.0))
             .filter(|path| !is_system_directory(path))
             .collect();
-        let argv: Vec<&str> = ["stat", "-L", "-c", "%a %U %G %n", "--"]
-            .into_iter()
-            .chain(parents.iter().copied())
-            .collect();
-        let rows = self.peer.remote.query(&argv).await?.output;
+        if parents.is_empty() {
+            return Ok(Vec::new());
+        }
 
         // The owner of a directory of manifests or units is as powerful as root. So what a worker
         // reports must be confirmed by a second node.
-        let second_rows = match &self.witness {
-            Some(witness) if !self.peer.is_on_control_plane() => {
-                witness.remote.query(&argv).await?.output
-            }
-            _ => rows.clone(),
+        let second = match &self.witness {
+            Some(witness) if !self.peer.is_on_control_plane() => witness,
+            _ => &self.peer,
         };
+        let paths: Vec<_> = parents.iter().copied().collect();
+        let second_rows = state.host(&second.host).rights_of_paths(&paths);
+        let rows = state.host(&self.peer.host).rights_of_paths(&paths)?;
+        let second_rows = second_rows?;
 
         let directories = rows.lines().filter_map(|row| {
             let [mode, owner, group, path] = row.splitn(4, ' ').collect::<Vec<_>>()[..] else {
@@ -134,34 +114,35 @@ impl JoinContext {
     }
 
     /// Gives each new node its plan. Returns the notes for the operator.
-    pub(super) async fn plan_machines(
+    pub(super) fn plan_machines(
         &mut self,
         replaced: Option<&ReplacedNode>,
-        all: &[Node],
-    ) -> Result<Vec<String>, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<Vec<String>> {
         let saved = match replaced {
             Some(old) if !self.is_kubesprays() => {
-                SavedSettings::read(&self.cx.site, old, &self.peer).await?
+                SavedSettings::decide(&self.cx.site, old, &self.peer, state)?
             }
             _ => SavedSettings::default(),
         };
         if self.peer.units.is_empty() && !self.is_kubesprays() {
-            return Err(StepFailure::new(format!("no systemd unit on {} starts containerd, CRI-O or Docker, so its runtime can't be copied", self.peer.remote.name))
-                .hint("add the node with the installer of the cluster"));
+            return Err(StepFailure::new(format!("no systemd unit on {} starts containerd, CRI-O or Docker, so its runtime can't be copied", self.peer.host))
+                .hint("add the node with the installer of the cluster")
+                .into());
         }
 
-        let plans: Vec<_> = self
-            .new_nodes
-            .iter()
-            .map(|new_node| self.plan_machine(new_node, &saved, all))
-            .collect();
-        let plans = try_join_all(plans).await?;
+        let plans = collect_all(self.new_nodes.iter().map(|new_node| {
+            let ports = self.check_ports(new_node, state);
+            let plan = self.plan_machine(new_node, &saved, state);
+            PlanChecks::default().and(&ports).and(&plan).finish()?;
+            plan
+        }))?;
 
         let mut notes = saved.notes;
         if !self.peer.withheld.is_empty() && !self.is_kubesprays() {
             notes.push(format!(
                 "a worker doesn't get these files of the control-plane node {}, which hold a private key or a token: {}",
-                self.peer.remote.name,
+                self.peer.host,
                 self.peer.withheld.join(", ")
             ));
         }
@@ -170,10 +151,10 @@ impl JoinContext {
             new_node.plan = plan;
         }
 
-        if replaced.is_some() && self.lacks_super_admin().await? {
+        if replaced.is_some() && self.lacks_super_admin(state)? {
             notes.push(format!(
                 "{} has no {SUPER_ADMIN_KUBECONFIG}, so the new node gets none; to make one there: kubeadm init phase kubeconfig super-admin",
-                self.peer.remote.name
+                self.peer.host
             ));
         }
         Ok(notes)
@@ -182,63 +163,62 @@ impl JoinContext {
     /// Returns true if neither the template nor the witness has `super-admin.conf`. kubeadm 1.29
     /// and later write it only on the first control-plane node. Its key can't be revoked, so
     /// kopsrun doesn't create one on its own.
-    async fn lacks_super_admin(&self) -> Result<bool, StepFailure> {
-        if !self.plane || !self.peer.kubeadm || kubeconfig::minor_version(&self.version) < 29 {
+    fn lacks_super_admin(&self, state: &ClusterState) -> PlanResult<bool> {
+        if !self.is_control_plane
+            || !self.peer.kubeadm
+            || kubeconfig::minor_version(&self.version) < 29
+        {
             return Ok(false);
         }
         for other in iter::once(&self.peer).chain(&self.witness) {
-            if has_path(&other.remote, SUPER_ADMIN_KUBECONFIG).await? {
+            if state.host(&other.host).has_path(SUPER_ADMIN_KUBECONFIG)? {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    async fn plan_machine(
+    fn plan_machine(
         &self,
         new_node: &NewNode,
         saved: &SavedSettings,
-        all: &[Node],
-    ) -> Result<MachinePlan, StepFailure> {
-        self.check_ports(new_node, all).await?;
+        state: &ClusterState,
+    ) -> PlanResult<MachinePlan> {
         if self.is_kubesprays() {
             return Ok(MachinePlan::default());
         }
 
         let host = &new_node.host;
         let template = &self.peer.system;
-        let own = NodeSystem::read(&new_node.remote, &SystemQuery::default()).await?;
+        let own = state.host(host).system()?;
+        let mut notes = Vec::new();
+        let packages = self.plan_packages(new_node, &own.manager, state);
+        let files = self.plan_files(new_node, saved, &mut notes, state);
+        let programs = self.select_programs(host, own);
+        PlanChecks::default()
+            .and(&packages)
+            .and(&files)
+            .and(&programs)
+            .finish()?;
+
         let mut plan = MachinePlan {
-            packages: self.plan_packages(new_node, &own.manager).await?,
-            programs: template.programs.iter().cloned().collect(),
+            packages: packages?,
+            files: files?,
+            programs: programs?,
+            notes,
             ..MachinePlan::default()
         };
-        plan.files = self.plan_files(new_node, saved, &mut plan.notes).await?;
-        self.adapt_virtual_ip(new_node, &mut plan.files).await?;
-        plan.directories = self.read_private_directories(&plan.files).await?;
+        let directories = self.list_private_directories(&plan.files, state);
+        // The operator's playbook may install what is missing.
+        if !matches!(self.provisioner, NodeProvisioner::Own(_)) {
+            self.check_requirements(state.host(host), &plan, saved)?;
+        }
+        plan.directories = directories?;
+
         for (name, address) in &new_node.host_entries {
             plan.notes.push(format!(
                 "{host} gets the API endpoint in /etc/hosts: {address} {name}"
             ));
-        }
-
-        if has_packages(&self.cx.site, host)? && self.bundles.for_host(host).is_none() {
-            plan.programs.retain(|program| {
-                template.owner(&program.path).is_none()
-                    && !KUBERNETES_PACKAGES
-                        .iter()
-                        .any(|name| program.path.ends_with(name))
-                    && !program.path.starts_with("/opt/cni/")
-            });
-        }
-        if own.architecture != template.architecture
-            && let Some(program) = plan.programs.first()
-        {
-            return Err(StepFailure::new(format!(
-                "{host} is {}, so it can't run {} of {}",
-                own.architecture, program.path, self.peer.remote.name
-            ))
-            .hint("add the first node of this architecture with the installer of the cluster"));
         }
 
         let lacking = template
@@ -250,12 +230,6 @@ impl JoinContext {
             let names: Vec<_> = std::mem::take(&mut plan.tools).into_iter().collect();
             let names = names.join(", ");
             plan.notes.push(format!("{host} has neither apt nor dnf, so it doesn't get these packages, which pods may need: {names}"));
-        }
-
-        // The operator's playbook may install what is missing.
-        if !matches!(self.provisioner, NodeProvisioner::Own(_)) {
-            self.check_sysctls(host, &own)?;
-            self.check_requirements(new_node, &plan, saved).await?;
         }
 
         let packages = plan.packages.missing.iter().map(|(name, package)| {
@@ -273,30 +247,72 @@ impl JoinContext {
         Ok(plan)
     }
 
+    /// Returns the template's programs that are copied to the host, whose system is `own`.
+    fn select_programs(
+        &self,
+        host: &str,
+        own: &NodeSystem,
+    ) -> Result<Vec<NodeProgram>, StepFailure> {
+        let template = &self.peer.system;
+        let mut programs: Vec<_> = template.programs.iter().cloned().collect();
+        if has_packages(&self.cx.site, host)? && self.bundles.for_host(host).is_none() {
+            programs.retain(|program| {
+                template.owner(&program.path).is_none()
+                    && !KUBERNETES_PACKAGES
+                        .iter()
+                        .any(|name| program.path.ends_with(name))
+                    && !program.path.starts_with("/opt/cni/")
+            });
+        }
+
+        if own.architecture != template.architecture
+            && let Some(program) = programs.first()
+        {
+            return Err(StepFailure::new(format!(
+                "{host} is {}, so it can't run {} of {}",
+                own.architecture, program.path, self.peer.host
+            ))
+            .hint("add the first node of this architecture with the installer of the cluster"));
+        }
+        Ok(programs)
+    }
+
+    /// Returns the other hosts of the inventory after which one of the `files` may be named.
+    fn list_named_hosts(
+        &self,
+        new_node: &NewNode,
+        files: &BTreeMap<String, HostFile>,
+    ) -> Vec<String> {
+        let paths = files
+            .keys()
+            .map(String::as_str)
+            .collect::<Vec<_>>()
+            .join("\n");
+        let hosts = self.cx.site.inventory.hosts();
+        let others = hosts.iter().map(ToString::to_string);
+        others
+            .filter(|other| *other != new_node.host && *other != self.peer.host)
+            .filter(|other| paths.contains(other))
+            .collect()
+    }
+
     /// Returns the files of the template, and the saved ones of the replaced node, rewritten for
     /// the new node.
-    async fn plan_files(
+    fn plan_files(
         &self,
         new_node: &NewNode,
         saved: &SavedSettings,
         notes: &mut Vec<String>,
-    ) -> Result<Vec<NodeFile>, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<Vec<NodeFile>> {
         let host = &new_node.host;
         let names = self.adoption(new_node);
-        let mut others: Vec<_> = self
-            .cx
-            .site
-            .inventory
-            .hosts()
-            .iter()
-            .map(ToString::to_string)
-            .collect();
-        others.retain(|other| other != host && *other != self.peer.remote.name);
         let mut sources = self.peer.files.clone();
         sources.extend(saved.files.clone());
+        let others = self.list_named_hosts(new_node, &sources);
         let files = files_to_copy(&sources, &names, &others, &BTreeMap::new());
         let mut files =
-            files.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.remote.name)))?;
+            files.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.host)))?;
 
         let from_old = HostSubstitution {
             from: saved.names.clone(),
@@ -340,14 +356,9 @@ impl JoinContext {
 
             let mut made = rewrite_file(text, names, witness);
             if let Some((line, what)) = made.leftovers.first() {
-                let own = new_node
-                    .remote
-                    .read(path)
-                    .await
-                    .map_err(|error| StepFailure::from_host_io(host, error))?;
-                let own = own.map(|own| String::from_utf8_lossy(own.expose()).into_owned());
+                let own = state.host(host).text_of_file(path)?;
                 let source = &names.from.name;
-                made.text = own.filter(|own| made.is_corrected_by(own, text)).map(|own| rewrite_file(&own, names, witness).text).ok_or_else(|| {
+                made.text = own.filter(|own| made.is_corrected_by(own, text)).map(|own| rewrite_file(own, names, witness).text).ok_or_else(|| {
                     StepFailure::new(format!("{path}, line {line}, has the {what} of {source}, and kopsrun doesn't know the value for the new machine"))
                         .hint(format!("copy the file to {host} yourself, correct that line there, then run this command again"))
                 })?;
@@ -357,10 +368,14 @@ impl JoinContext {
             if !saved.files.contains_key(path) {
                 made.text = without_machine_labels(&made.text);
             }
-            *content = Secret::new(self.adapt_text(new_node, path, made.text)?.into_bytes());
+            *content = Secret::new(
+                self.adapt_text(new_node, path, made.text, state)?
+                    .into_bytes(),
+            );
         }
 
         add_shared_certificates(&mut files, sources);
+        self.adapt_virtual_ip(new_node, &mut files, state)?;
         Ok(files)
     }
 
@@ -369,14 +384,16 @@ impl JoinContext {
         new_node: &NewNode,
         path: &str,
         mut text: String,
-    ) -> Result<String, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<String> {
         // The template of a first worker is a control-plane node. Its kube-proxy uses the local API
         // server, which a worker doesn't have.
         if !self.peer.has_same_role
             && path.starts_with(KUBE_DIR)
             && let Some(own) = kubeconfig::value(&text, "server")
         {
-            text = text.replace(&own, &self.cluster(new_node)?.server);
+            let cluster = self.derive_cluster(new_node, state.api_host()?)?;
+            text = text.replace(&own, &cluster.server);
         }
 
         // kubeadm joins the node under this name and address, whatever flags the template has.
@@ -391,173 +408,6 @@ impl JoinContext {
             }
         }
         Ok(text)
-    }
-
-    /// Refuses a machine with a file that overrides a needed sysctl at boot. Such a node would work
-    /// only until its first reboot.
-    fn check_sysctls(&self, host: &str, own: &NodeSystem) -> Result<(), StepFailure> {
-        let wanted = self.peer.system.wanted_sysctls();
-        for (key, _) in USUAL_SYSCTLS {
-            // A kubelet sets the others itself, unless it is configured not to.
-            let is_needed = key.starts_with("net.") || self.peer.system.sysctls.contains_key(key);
-            if let Some((value, file)) = own.sysctls.get(key)
-                && is_needed
-                && value != wanted[key]
-                && file.as_str() > SYSCTL_FILE
-            {
-                return Err(StepFailure::new(format!(
-                    "{host}: {file} sets {key} to {value} at each boot, but a node needs {}",
-                    wanted[key]
-                ))
-                .hint("remove that line, then run this command again"));
-            }
-        }
-        Ok(())
-    }
-
-    /// Refuses a machine that lacks something that its settings need, and that can't be copied from
-    /// another node.
-    async fn check_requirements(
-        &self,
-        new_node: &NewNode,
-        plan: &MachinePlan,
-        saved: &SavedSettings,
-    ) -> Result<(), StepFailure> {
-        let mut requirements = self.list_required_modules();
-        requirements.extend(self.list_required_writable_paths(plan));
-        requirements.extend(self.list_required_files(plan, saved));
-        if requirements.is_empty() {
-            return Ok(());
-        }
-
-        let script: Vec<_> = requirements
-            .iter()
-            .map(|requirement| &requirement.test)
-            .enumerate()
-            .map(|(index, test)| format!("{test} || {{ echo {index}; exit; }}"))
-            .collect();
-        let failed = new_node.remote.script(&script.join("\n")).await?;
-
-        let unmet = failed
-            .parse()
-            .ok()
-            .and_then(|index: usize| requirements.get(index));
-        let Some(MachineRequirement { what, hint, .. }) = unmet else {
-            return Ok(());
-        };
-        let host = &new_node.host;
-        Err(StepFailure::new(format!("{host} lacks {what}")).hint(hint.clone()))
-    }
-
-    /// Requires the kernel modules that Kubernetes needs and the template has loaded.
-    fn list_required_modules(&self) -> Vec<MachineRequirement> {
-        let needed = self.peer.system.modules.iter().filter(|(name, is_loaded)| {
-            **is_loaded && NEEDED_MODULES.iter().any(|start| name.starts_with(start))
-        });
-        needed
-            .map(|(name, _)| MachineRequirement {
-                test: format!("[ -d /sys/module/{name} ] || modprobe -n {name}"),
-                what: format!(
-                    "the kernel module {name}, which {} uses",
-                    self.peer.remote.name
-                ),
-                hint: INSTALL_MODULES.to_owned(),
-            })
-            .collect()
-    }
-
-    /// Requires that each planned program and file exists or can be created. On Flatcar and similar
-    /// systems, `/usr` is read-only.
-    fn list_required_writable_paths(&self, plan: &MachinePlan) -> Vec<MachineRequirement> {
-        let paths = plan
-            .programs
-            .iter()
-            .map(|program| &*program.path)
-            .chain(plan.files.iter().map(NodeFile::path));
-
-        let mut requirements = Vec::new();
-        for path in paths.filter(|path| {
-            !["/etc/", "/var/", "/root/"]
-                .iter()
-                .any(|writable| path.starts_with(writable))
-        }) {
-            requirements.push(MachineRequirement {
-                test: format!(
-                    "f={}; d=$f; until [ -e \"$d\" ]; do d=${{d%/*}}; d=${{d:-/}}; done; [ \"$d\" = \"$f\" ] || [ -w \"$d\" ]",
-                    quote(path)
-                ),
-                what: format!("{path}, and its file system is read-only"),
-                hint: format!(
-                    "{} has it there; use a machine with the same system as that node",
-                    self.peer.remote.name
-                ),
-            });
-        }
-        requirements
-    }
-
-    /// Requires the files that the planned settings refer to: the kubelet's `resolvConf` below
-    /// `/run`, and the programs and files in the replaced node's settings that the plan lacks.
-    fn list_required_files(
-        &self,
-        plan: &MachinePlan,
-        saved: &SavedSettings,
-    ) -> Vec<MachineRequirement> {
-        let template = &self.peer.system;
-        let is_supplied = |named: &&str| {
-            template.owner(named).is_some()
-                || template
-                    .programs
-                    .iter()
-                    .any(|program| *program.path == **named)
-                || plan.files.iter().any(|file| file.path() == *named)
-        };
-
-        let mut requirements = Vec::new();
-        for file in &plan.files {
-            let NodeFile::File { path, content, .. } = file else {
-                continue;
-            };
-            let text = String::from_utf8_lossy(content.expose());
-            if let Some(resolver) = kubeconfig::value(&text, "resolvConf")
-                && resolver.starts_with("/run/")
-                && path != KUBEADM_CONFIG
-            {
-                requirements.push(MachineRequirement {
-                    test: format!("[ -e {} ]", quote(&resolver)),
-                    what: format!("{resolver}, which {path} names"),
-                    hint: "install and start systemd-resolved there, as on the other nodes"
-                        .to_owned(),
-                });
-            }
-
-            if saved.files.contains_key(path) && !path.contains("/manifests/") {
-                let lines = text.lines().filter(|line| {
-                    [
-                        "BinaryName",
-                        "runtime_path",
-                        "\"path\"",
-                        "base_runtime_spec",
-                        "=/",
-                    ]
-                    .iter()
-                    .any(|key| line.contains(key) && (*key != "=/" || line.starts_with("Exec")))
-                });
-                for named in lines
-                    .filter_map(|line| list_paths(line).next())
-                    .filter(|named| !is_supplied(named))
-                {
-                    requirements.push(MachineRequirement {
-                        test: format!("[ -e {} ]", quote(named)),
-                        what: format!("{named}, which the old machine's {path} names"),
-                        hint: format!(
-                            "install it there; or, for a node like the others, set `{KOPSRUN_KEEP_NODE_SETTINGS}: false` in the inventory"
-                        ),
-                    });
-                }
-            }
-        }
-        requirements
     }
 }
 

@@ -3,25 +3,25 @@
 use super::join_context::NewNode;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::facts::host::read_hostname;
 use crate::facts::node;
 use crate::facts::node::rewrite_settings::NodeNames;
 use crate::facts::node::rewrite_settings::is_of_other_family;
 use crate::facts::template::template_node::TemplateNode;
+use crate::state::{ClusterHost, ClusterState, PlanResult};
 use crate::steps::provisioner::NodeProvisioner;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::Node;
 use std::net::IpAddr;
 
 /// Returns the node name and addresses of a new machine, chosen by the same rules as for `peer`.
-pub(super) async fn of_new_machine(
+pub(super) fn of_new_machine(
     site: &ClusterSite,
-    machine: &RemoteHost,
-    all: &[Node],
+    machine: ClusterHost<'_>,
     peer: &TemplateNode,
     provisioner: &NodeProvisioner,
-) -> Result<NodeNames, StepFailure> {
-    let host = &machine.name;
+    state: &ClusterState,
+) -> PlanResult<NodeNames> {
+    let host = machine.name;
+    let all = state.nodes()?;
     let address = node::address(site, host).ok_or_else(|| {
         StepFailure::new("its IP address is unknown")
             .hint("set `ip` or `ansible_host` in the inventory")
@@ -33,12 +33,7 @@ pub(super) async fn of_new_machine(
 
     let of_peer = &peer.identity.second_address;
     let mut second_address = String::new();
-    if !of_peer.is_empty()
-        && peer
-            .files
-            .values()
-            .any(|file| String::from_utf8_lossy(file.bytes.expose()).contains(of_peer))
-    {
+    if peer.summary.has_second_address {
         let known = site.addresses(host);
         second_address = known.all().find(|other| is_of_other_family(other, &address)).map(str::to_owned)
             .ok_or_else(|| {
@@ -53,10 +48,10 @@ pub(super) async fn of_new_machine(
     let name = match node::find(site, all, host) {
         Some(node) => node::name(node).to_owned(),
         // The peer's Node is named after its hostname, not its inventory name. Follow that rule.
-        None if peer.identity.name != peer.remote.name
-            && read_hostname(&peer.remote).await? == peer.identity.name =>
+        None if peer.identity.name != peer.host
+            && state.host(&peer.host).hostname()? == peer.identity.name =>
         {
-            hostname(site, machine, all).await?
+            name_by_hostname(site, machine, all)?
         }
         // A kubelet registers in lower case, whatever its flag says.
         None => host.to_lowercase(),
@@ -77,7 +72,7 @@ fn address_by_same_rule(site: &ClusterSite, host: &str, peer: &TemplateNode) -> 
         return None;
     }
 
-    let of_peer = site.addresses(&peer.remote.name);
+    let of_peer = site.addresses(&peer.host);
     // `kind` is an index into `by_kind`. If several variables hold the address, the last one counts.
     let kind = own
         .by_kind()
@@ -106,25 +101,24 @@ fn check_network(peer: &NodeNames, listed: Option<String>) -> Result<(), StepFai
 
 /// Refuses a hostname that differs from the node name, if kubelets take their node name from the
 /// hostname. The copied settings can't set another name then.
-pub(super) async fn check_hostname(
+pub(super) fn check_hostname(
     new_node: &NewNode,
     peer: &TemplateNode,
-) -> Result<(), StepFailure> {
-    let overrides =
-        |text: &str| text.contains("hostname-override") || text.contains("hostnameOverride");
-    let mut files = peer.files.values();
-    if files.any(|file| overrides(&String::from_utf8_lossy(file.bytes.expose()))) {
+    state: &ClusterState,
+) -> PlanResult<()> {
+    if peer.summary.overrides_hostname {
         return Ok(());
     }
 
-    let (own, of_peer) =
-        tokio::try_join!(read_hostname(&new_node.remote), read_hostname(&peer.remote))?;
+    let of_peer = state.host(&peer.host).hostname();
+    let own = state.host(&new_node.host).hostname()?;
     let name = &new_node.identity.name;
-    if of_peer == peer.identity.name && own != *name {
+    if of_peer? == peer.identity.name && own != name {
         Err(StepFailure::new(format!(
             "its kubelet would register under the hostname {own:?} instead of {name}"
         ))
-        .hint(format!("on the machine: hostnamectl set-hostname {name}")))
+        .hint(format!("on the machine: hostnamectl set-hostname {name}"))
+        .into())
     } else {
         Ok(())
     }
@@ -132,25 +126,26 @@ pub(super) async fn check_hostname(
 
 /// Returns the machine's hostname as its node name. The machine gets a certificate for that name,
 /// so a name of another node or host is refused.
-async fn hostname(
+fn name_by_hostname(
     site: &ClusterSite,
-    machine: &RemoteHost,
+    machine: ClusterHost<'_>,
     all: &[Node],
-) -> Result<String, StepFailure> {
-    let name = read_hostname(machine).await?;
+) -> PlanResult<String> {
+    let name = machine.hostname()?;
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || ".-".contains(c));
     let is_taken = all.iter().any(|node| node::name(node) == name)
-        || name != machine.name && site.inventory.has_host(&name);
+        || name != machine.name && site.inventory.has_host(name);
     if is_plain && !is_taken {
-        Ok(name)
+        Ok(name.to_owned())
     } else {
         Err(StepFailure::new(format!(
         "this cluster names nodes by hostname, but the hostname {name:?} is invalid or already in use"
     ))
-    .hint("on the machine: hostnamectl set-hostname NAME"))
+    .hint("on the machine: hostnamectl set-hostname NAME")
+    .into())
     }
 }
 

@@ -4,17 +4,14 @@
 use super::choose_template::has_packages;
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::StepFailure;
-use crate::engine::host_files;
 use crate::engine::variables;
-use crate::facts::host::read_package_versions;
-use crate::facts::proxy;
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::template::node_system::{KUBERNETES_PACKAGES, NodePackage};
+use crate::facts::template::package_sources::PackageOffers;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::create::prepare::has_own_packages;
 use crate::steps::provisioner::NodeProvisioner;
-use kopsrun_cluster::quote;
-use kopsrun_journal::EventSink;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// The paths where package sources and their keys may be.
 const SOURCE_DIRECTORIES: [&str; 6] = [
@@ -54,13 +51,14 @@ impl JoinContext {
     ///
     /// # Errors
     /// A package is not available for this machine.
-    pub(super) async fn plan_packages(
+    pub(super) fn plan_packages(
         &self,
         new_node: &NewNode,
         manager: &str,
-    ) -> Result<PackagePlan, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<PackagePlan> {
         let host = &new_node.host;
-        let template = &self.peer.remote.name;
+        let template = &self.peer.host;
         let mut missing = self.peer.system.packages.clone();
         for name in self.peer.system.packages.keys() {
             if !self.follows_template(host, name)? {
@@ -77,7 +75,7 @@ impl JoinContext {
             .map(|(name, _)| name.clone())
             .collect();
         let names: Vec<_> = missing.keys().map(String::as_str).collect();
-        let installed = read_package_versions(&new_node.remote, &names).await?;
+        let installed = state.host(host).package_versions(&names)?;
         let is_same_family = manager == self.peer.system.manager;
         missing.retain(|name, package| {
             installed.get(name.as_str()).is_none_or(|version| {
@@ -90,28 +88,13 @@ impl JoinContext {
             .filter(|(_, package)| !package.is_of_distribution)
             .map(|(name, package)| format!("{name}={}", package.version))
             .collect();
-        let mut offers = String::new();
+        let mut offers = PackageOffers::default();
         if is_same_family && !exact.is_empty() {
-            offers = self
-                .peer
-                .remote
-                .script_with(
-                    &proxy::for_packages(&self.cx.site, template)?,
-                    &format!(
-                        "packages={}\n{}",
-                        quote(&exact.join(" ")),
-                        include_str!("find_sources.sh")
-                    ),
-                )
-                .await?;
+            offers = state.host(template).package_offers(&exact)?.clone();
         }
-        let offers: BTreeMap<&str, &str> = offers
-            .lines()
-            .filter_map(|line| line.split_once(' '))
-            .collect();
 
         let is_available = |name: &str, package: &NodePackage| {
-            is_same_family && (package.is_of_distribution || offers.contains_key(name))
+            is_same_family && (package.is_of_distribution || offers.packages.contains(name))
         };
         // The operator's playbook may install the packages that are not available.
         if matches!(self.provisioner, NodeProvisioner::Own(_)) {
@@ -141,19 +124,18 @@ impl JoinContext {
             {
                 failure = failure.hint("to copy the programs of Kubernetes without their packages, set `provisioner: binaries` for that host in the inventory");
             }
-            return Err(failure);
+            return Err(failure.into());
         }
 
-        let paths = offers.values().flat_map(|paths| paths.split_whitespace());
-        let paths: BTreeSet<_> = paths
+        let paths = offers.paths.iter().map(String::as_str);
+        let paths: Vec<_> = paths
             .filter(|path| {
                 SOURCE_DIRECTORIES
                     .iter()
                     .any(|known| path.starts_with(known))
             })
             .collect();
-        let paths: Vec<_> = paths.into_iter().collect();
-        let sources = self.read_sources(&paths).await?;
+        let sources = self.plan_sources(&paths, state)?;
         Ok(PackagePlan {
             missing,
             sources,
@@ -161,26 +143,26 @@ impl JoinContext {
         })
     }
 
-    /// Reads the template's package sources and keys. A source can install anything, so this warns
+    /// Returns the template's package sources and keys. A source can install anything, so this warns
     /// of each file that the witness doesn't have with the same content.
-    async fn read_sources(&self, paths: &[&str]) -> Result<Vec<NodeFile>, StepFailure> {
+    fn plan_sources(&self, paths: &[&str], state: &ClusterState) -> PlanResult<Vec<NodeFile>> {
         if paths.is_empty() {
             return Ok(Vec::new());
         }
 
-        let files = host_files::files(&self.peer.remote, paths).await?;
+        let files = state.host(&self.peer.host).files_at(paths)?;
         if let Some(witness) = &self.witness {
-            let others = host_files::files(&witness.remote, paths).await?;
-            for (path, file) in &files {
+            let others = state.host(&witness.host).files_at(paths)?;
+            for (path, file) in files {
                 if others
                     .get(path)
                     .is_none_or(|other| other.bytes.expose() != file.bytes.expose())
                 {
-                    self.cx.warn(
-                        Some(&self.peer.remote.name),
+                    state.warn(
+                        Some(&self.peer.host),
                         format!(
                             "make sure that you trust its {path}: {} doesn't have the same",
-                            witness.remote.name
+                            witness.host
                         ),
                     );
                 }
@@ -196,6 +178,7 @@ impl JoinContext {
             }
         };
         Ok(files
+            .clone()
             .into_iter()
             .map(|(path, file)| NodeFile::File {
                 path: place(path),

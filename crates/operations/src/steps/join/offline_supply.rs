@@ -22,9 +22,8 @@ impl JoinContext {
         };
 
         let mut names = Vec::new();
-        let runtime = new_node
-            .remote
-            .command(&["systemctl", "cat", "containerd.service"]);
+        let remote = self.connect(new_node).await?;
+        let runtime = remote.command(&["systemctl", "cat", "containerd.service"]);
         let is_copied = self.peer.system.programs.iter().any(|program| {
             program.path.ends_with("/containerd") && self.peer.system.owner(&program.path).is_none()
         });
@@ -45,7 +44,7 @@ impl JoinContext {
         }
 
         if !names.is_empty() {
-            bundle.copy_packages().await?;
+            bundle.copy_packages(&self.cx.site).await?;
             let installer = bundle.installer();
             let command = json!([&["sh", &installer][..], &names].concat());
             self.run_part(new_node, "bundle", [("node_bundle_command", command)])
@@ -65,7 +64,8 @@ impl JoinContext {
     /// The machine can't get the sandbox image, without which no pod starts.
     pub(super) async fn provide_images(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let host = &new_node.host;
-        let sandbox = ImageName::parse(&probe_pod::read_sandbox_image(&new_node.remote).await?);
+        let remote = self.connect(new_node).await?;
+        let sandbox = ImageName::parse(&probe_pod::read_sandbox_image(&remote).await?);
         let sandbox = sandbox.ok_or_else(|| {
             StepFailure::new(format!(
                 "{host}: the runtime's settings have no valid sandbox image"
@@ -97,7 +97,7 @@ impl JoinContext {
     ) -> Result<(), StepFailure> {
         let bundle = self.bundles.for_host(&new_node.host);
         if let Some(bundle) = bundle.filter(|bundle| bundle.has_version(&self.version)) {
-            bundle.import_images().await?;
+            bundle.import_images(&self.cx.site).await?;
         }
         // Most nodes can pull images themselves, so they must join even if the copy fails.
         if let Err(why) = self.copy_peer_images(new_node, sandbox).await {
@@ -114,8 +114,8 @@ impl JoinContext {
         new_node: &NewNode,
         sandbox: &ImageName,
     ) -> Result<(), StepFailure> {
-        let nodes = self.kube.nodes().await?;
-        let template = node::require_node(&self.cx.site, &nodes, &self.peer.remote.name)?;
+        let nodes = self.cx.kube().await?.nodes().await?;
+        let template = node::require_node(&self.cx.site, &nodes, &self.peer.host)?;
         let info = system_info(template).take_to_confirm();
         let peers = PeerImages {
             cx: &self.cx,
@@ -125,18 +125,21 @@ impl JoinContext {
         };
         let mut wanted = self.list_system_images(node::name(template)).await?;
         wanted.insert(sandbox.clone());
-        peers.copy_missing(&new_node.remote, &wanted).await
+        peers
+            .copy_missing(&self.connect(new_node).await?, &wanted)
+            .await
     }
 
     /// Returns the images of the template's static pods and DaemonSet pods, and of the cluster's DNS.
     async fn list_system_images(&self, template: &str) -> Result<BTreeSet<ImageName>, StepFailure> {
         let has_same_role = self.peer.has_same_role;
-        let mut pods = self.kube.pods_on(template, "").await?.take_for_own_object();
+        let kube = self.cx.kube().await?;
+        let mut pods = kube.pods_on(template, "").await?.take_for_own_object();
         pods.retain(|pod| {
             let mut owners = pod.metadata.owner_references.iter().flatten();
             owners.any(|owner| owner.kind == "DaemonSet" || owner.kind == "Node" && has_same_role)
         });
-        pods.extend(self.kube.system_pods("k8s-app=kube-dns").await?);
+        pods.extend(kube.system_pods("k8s-app=kube-dns").await?);
 
         let specs = pods.iter().filter_map(|pod| pod.spec.as_ref());
         let containers = specs.flat_map(|spec| {

@@ -2,7 +2,7 @@
 //! set up every situation.
 
 use crate::engine::StepFailure;
-use crate::steps::inspect_new_machine::NewMachineInspection;
+use crate::facts::new_machine::NewMachineInspection;
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::kube::Node;
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ pub(super) struct AddFacts<'a> {
 pub(super) struct MachineFacts {
     /// The future name of the node.
     pub(super) name: String,
-    pub(super) look: NewMachineInspection,
+    pub(super) inspection: NewMachineInspection,
     pub(super) is_of_another_cluster: bool,
     /// True if another machine is a Ready node with that name.
     pub(super) name_is_in_use: bool,
@@ -44,17 +44,17 @@ pub(super) fn joins_control_plane(
     replaced: Option<&String>,
     control_plane_hosts: &[String],
 ) -> Result<bool, StepFailure> {
-    let plane = hosts
+    let is_control_plane = hosts
         .iter()
         .chain(replaced)
         .any(|host| control_plane_hosts.contains(host));
-    if plane && hosts.len() > 1 {
+    if is_control_plane && hosts.len() > 1 {
         Err(StepFailure::new(
             "control-plane nodes must be added one at a time, and not together with worker nodes",
         )
         .hint("add one host, wait until it is Ready, then add the next"))
     } else {
-        Ok(plane)
+        Ok(is_control_plane)
     }
 }
 
@@ -101,7 +101,7 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
 fn check_machine(machine: &MachineFacts, facts: &AddFacts<'_>) -> Result<(), StepFailure> {
     let name = &machine.name;
     let mut problems = machine
-        .look
+        .inspection
         .problems(name, facts.nodes, facts.template_swaps);
     if machine.is_of_another_cluster {
         problems.push("it belongs to another cluster".to_owned());
@@ -125,7 +125,7 @@ mod tests {
     fn machine(name: &str) -> MachineFacts {
         MachineFacts {
             name: name.to_owned(),
-            look: NewMachineInspection {
+            inspection: NewMachineInspection {
                 free: u64::MAX,
                 systemd: true,
                 ..NewMachineInspection::default()

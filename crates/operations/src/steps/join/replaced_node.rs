@@ -1,16 +1,15 @@
 //! The state of a node before it was replaced. Its successor gets its labels and taints.
 
 use super::inherited_marks::InheritedMarks;
-use crate::engine::PlanPart;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{PlanPart, RunContext};
 use crate::facts::api_route::former_address;
 use crate::facts::node;
 use crate::facts::node::rewrite_settings::NodeNames;
-use crate::facts::settings::items;
+use crate::state::{ClusterState, PlanOutcome, PlanResult};
 use crate::steps::maintenance_cordon;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_cluster::kube::Node;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -40,40 +39,37 @@ pub(crate) struct ReplacedNode {
 
 /// Returns the state of `node` before the first run that replaces it: its current state, or the
 /// one that an interrupted run has recorded. `successor` is the host that takes its place.
-pub(crate) async fn state_before_replacement(
-    cx: &RunContext,
-    kube: &KubeClient,
+pub(crate) fn state_before_replacement(
     node: &str,
     successor: &str,
     now: Option<&Node>,
-) -> Result<ReplacedNode, StepFailure> {
-    let earlier = cx
-        .find_node_intent(BEFORE, node, |before: &ReplacedNode| &before.node)
-        .await?;
-    let counts = match (&earlier, now) {
+    state: &ClusterState,
+) -> PlanResult<ReplacedNode> {
+    let earlier = state.node_intent(BEFORE, node, |before: &ReplacedNode| &before.node)?;
+    let counts = match (earlier, now) {
         // The old node is still there, and its labels may have changed since.
         (Some(earlier), Some(now)) if now.metadata.uid.as_ref() == Some(&earlier.uid) => false,
         // This run doesn't create a node of this name, so the existing one is the one that leaves.
         (Some(_), Some(_)) if successor != node => false,
         (Some(earlier), Some(now))
             if !maintenance_cordon::is_held(now)
-                && Timestamp::now().duration_since(earlier.since) > MAX_INTERRUPTED_AGE =>
+                && state.now().duration_since(earlier.since) > MAX_INTERRUPTED_AGE =>
         {
             false
         }
         // If the successor's machine is gone too, the successor is the node to replace now.
-        (Some(_), Some(now)) => match cx.site.host(node).await {
-            Ok(machine) => node::runs_on_machine(now, &machine).await?,
-            Err(_) => false,
-        },
+        (Some(_), Some(now)) => {
+            let host = state.host(node);
+            host.why_unreachable()?.is_none() && host.runs_node(now)?
+        }
         _ => true,
     };
     if counts && let Some(earlier) = earlier {
-        return Ok(earlier);
+        return Ok(earlier.clone());
     }
 
     let inherited = match now {
-        Some(now) => read_inherited(kube, now).await?,
+        Some(now) => InheritedMarks::from_node(state.node_details(now)?),
         None => InheritedMarks::default(),
     };
     Ok(ReplacedNode {
@@ -88,29 +84,8 @@ pub(crate) async fn state_before_replacement(
             .flat_map(|object| node::internal_addresses(object).take_to_confirm())
             .map(str::to_owned)
             .collect(),
-        since: Timestamp::now(),
+        since: state.now(),
     })
-}
-
-/// Reads what the successor inherits. The node is fetched again, because `listed` comes from a list
-/// of nodes, which has no managed fields.
-async fn read_inherited(kube: &KubeClient, listed: &Node) -> Result<InheritedMarks, StepFailure> {
-    let name = node::name(listed);
-    let path = format!("/apis/storage.k8s.io/v1/csinodes/{name}");
-    // Trust only kube-system: a tenant may be able to write in another namespace.
-    let healing = kube.config_map("kube-system", node::HEALING_CONFIG_MAP);
-    let (whole, storage, healing) = tokio::try_join!(kube.node(name), kube.object(&path), healing)?;
-    let healing =
-        healing.and_then(|map| serde_json::from_str(map.data?.get(node::HEALING_KEY)?).ok());
-
-    let storage = storage.unwrap_or_default();
-    let keys = items(&storage["spec"]["drivers"]).flat_map(|driver| items(&driver["topologyKeys"]));
-    let keys: Vec<&str> = keys.filter_map(|key| key.as_str()).collect();
-    Ok(InheritedMarks::from_node(
-        whole.as_ref().unwrap_or(listed),
-        &keys,
-        &healing.unwrap_or_default(),
-    ))
 }
 
 impl ReplacedNode {
@@ -129,15 +104,21 @@ impl ReplacedNode {
 
     /// Returns the old node's addresses if the machine that now has its name has different ones.
     /// Otherwise the set is empty.
-    pub(crate) async fn former_addresses(&self, cx: &RunContext) -> BTreeSet<String> {
-        match cx.site.host(&self.node).await {
-            Ok(machine) => former_address::find(&cx.site, &machine, self.addresses.clone()).await,
+    pub(crate) fn former_addresses(
+        &self,
+        cx: &RunContext,
+        state: &ClusterState,
+    ) -> PlanResult<BTreeSet<String>> {
+        let former = state.host(&self.node).former_addresses(&self.addresses);
+        Ok(match former.attempt()? {
+            Ok(former) => former.clone(),
             // The host key may be unconfirmed, so the plan relies on the inventory.
             Err(_) if cx.mode.plan_only => {
                 former_address::keep_if_unlisted(&cx.site, self.addresses.clone())
             }
+            // A machine that is unreachable doesn't show that the address has changed.
             Err(_) => BTreeSet::new(),
-        }
+        })
     }
 
     /// Adds this state to the plan, so that it is recorded before the first change.

@@ -2,16 +2,16 @@
 //! that a GPU node stays a GPU node.
 
 use super::ReplacedNode;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::{KOPSRUN_KEEP_NODE_SETTINGS, KUBELET_CONFIGURATION};
-use crate::facts::cluster_identity::sets_of_this_cluster;
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
 use crate::facts::settings;
 use crate::facts::template::compare_files::compare_contents;
+use crate::facts::template::saved_files::WantedArchive;
 use crate::facts::template::template_node::{TemplateNode, belongs_to_control_plane};
-use kopsrun_backup::find_certificates::{self, HostFile};
-use kopsrun_cluster::machine::layout::{KUBELET_KUBECONFIG, MACHINE_SETTINGS, MANIFESTS};
+use crate::state::{ClusterState, PlanOutcome, PlanResult};
+use kopsrun_backup::find_certificates::HostFile;
+use kopsrun_cluster::machine::layout::{MACHINE_SETTINGS, MANIFESTS};
 use kopsrun_safe_types::secret::Secret;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -28,72 +28,58 @@ pub(super) struct SavedSettings {
 }
 
 impl SavedSettings {
-    /// Reads the settings from the newest backup set that has the old node and the template. An
+    /// Takes the settings from the newest backup set that has the old node and the template. An
     /// unreadable set gives only a note, because the replacement may be urgent.
-    pub(super) async fn read(
+    pub(super) fn decide(
         site: &ClusterSite,
         old: &ReplacedNode,
         template: &TemplateNode,
-    ) -> Result<Self, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
         // The operator turns this off for a machine that was broken or compromised.
         if site.variable(&old.node, KOPSRUN_KEEP_NODE_SETTINGS)? == Some(false) {
             return Ok(Self::default());
         }
-        Ok(Self::read_newest(site, old, template)
-            .await
-            .unwrap_or_else(|why| Self {
-                notes: vec![format!(
-                    "settings that only {} had are not restored: {}",
-                    old.node, why.message
-                )],
-                ..Self::default()
-            }))
+
+        let saved = Self::from_newest_set(site, old, template, state).attempt()?;
+        Ok(saved.unwrap_or_else(|why| Self {
+            notes: vec![format!(
+                "settings that only {} had are not restored: {}",
+                old.node, why.message
+            )],
+            ..Self::default()
+        }))
     }
 
-    async fn read_newest(
+    fn from_newest_set(
         site: &ClusterSite,
         old: &ReplacedNode,
         template: &TemplateNode,
-    ) -> Result<Self, StepFailure> {
-        let hosts = [&old.node, &template.remote.name];
-        // If the old node was the only worker, its template is a control-plane node.
-        let is_template_control_plane = template.is_on_control_plane();
-        let mut sets = kopsrun_backup::list(&site.backups)?.sets;
-        // A set from after the loss of the machine may have its empty successor, so require a
-        // kubelet's kubeconfig. The roles must match: a worker's files must never reach a
-        // control-plane node.
-        sets.retain(|set| {
-            hosts.iter().all(|host| {
-                set.manifest.node(host).is_some_and(|archive| {
-                    let is_worker = if **host == old.node {
-                        !template.is_control_plane
-                    } else {
-                        !is_template_control_plane
-                    };
-                    archive.is_of_worker() == is_worker
-                        && archive.file(KUBELET_KUBECONFIG).is_some()
-                })
-            })
-        });
-        if !sets.is_empty() {
-            sets.retain(sets_of_this_cluster(site).await?);
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
+        let of_old_node = WantedArchive {
+            host: old.node.clone(),
+            is_worker: !template.is_control_plane,
+        };
+        let mut of_template = of_old_node.clone();
+        if template.host != old.node {
+            // If the old node was the only worker, its template is a control-plane node.
+            of_template = WantedArchive {
+                host: template.host.clone(),
+                is_worker: !template.is_on_control_plane(),
+            };
         }
-        let Some(set) = sets.pop() else {
+        let Some(saved) = state.saved_files(of_old_node, of_template)? else {
             return Ok(Self::default());
         };
 
-        let [own, usual] = hosts.map(|host| {
-            let (tar, _) = set.read_verified_archive(host, &site.backup_keys)?;
-            std::fs::read(tar.path())
-                .and_then(|tar| find_certificates::files(&tar))
-                .map_err(|error| StepFailure::new(format!("{}: {error}", set.manifest.set)))
-        });
         let names = HostSubstitution {
             from: old.names(site),
             to: template.identity.clone(),
         };
-        let usual = usual?;
-        let mut files = select_own_files(own?, [&usual, &template.files], &names);
+        let usual = &saved.of_template;
+        let own = saved.of_old_node.clone();
+        let mut files = select_own_files(own, [usual, &template.files], &names);
 
         let mut notes = Vec::new();
         if !template.has_same_role {
@@ -132,7 +118,7 @@ impl SavedSettings {
             .join(", ");
         let note = format!(
             "{} had settings of its own, which come from {}: {paths} (to leave them out, set `{KOPSRUN_KEEP_NODE_SETTINGS}: false` in the inventory)",
-            old.node, set.manifest.set
+            old.node, saved.set
         );
         if !files.is_empty() {
             notes.push(note);

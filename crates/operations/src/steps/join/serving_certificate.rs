@@ -21,15 +21,13 @@ impl JoinContext {
 
         let host = &new_node.host;
         let identity = &new_node.identity;
-        if let Err(why) = serving_certificate::approve(
-            &self.cx,
-            &self.kube,
-            &new_node.remote,
-            &identity.name,
-            &identity.address,
-        )
-        .await
-        {
+        let approve = async {
+            let kube = self.cx.kube().await?;
+            let remote = self.connect(new_node).await?;
+            serving_certificate::approve(&self.cx, kube, &remote, &identity.name, &identity.address)
+                .await
+        };
+        if let Err(why) = approve.await {
             self.cx.warn(Some(host), format!("kubectl logs and exec may fail on this node: {why}; find its request with kubectl get csr, then: kubectl certificate approve NAME"));
         }
     }

@@ -14,8 +14,8 @@ impl JoinContext {
             let host = &new_node.host;
             let is_member = crate::engine::groups::is_member(&self.cx.site, host);
             // Half removing a voter would do more harm than leaving it. A successor (--with) is in
-            // no group yet, so `self.plane` counts too.
-            outcomes.push(if (is_member || self.plane) && self.peer.etcd_pod { format!(
+            // no group yet, so `self.is_control_plane` counts too.
+            outcomes.push(if (is_member || self.is_control_plane) && self.peer.etcd_pod { format!(
                 "the kubelet on {host} keeps running for its etcd member (kopsrun remove-node {host} removes both)"
             ) } else { self.leave(new_node, is_member).await? });
         }
@@ -37,6 +37,7 @@ impl JoinContext {
     async fn leave(&self, new_node: &NewNode, is_member: bool) -> Result<String, StepFailure> {
         let host = &new_node.host;
         let name = &new_node.identity.name;
+        let kube = self.cx.kube().await?;
         let node = self.node_of(new_node).await?;
         if let Some(node) = &node {
             if !is_joining(node) {
@@ -44,9 +45,7 @@ impl JoinContext {
                     "{name} was already in service and stays in the cluster"
                 ));
             }
-            if drain::count_remaining_pods(&self.kube, name, &drain::DrainSettings::default())
-                .await?
-                > 0
+            if drain::count_remaining_pods(kube, name, &drain::DrainSettings::default()).await? > 0
             {
                 return Ok(format!(
                     "{name} already runs pods and stays in the cluster (kopsrun remove-node {host} drains it)"
@@ -54,7 +53,7 @@ impl JoinContext {
             }
         }
 
-        let pods = if self.plane {
+        let pods = if self.is_control_plane {
             CONTROL_PLANE_SERVICES
         } else {
             &[]
@@ -64,10 +63,11 @@ impl JoinContext {
             .chain(pods)
             .copied()
             .collect();
-        leave::stop_components(&self.cx, &new_node.remote, pods, &services).await?;
-        leave::end_pods(&self.cx, &new_node.remote).await?;
+        let remote = self.connect(new_node).await?;
+        leave::stop_components(&self.cx, &remote, pods, &services).await?;
+        leave::end_pods(&self.cx, &remote).await?;
         if node.is_some() {
-            self.kube.delete_node(name).await?;
+            kube.delete_node(name).await?;
         }
 
         let member = if is_member {

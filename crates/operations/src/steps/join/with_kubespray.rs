@@ -1,14 +1,14 @@
 //! Checks the assumptions that kubespray makes when it adds a node.
 
+use super::JoinRequest;
 use super::join_context::JoinContext;
 use crate::engine::StepFailure;
 use crate::engine::groups;
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::node;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::route;
 use crate::steps::route::move_endpoint::EndpointMove;
-use futures::future::join_all;
-use kopsrun_cluster::kube::Node;
 use std::sync::Arc;
 
 const COPY_INSTEAD: &str =
@@ -20,26 +20,27 @@ impl JoinContext {
     ///
     /// # Errors
     /// kubespray would fail after the old node is gone, or do harm.
-    pub(super) async fn check_for_kubespray(
+    pub(super) fn check_for_kubespray(
         &self,
-        hosts: &[String],
-        replaced: Option<&String>,
-        all: &[Node],
-    ) -> Result<Option<Arc<EndpointMove>>, StepFailure> {
+        request: JoinRequest<'_>,
+        state: &ClusterState,
+    ) -> PlanResult<Option<Arc<EndpointMove>>> {
         let site = &self.cx.site;
+        let hosts = request.hosts;
         let host = &hosts[0];
         let control_plane_hosts = groups::control_plane_hosts(site);
-        let refuse =
-            |why: String, hint: String| Err(StepFailure::new(why).hint(hint).hint(COPY_INSTEAD));
+        let refuse = |why: String, hint: String| {
+            Err(StepFailure::new(why).hint(hint).hint(COPY_INSTEAD).into())
+        };
 
-        if self.plane && self.peer.etcd_pod {
+        if self.is_control_plane && self.peer.etcd_pod {
             return refuse(
                 "etcd is a static pod, so kubespray and kopsrun would both add its member"
                     .to_owned(),
                 "follow kubespray's docs/operations/nodes.md".to_owned(),
             );
         }
-        if self.plane && replaced != Some(host) {
+        if self.is_control_plane && !self.keeps_identity(request, state)? {
             return refuse(
                 format!(
                     "{host} has a new name or address, and kubespray makes its etcd certificates only in a run over all etcd hosts"
@@ -48,7 +49,7 @@ impl JoinContext {
             );
         }
 
-        let (group, members) = if self.plane {
+        let (group, members) = if self.is_control_plane {
             (groups::CONTROL_PLANE[0], control_plane_hosts.clone())
         } else {
             (groups::WORKERS[0], groups::workers(site))
@@ -63,12 +64,15 @@ impl JoinContext {
         // Connect to all hosts: kubespray's facts.yml reads them all anyway.
         let mut others = groups::control_planes_and_workers(site);
         others.retain(|other| !hosts.contains(other));
-        let connections: Vec<_> = others.iter().map(|other| site.host(other)).collect();
-        let reached = join_all(connections).await;
+        let failures = collect_all(
+            others
+                .iter()
+                .map(|other| state.host(other).why_unreachable()),
+        )?;
         if let Some((silent, _)) = others
             .iter()
-            .zip(reached)
-            .find(|(_, remote)| remote.is_err())
+            .zip(failures)
+            .find(|(_, failure)| failure.is_some())
         {
             return refuse(
                 format!(
@@ -87,8 +91,8 @@ impl JoinContext {
                 .find(|other| !hosts.contains(other))
                 .filter(|first| others.contains(*first))
             {
-                let has_keys = match node::find(site, all, first) {
-                    Some(found) => node::runs_on_machine(found, &site.host(first).await?).await?,
+                let has_keys = match node::find(site, state.nodes()?, first) {
+                    Some(found) => state.host(first).runs_node(found)?,
                     None => false,
                 };
                 if !has_keys {
@@ -102,18 +106,27 @@ impl JoinContext {
             }
         }
 
-        if !self.plane {
+        if !self.is_control_plane {
             return Ok(None);
         }
         let leaving = LeavingControlPlane::with_all_addresses(host);
-        let change = route::find_endpoint_change(&self.cx, leaving).await?;
+        let change = route::choose_endpoint(site, leaving, state)?;
         Ok(change.map(|change| {
             Arc::new(EndpointMove {
-                cx: self.cx.with_kube(&self.kube),
+                cx: self.cx.clone(),
                 leaving: host.clone(),
                 successor: node::address(site, host),
                 change,
             })
         }))
+    }
+
+    /// Returns true if the new node has the name and the address of the node that it replaces.
+    /// kubespray treats any other as a new host.
+    fn keeps_identity(&self, request: JoinRequest<'_>, state: &ClusterState) -> PlanResult<bool> {
+        let Some(old) = request.replaces else {
+            return Ok(false);
+        };
+        Ok(old.node == request.hosts[0] && old.former_addresses(&self.cx, state)?.is_empty())
     }
 }

@@ -1,7 +1,6 @@
 //! The step that joins new nodes, verifies that they work, and then lets them take pods.
 
 use super::names;
-use super::prove_machine::PROVEN;
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::node::api;
@@ -68,7 +67,7 @@ async fn check(nodes: &JoiningNodes) -> Result<StepCheck, StepFailure> {
         // A run that was killed just after the kubelet's start leaves a node that is Ready, but
         // neither cordoned nor tested.
         if node_join.unmet_condition(new_node).await?.is_some()
-            || new_node.remote.stat(PROVEN).await?.is_some()
+            || node_join.is_proven(new_node).await?
         {
             return Ok(StepCheck::Needed);
         }
@@ -110,12 +109,13 @@ impl JoinContext {
         if maintenance_cordon::is_held(&node) {
             return Ok(Some(format!("{name} is still in maintenance")));
         }
-        readiness::unmet_condition(&self.kube, name, &readiness::ReadinessConditions::default())
-            .await
+        let kube = self.cx.kube().await?;
+        readiness::unmet_condition(kube, name, &readiness::ReadinessConditions::default()).await
     }
 
     async fn join_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         self.register_node(new_node).await?;
+        let kube = self.cx.kube().await?;
 
         // All waits share `--ready-timeout`.
         let begin = Instant::now();
@@ -123,36 +123,37 @@ impl JoinContext {
             self.patience
                 .saturating_sub(Duration::from_secs(begin.elapsed().as_secs()))
         };
-        if self.plane {
+        if self.is_control_plane {
             api::wait_for_apiserver(&self.cx.site, &new_node.host, time_left(), self.cx.wait())
                 .await?;
             // The node is Ready even without its scheduler, and the old node would then be removed.
-            supervise::start_and_wait(&new_node.remote, time_left(), self.cx.wait()).await?;
+            let remote = self.connect(new_node).await?;
+            supervise::start_and_wait(&remote, time_left(), self.cx.wait()).await?;
             let settings = self.adoption(new_node).settings(&self.peer.kubeconfig);
             if let Some(own) = kubeconfig::value(&settings, "server") {
                 self.turn_to(new_node, &own).await?;
             }
         } else if self.provisioner == NodeProvisioner::Kubeadm {
             // The node's local load balancer runs only once its kubelet does.
-            let server = self.cluster(new_node)?.server;
+            let server = self.cluster(new_node).await?.server;
             self.turn_to(new_node, &server).await?;
         }
 
         let name = &new_node.identity.name;
         let gone = || StepFailure::new(format!("the node {name} no longer exists"));
-        let node = self.kube.node(name).await?.ok_or_else(gone)?;
+        let node = kube.node(name).await?.ok_or_else(gone)?;
         let is_new = maintenance_cordon::is_joining(&node);
         let wait = self.cx.wait();
         let probe = PodProbe {
             site: &self.cx.site,
-            kube: &self.kube,
+            kube,
             wait,
         };
         let target = ProbeTarget {
             host: &new_node.host,
             node: &node,
             // A control-plane node is useful without pods, and may bring back the only scheduler.
-            taints: (is_new && !self.plane).then_some(new_node.marks.taints.as_slice()),
+            taints: (is_new && !self.is_control_plane).then_some(new_node.marks.taints.as_slice()),
         };
 
         self.approve_serving_certificate(new_node).await;
@@ -160,10 +161,10 @@ impl JoinContext {
         let admit = async {
             loop {
                 // Run the test pod during the wait for the node to stay Ready.
-                let settle = readiness::wait(&self.kube, name, &wanted, time_left(), wait);
+                let settle = readiness::wait(kube, name, &wanted, time_left(), wait);
                 let test = async {
                     let is_fit = async || {
-                        let unmet = readiness::unmet_condition(&self.kube, name, &wanted).await;
+                        let unmet = readiness::unmet_condition(kube, name, &wanted).await;
                         Ok(unmet
                             .unwrap_or_else(|error| Some(error.message))
                             .map_or(Ok(()), Err))
@@ -176,7 +177,7 @@ impl JoinContext {
                 let (settled, tested) = tokio::join!(settle, test);
                 settled.and(tested)?;
 
-                maintenance_cordon::release(&self.kube, name).await?;
+                maintenance_cordon::release(kube, name).await?;
                 // Check again: a pod that every node needs may have been created late.
                 let Some(why) = self.unmet_condition(new_node).await? else {
                     return Ok(());
@@ -217,8 +218,8 @@ impl JoinContext {
         node: &Node,
     ) -> Result<Option<(MessageLevel, String)>, StepFailure> {
         let host = new_node.host.as_str();
-        let peer = self.peer.remote.name.as_str();
-        let template = match self.kube.node(&self.peer.identity.name).await? {
+        let peer = self.peer.host.as_str();
+        let template = match self.cx.kube().await?.node(&self.peer.identity.name).await? {
             Some(template) if self.peer.has_same_role => template,
             _ => return Ok(None),
         };
@@ -232,7 +233,7 @@ impl JoinContext {
         let differences = diff::compare_hosts(
             &self.cx.site,
             [(host, node), (peer, &template)],
-            self.plane,
+            self.is_control_plane,
             check,
         )
         .await?;

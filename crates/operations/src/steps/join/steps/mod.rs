@@ -22,7 +22,7 @@ impl JoinFindings {
             .first()
             .map(|host| join(&format!("join-{host}"), 0..1));
         let others = (hosts.len() > 1).then(|| join("join-others", 1..hosts.len()));
-        let runs_etcd = node_join.plane && node_join.peer.etcd_pod;
+        let runs_etcd = node_join.is_control_plane && node_join.peer.etcd_pod;
 
         NodeParts {
             prepare: PlanPart::from_notes(self.notes.clone())

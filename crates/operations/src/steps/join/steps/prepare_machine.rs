@@ -6,6 +6,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::copy_binary::SHA256;
 use crate::facts::host::read_checksums;
+use crate::facts::missing_files::missing_files;
 use crate::facts::package_manager;
 use crate::facts::template::container_runtime::ContainerRuntime;
 use crate::facts::template::node_files::NodeFile;
@@ -15,7 +16,7 @@ use crate::steps::join::join_context::{JoinContext, NewNode};
 use crate::steps::provisioner::NodeProvisioner;
 use futures::FutureExt;
 use kopsrun_backup::progress::ProgressMeter;
-use kopsrun_cluster::quote;
+use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::EventSink;
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -37,7 +38,7 @@ receive() {
 }"#;
 
 pub(super) fn step(node_join: &Arc<JoinContext>, hosts: &[String]) -> SharedStep {
-    let peer = &node_join.peer.remote.name;
+    let peer = &node_join.peer.host;
     let sentence = match &node_join.provisioner {
         NodeProvisioner::Own(path) => format!("run the tag 'prepare' of {path}"),
         NodeProvisioner::Kubespray(_) => "nothing to do: kubespray prepares the machine".to_owned(),
@@ -65,15 +66,15 @@ impl JoinContext {
             if new_node.is_prepared.load(Ordering::Relaxed) || self.is_node(new_node).await? {
                 continue;
             }
-            let remote = &new_node.remote;
+            let remote = &self.connect(new_node).await?;
             let plan = &new_node.plan;
             let is_proven =
-                self.node_of(new_node).await?.is_some() || remote.stat(PROVEN).await?.is_some();
+                self.node_of(new_node).await?.is_some() || self.is_proven(new_node).await?;
             if !is_proven
-                || !credentials::missing_files(&plan.files, remote, &self.adoption(new_node))
+                || !missing_files(&plan.files, remote, &self.adoption(new_node))
                     .await?
                     .is_empty()
-                || !find_missing_programs(new_node, plan.programs.iter().collect())
+                || !find_missing_programs(remote, plan.programs.iter().collect())
                     .await?
                     .is_empty()
             {
@@ -81,7 +82,7 @@ impl JoinContext {
             }
         }
 
-        let peer = &self.peer.remote.name;
+        let peer = &self.peer.host;
         Ok(StepCheck::Done(format!(
             "binaries and settings match {peer}"
         )))
@@ -147,8 +148,8 @@ impl JoinContext {
         credentials::place(
             &self.cx,
             files,
-            &new_node.remote,
-            &self.peer.remote,
+            &self.connect(new_node).await?,
+            &self.connect_template().await?,
             &self.adoption(new_node),
         )
         .await
@@ -159,12 +160,13 @@ impl JoinContext {
         let system = &self.peer.system;
         let packages = &new_node.plan.packages;
         let shares = &new_node.plan.files;
+        let remote = &self.connect(new_node).await?;
 
         // Keep the file on a registered node, where it means that the join is unfinished.
         if self.node_of(new_node).await?.is_none() {
-            new_node.remote.remove(PROVEN).await?;
+            remote.remove(PROVEN).await?;
         }
-        package_manager::wait_until_free(&new_node.remote, self.cx.wait()).await?;
+        package_manager::wait_until_free(remote, self.cx.wait()).await?;
         self.install_from_bundle(new_node).await?;
         self.place_files(new_node, &packages.sources).await?;
 
@@ -257,7 +259,8 @@ impl JoinContext {
         new_node: &NewNode,
         wanted: Vec<&NodeProgram>,
     ) -> Result<(), StepFailure> {
-        let missing = find_missing_programs(new_node, wanted).await?;
+        let remote = &self.connect(new_node).await?;
+        let missing = find_missing_programs(remote, wanted).await?;
         if missing.is_empty() {
             return Ok(());
         }
@@ -277,7 +280,7 @@ impl JoinContext {
             .collect::<Vec<_>>()
             .join("\n");
 
-        let source = &self.peer.remote;
+        let source = self.connect_template().await?;
         let total = missing.iter().map(|program| program.size).sum();
         let meter = ProgressMeter::new(
             &self.cx,
@@ -285,27 +288,23 @@ impl JoinContext {
         );
         let receive = format!("{SHA256}\n{RECEIVE}\n{calls}\nwait");
         Ok(source
-            .pipe_to(
-                &paths,
-                &format!("cat {paths}"),
-                &new_node.remote,
-                &receive,
-                |count| meter.add(count, total),
-            )
+            .pipe_to(&paths, &format!("cat {paths}"), remote, &receive, |count| {
+                meter.add(count, total)
+            })
             .await?)
     }
 }
 
 /// Returns the programs that the machine lacks, or has with another checksum.
 async fn find_missing_programs<'a>(
-    new_node: &NewNode,
+    remote: &RemoteHost,
     mut wanted: Vec<&'a NodeProgram>,
 ) -> Result<Vec<&'a NodeProgram>, StepFailure> {
     if wanted.is_empty() {
         return Ok(wanted);
     }
     let paths: Vec<_> = wanted.iter().map(|program| &*program.path).collect();
-    let checksums = read_checksums(&new_node.remote, &paths).await?;
+    let checksums = read_checksums(remote, &paths).await?;
     wanted.retain(|program| checksums.get(&*program.path) != Some(&program.sha256));
     Ok(wanted)
 }

@@ -5,6 +5,7 @@ use crate::engine::StepFailure;
 use crate::facts::host::read_unit_log;
 use crate::facts::machine::read_machine;
 use crate::steps::join::join_context::{JoinContext, NewNode};
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, ProcessSelector};
 use serde_json::json;
 
@@ -12,15 +13,21 @@ use serde_json::json;
 pub(super) const PROVEN: &str = "/run/kopsrun-prepared";
 
 impl JoinContext {
+    /// Returns true if the machine has the file [`PROVEN`].
+    pub(super) async fn is_proven(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
+        Ok(self.connect(new_node).await?.stat(PROVEN).await?.is_some())
+    }
+
     pub(super) async fn start_runtime(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+        let remote = &self.connect(new_node).await?;
         for unit in &self.peer.units {
             let started = self.run_part(new_node, "runtime", [("node_runtime_unit", json!(unit))]);
             if started.await.is_err() {
                 let failure = StepFailure::new(format!(
                     "{unit} doesn't start on {} with the settings of {}",
-                    new_node.host, self.peer.remote.name
+                    new_node.host, self.peer.host
                 ));
-                return Err(add_log(failure, new_node, unit, |_| true).await);
+                return Err(add_log(failure, remote, unit, |_| true).await);
             }
         }
         Ok(())
@@ -29,7 +36,7 @@ impl JoinContext {
     /// Starts the kubelet without the cluster as a test, and writes [`PROVEN`] if it works.
     pub(super) async fn try_kubelet(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let host = &new_node.host;
-        let remote = &new_node.remote;
+        let remote = &self.connect(new_node).await?;
         let pods =
             remote.select_processes(ProcessSelector::ControlGroup("kubepods".to_owned()), None);
         // An earlier run has started the real kubelet. The test would stop its pods, which may
@@ -78,10 +85,10 @@ impl JoinContext {
         };
         Err(match self.peer.units.first() {
             Some(unit) if why.message.contains("runtime") => {
-                add_log(failure, new_node, unit, is_about_cri).await
+                add_log(failure, remote, unit, is_about_cri).await
             }
             _ => failure
-.hint(format!("the kubelet's flags and settings are copied from {} in each run: if the fault is in them, correct it there", self.peer.remote.name))
+.hint(format!("the kubelet's flags and settings are copied from {} in each run: if the fault is in them, correct it there", self.peer.host))
 .hint(format!("correct anything else on {host}")),
         })
     }
@@ -90,17 +97,17 @@ impl JoinContext {
 /// Adds hints to the failure: the last matching line of the unit's log, and how to read that log.
 async fn add_log(
     mut failure: StepFailure,
-    new_node: &NewNode,
+    remote: &RemoteHost,
     unit: &str,
     is_wanted: impl Fn(&str) -> bool,
 ) -> StepFailure {
-    let log = read_unit_log(&new_node.remote, unit).await;
+    let log = read_unit_log(remote, unit).await;
     let line = log.iter().find(|line| !line.is_empty() && is_wanted(line));
     failure
         .hints
         .extend(line.map(|line| format!("{unit} says: {line}")));
     failure.hint(format!(
         "check its log: kopsrun exec {} -b -m command -a 'journalctl -u {unit} -n 50'",
-        new_node.host
+        remote.name
     ))
 }

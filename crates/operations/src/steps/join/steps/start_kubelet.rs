@@ -11,9 +11,10 @@ use crate::facts::machine::read_machine;
 use crate::facts::node::kubeconfig;
 use crate::facts::node::rewrite_settings::HostSubstitution;
 use crate::facts::template::compare_files::compare_contents;
+use crate::facts::template::container_runtime::SOCKET_ANNOTATION;
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::urls::is_local;
-use crate::steps::join::join_context::{JoinContext, NewNode, PAUSE, SOCKET};
+use crate::steps::join::join_context::{JoinContext, NewNode, PAUSE};
 use crate::steps::kubespray;
 use crate::steps::maintenance_cordon::is_joining;
 use crate::steps::provisioner::NodeProvisioner;
@@ -79,8 +80,7 @@ impl JoinContext {
         let name = &new_node.identity.name;
         let node = self.node_of(new_node).await?;
         // A run that was killed just after the kubelet's start has set no cordon.
-        let is_new =
-            node.as_ref().is_none_or(is_joining) || new_node.remote.stat(PROVEN).await?.is_some();
+        let is_new = node.as_ref().is_none_or(is_joining) || self.is_proven(new_node).await?;
         if !node.is_some_and(|node| is_ready(&node)) {
             self.start_kubelet(new_node).await?;
         } else if is_new && !self.is_kubesprays() {
@@ -96,15 +96,16 @@ impl JoinContext {
         if is_new && self.provisioner == NodeProvisioner::Kubeadm {
             self.restore_settings(new_node).await?;
         }
-        new_node.remote.remove(PROVEN).await?;
+        self.connect(new_node).await?.remove(PROVEN).await?;
 
+        let kube = self.cx.kube().await?;
         for (key, value) in &self.annotations {
-            self.kube.set_annotation(name, key, value).await?;
+            kube.set_annotation(name, key, value).await?;
         }
-        new_node.marks.put_on(&self.kube, name).await?;
+        new_node.marks.put_on(kube, name).await?;
         // Without this annotation kubeadm doesn't upgrade the node, however it was set up.
         if let Some(socket) = &self.socket {
-            self.kube.set_annotation(name, SOCKET, socket).await?;
+            kube.set_annotation(name, SOCKET_ANNOTATION, socket).await?;
         }
         Ok(())
     }
@@ -143,7 +144,7 @@ impl JoinContext {
     /// Starts the template's services that don't run on the new node. A node is Ready with only
     /// its kubelet, even if a killed run has not started kube-proxy.
     async fn start_stopped_services(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let machine = read_machine(&new_node.remote).await?;
+        let machine = read_machine(&self.connect(new_node).await?).await?;
         let is_running = |name: &str| {
             machine
                 .components
@@ -194,7 +195,8 @@ impl JoinContext {
 
         if waited.is_err()
             && !self.cx.stop.is_cancelled()
-            && let Some(complaint) = read_last_error(&new_node.remote).await
+            && let Ok(remote) = self.connect(new_node).await
+            && let Some(complaint) = read_last_error(&remote).await
         {
             return waited
                 .map_err(|on_timeout| on_timeout.hint(format!("last kubelet error: {complaint}")));
@@ -205,7 +207,7 @@ impl JoinContext {
     /// Gives the kubelet a client certificate and a kubeconfig. The key is generated on the machine
     /// and stays there.
     async fn certify(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let remote = &new_node.remote;
+        let remote = &self.connect(new_node).await?;
         let name = &new_node.identity.name;
         let dir = "/var/lib/kubelet/pki";
         self.run_part(new_node, "kubelet-key", [("node_kubelet_pki", json!(dir))])
@@ -216,7 +218,7 @@ impl JoinContext {
         let request = remote
             .command(&["openssl", "req", "-new", "-key", &key, "-subj", &subject])
             .await?;
-        let signed = self.kube.sign_kubelet(name, &request).await?;
+        let signed = self.cx.kube().await?.sign_kubelet(name, &request).await?;
         remote
             .write(
                 &format!("{dir}/kopsrun.crt"),
@@ -234,7 +236,10 @@ impl JoinContext {
 
         let credentials = ["client-certificate", "client-key"]
             .map(|key| format!("{key}: {}", kubeconfig::CERTIFICATE));
-        let text = self.cluster(new_node)?.kubeconfig("kubelet", &credentials);
+        let text = self
+            .cluster(new_node)
+            .await?
+            .kubeconfig("kubelet", &credentials);
         remote
             .write(&self.peer.kubeconfig_path, text.as_bytes(), PRIVATE, false)
             .await?;
@@ -242,13 +247,13 @@ impl JoinContext {
     }
 
     async fn join_by_kubeadm(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let mut cluster = self.cluster(new_node)?;
+        let kube = self.cx.kube().await?;
+        let mut cluster = self.cluster(new_node).await?;
         // A new control-plane node's own API server runs only once this kubelet does.
-        if self.plane || is_local(&cluster.server) {
-            cluster.server = self.any_server()?;
+        if self.is_control_plane || is_local(&cluster.server) {
+            cluster.server = self.choose_server(kube.host().as_deref())?;
         }
-        let token = self
-            .kube
+        let token = kube
             .create_bootstrap_token(&new_node.identity.name, TOKEN_LIFETIME)
             .await?;
         let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
@@ -273,7 +278,7 @@ impl JoinContext {
             JOIN_ACCESS,
         );
 
-        let remote = &new_node.remote;
+        let remote = &self.connect(new_node).await?;
         remote
             .write(JOIN_ACCESS, access.as_bytes(), PRIVATE, false)
             .await?;
@@ -285,7 +290,7 @@ impl JoinContext {
             "join",
             [
                 ("kubeadm_config", json!(JOIN)),
-                ("node_is_control_plane", json!(self.plane)),
+                ("node_is_control_plane", json!(self.is_control_plane)),
             ],
         )
         .await
@@ -294,8 +299,8 @@ impl JoinContext {
     /// Restores the planned kubelet settings after `kubeadm join`. kubeadm writes them from a
     /// ConfigMap, which lacks the changes that were made on the nodes.
     async fn restore_settings(&self, new_node: &NewNode) -> Result<(), StepFailure> {
-        let written =
-            host_files::files(&new_node.remote, &[KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG]).await?;
+        let remote = &self.connect(new_node).await?;
+        let written = host_files::files(remote, &[KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG]).await?;
         let names = HostSubstitution {
             from: new_node.identity.clone(),
             to: new_node.identity.clone(),
@@ -313,10 +318,7 @@ impl JoinContext {
 
         self.place_files(new_node, &files).await?;
         if is_changed {
-            new_node
-                .remote
-                .control_unit("restart", KUBELET_UNIT)
-                .await?;
+            remote.control_unit("restart", KUBELET_UNIT).await?;
         }
         Ok(())
     }
@@ -327,12 +329,11 @@ impl JoinContext {
         if self.provisioner != NodeProvisioner::Kubeadm {
             return Ok(());
         }
-        let revoked = self
-            .kube
-            .revoke_bootstrap_token(&new_node.identity.name)
-            .await;
+        let kube = self.cx.kube().await?;
+        let revoked = kube.revoke_bootstrap_token(&new_node.identity.name).await;
+        let remote = self.connect(new_node).await?;
         for path in [JOIN_ACCESS, JOIN] {
-            new_node.remote.remove(path).await?;
+            remote.remove(path).await?;
         }
         Ok(revoked?)
     }
