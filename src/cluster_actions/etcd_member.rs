@@ -1,13 +1,14 @@
 //! `etcd_member`: adds one member as a learner, promotes it or removes it, with the safety checks
-//! of `kopsrun replace-node`.
+//! of `kopsrun replace-node`. A removal follows the rules of `kopsrun etcd remove`.
 
 use super::{add_cluster_facts, failure_result, open};
-use crate::cluster::etcd::quorum::{MembershipChange, UnsafeChange, VoterCount, may_remove};
+use crate::cluster::etcd::quorum::{MembershipChange, UnsafeChange, VoterCount};
 use crate::cluster::{
     ClusterLock, ClusterView, EtcdCluster, EtcdError, EtcdMember, MemberHealth, ObservedMember,
 };
 use crate::journal::LockHolder;
 use crate::language::source_location::Diagnostic;
+use crate::operations::steps::members;
 use crate::runner::{ActionCall, TaskResult};
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -42,9 +43,9 @@ pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> 
             ));
         }
     };
-    if let Err(why) = check_data(&etcd, &view, &todo).await {
+    if let Err(why) = members::check_consistency(&etcd, &view, todo.find_leaving()).await {
         return Ok(add_cluster_facts(
-            TaskResult::failed(why).with("changed", false),
+            TaskResult::failed(why.to_line()).with("changed", false),
             &view,
         ));
     }
@@ -70,40 +71,6 @@ pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> 
     }
 }
 
-/// Refuses the change if the voters' data differs: a new member copies the leader's data, and a
-/// healthy member that leaves takes its vote with it. The removal of an unhealthy member is not
-/// checked here.
-async fn check_data(
-    etcd: &EtcdCluster,
-    view: &ClusterView,
-    todo: &MemberStep,
-) -> Result<(), String> {
-    let leaving = match todo {
-        MemberStep::Remove(member) => Some(member),
-        MemberStep::Add(_) | MemberStep::Promote(_) => None,
-    };
-    if leaving.is_some_and(|member| !view.by_id(member.id).is_some_and(ObservedMember::healthy)) {
-        return Ok(());
-    }
-
-    let found = etcd
-        .compare_voters(view)
-        .await
-        .map_err(|error| error.to_string())?;
-    match found.list_outliers(view.voters().quorum()) {
-        // Removing a member that differs is the repair.
-        Some(outliers)
-            if outliers.is_empty() || leaving.is_some_and(|member| outliers.contains(member)) =>
-        {
-            Ok(())
-        }
-        _ => Err(format!(
-            "refused: {}",
-            etcd.describe_difference(&found).await
-        )),
-    }
-}
-
 /// Arguments of an `etcd_member` task.
 struct MemberArgs {
     state: String,
@@ -120,6 +87,14 @@ enum MemberStep {
 }
 
 impl MemberStep {
+    /// Returns the ID of the member that is removed, or `None` if none is.
+    fn find_leaving(&self) -> Option<u64> {
+        match self {
+            Self::Remove(member) => Some(member.id),
+            Self::Add(_) | Self::Promote(_) => None,
+        }
+    }
+
     fn sentence(&self) -> String {
         match self {
             Self::Add(urls) => format!("{} is added as a learner", urls.join(",")),
@@ -162,19 +137,13 @@ impl MemberArgs {
         match (self.state.as_str(), self.find(view)) {
             ("absent", None) => Ok(None),
             ("absent", Some(seen)) => {
-                if seen.member.learner {
-                    voters
-                        .step(MembershipChange::RemoveLearner)
-                        .map_err(|why| describe_refusal(why, voters))?;
-                } else {
-                    if seen.healthy() && !view.alarms.is_empty() {
-                        return Err(format!(
-                            "etcd has raised an alarm ({}): refusing to remove a healthy member",
-                            view.alarms.join(", ")
-                        ));
-                    }
-                    may_remove(voters, !seen.healthy())
-                        .map_err(|why| describe_refusal(why, voters))?;
+                members::can_remove(view, seen.member.id).map_err(|why| why.to_line())?;
+                // Unlike `etcd remove`, a task never works without the lock, which an alarm blocks.
+                if seen.healthy() && !view.alarms.is_empty() {
+                    return Err(format!(
+                        "etcd has raised an alarm ({}): refusing to remove a healthy member",
+                        view.alarms.join(", ")
+                    ));
                 }
                 Ok(Some(MemberStep::Remove(seen.member.clone())))
             }
@@ -284,11 +253,8 @@ async fn carry_out(
                 .map(|()| member.id)
                 .map_err(text),
             (Some(MemberStep::Remove(member)), MemberStep::Remove(_)) => {
-                step_down(etcd, &view, &member).await?;
-                etcd.remove(member.id)
-                    .await
-                    .map(|()| member.id)
-                    .map_err(text)
+                let removed = members::remove_by_id(etcd, &view, member.id).await;
+                removed.map(|()| member.id).map_err(|why| why.to_line())
             }
             _ => Err(
                 "the etcd membership changed in the meantime: check the members, then run the task again"
@@ -300,28 +266,4 @@ async fn carry_out(
 
     lock.release().await;
     result
-}
-
-/// Moves the leadership away from `member` if it is the leader, so that no election delays writes.
-async fn step_down(
-    etcd: &EtcdCluster,
-    view: &ClusterView,
-    member: &EtcdMember,
-) -> Result<(), String> {
-    if view.leader != Some(member.id) {
-        return Ok(());
-    }
-
-    let others = view
-        .members
-        .iter()
-        .filter(|seen| seen.healthy() && seen.member.id != member.id);
-    let applied = |seen: &&ObservedMember| seen.status.as_ref().map(|status| status.applied_index);
-    match others.max_by_key(applied) {
-        Some(next) => etcd
-            .move_leader(next.member.id)
-            .await
-            .map_err(|error| error.to_string()),
-        None => Ok(()),
-    }
 }

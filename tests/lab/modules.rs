@@ -162,7 +162,7 @@ fn plays_look_at_etcd_and_change_its_members_behind_the_same_gates() {
         &remove.replace("  tasks:\n", &format!("  tasks:\n{look}")),
     );
     lab.kopsrun(&["play", "remove.yml"])
-        .says(2, &["1 voter(s) are unhealthy"]);
+        .says(2, &["2 voters would be left"]);
 }
 
 const FAULTS: &str = r#"

@@ -1,23 +1,25 @@
 //! `etcd upgrade`: upgrades one member at a time, through the releases that etcd requires.
 
-mod collect_facts;
+mod decide;
+mod obstacles;
 pub(crate) mod releases;
 mod settings;
 mod steps;
-mod stored_members;
-mod v2_data;
 #[cfg(test)]
 mod whole_plan_tests;
 
+pub(crate) use decide::decide_newest;
+
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::facts::etcd::events;
 use crate::facts::etcd::member_host::RestoreHost;
-use crate::facts::etcd::{events, status};
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::lock_cluster;
 use crate::steps::readiness;
 use crate::wording::count_of;
-use kopsrun_cluster::EtcdCluster;
-use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::{ObservedMember, ReleaseVersion};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -59,6 +61,13 @@ struct UpgradedMember {
 }
 
 impl UpgradedMember {
+    /// Returns the version that the member runs or has installed, if that is newer than `oldest`.
+    fn find_newer_version(&self, oldest: ReleaseVersion) -> Option<ReleaseVersion> {
+        self.running
+            .max(self.host.version)
+            .filter(|own| *own > oldest)
+    }
+
     /// Returns true if a killed run has installed `version`, but the member doesn't run it yet. A
     /// static pod that still answers counts too: its kubelet may stop it at any moment.
     fn is_restarting_with(&self, version: ReleaseVersion) -> bool {
@@ -70,8 +79,8 @@ impl UpgradedMember {
 }
 
 struct EtcdUpgrade {
+    /// The run, with the site and the client of this etcd cluster.
     cx: RunContext,
-    etcd: EtcdCluster,
     /// The members in the order of the upgrade: one that is down first, the leader last.
     members: Vec<UpgradedMember>,
     releases: BTreeMap<ReleaseVersion, EtcdRelease>,
@@ -81,106 +90,18 @@ struct EtcdUpgrade {
 }
 
 impl EtcdUpgrade {
-    /// Reads the members, and keeps only the `releases` that every member can get.
-    async fn read(
-        cx: &RunContext,
-        options: &EtcdUpgradeOptions,
-        mut releases: BTreeMap<ReleaseVersion, EtcdRelease>,
-    ) -> Result<Arc<Self>, StepFailure> {
-        let (etcd, _) = status::open(&cx.site).await?;
-        let members = collect_facts::members(&cx.site, &etcd).await?;
-        releases.retain(|_, release| {
-            members.iter().all(|member| {
-                if member.host.service.image().is_some() {
-                    release.image.is_some()
-                } else {
-                    release.programs.is_some()
-                }
-            })
-        });
-
-        let new = |site, etcd, members, events| {
-            Arc::new(Self {
-                cx: cx.with_site(site),
-                etcd,
-                members,
-                releases: releases.clone(),
-                limit: options.ready_timeout.0,
-                events,
-            })
-        };
-
-        let remotes: Vec<_> = members
-            .iter()
-            .map(|member| member.host.remote.clone())
-            .collect();
-        let mut for_events = None;
-        if let Some(etcd) = events::open_through(&remotes).await? {
-            let site = events::select_site(&cx.site);
-            let members = collect_facts::members(&site, &etcd).await;
-            let members = members.map_err(events::label_failure)?;
-            for_events = Some(new(site, etcd, members, None));
-        }
-        Ok(new(cx.site.clone(), etcd, members, for_events))
-    }
-
     fn oldest_version(&self) -> ReleaseVersion {
         let running = self.members.iter().filter_map(|member| member.running);
         running.min().unwrap_or_default()
     }
+}
 
-    /// Checks an upgrade to `to` and chooses its releases. `prefix` is the start of the command's
-    /// options for releases, for hints: `--` or `--etcd-`.
-    async fn check_forward(
-        self: Arc<Self>,
-        to: &str,
-        prefix: &str,
-    ) -> Result<EtcdUpgradeFindings, StepFailure> {
-        let oldest = self.oldest_version();
-        let versions = collect_facts::route(&self, oldest, to, prefix)?;
-        let notes = collect_facts::check_hosts(&self, &versions).await?;
-        let events_route = match &self.events {
-            Some(for_events) => for_events.check_events(to, prefix, oldest).await?,
-            None => ReleaseRoute::default(),
-        };
-        Ok(EtcdUpgradeFindings {
-            goal: versions.last().copied().unwrap_or(oldest),
-            upgrade: self,
-            routes: Some((ReleaseRoute { versions, notes }, events_route)),
-        })
+/// Returns the version that the member runs, or `None` unless the member is healthy.
+fn running_version(seen: &ObservedMember) -> Option<ReleaseVersion> {
+    if !seen.healthy() {
+        return None;
     }
-
-    /// Returns the releases and notes for the etcd cluster for events. `main` is the oldest version
-    /// in the main cluster.
-    async fn check_events(
-        &self,
-        to: &str,
-        prefix: &str,
-        main: ReleaseVersion,
-    ) -> Result<ReleaseRoute, StepFailure> {
-        let label = |mut why: StepFailure| {
-            why.message = format!("{}: {}", events::NAME, why.message);
-            why
-        };
-
-        let route = collect_facts::route(self, self.oldest_version(), to, prefix).map_err(label)?;
-        if let Some(first) = route.first().filter(|first| **first < main) {
-            return Err(label(StepFailure::new(format!(
-                "it needs {first} next, and that would replace the program of the main members, which run {main}"
-            ))
-            .hint("upgrade it by hand with a program of its own, until it has the version of the main members")));
-        }
-
-        let mut notes = collect_facts::check_hosts(self, &route)
-            .await
-            .map_err(label)?;
-        // This cluster is upgraded after the main one, which can no longer be rolled back by then.
-        notes.retain(|note| note != collect_facts::ROLLBACK_NOTE);
-        Ok(ReleaseRoute {
-            versions: route,
-            notes,
-        })
-    }
+    ReleaseVersion::parse(&seen.status.as_ref()?.version)
 }
 
 /// The releases that one etcd cluster gets, in order, with notes for the plan.
@@ -207,13 +128,10 @@ impl EtcdUpgradeFindings {
     }
 
     /// Returns the steps and notes of the upgrade, or of the rollback.
-    ///
-    /// # Errors
-    /// There is nothing to roll back.
-    pub(crate) fn plan_part(&self) -> Result<PlanPart, StepFailure> {
+    pub(crate) fn plan_part(&self) -> PlanPart {
         let main = &self.upgrade;
         let Some((route, events_route)) = &self.routes else {
-            return steps::rollback_steps(main, self.goal).map(PlanPart::from_steps);
+            return PlanPart::from_steps(steps::rollback_steps(main, self.goal));
         };
 
         let for_events = |make: &dyn Fn(&Arc<EtcdUpgrade>) -> PlanPart| {
@@ -251,30 +169,9 @@ impl EtcdUpgradeFindings {
                 .followed_by(upgrade(main, route, version))
                 .followed_by(for_events(&|etcd| upgrade(etcd, events_route, version)));
         }
-        Ok(part
-            .followed_by(for_events(&|etcd| finish(etcd, events_route)))
-            .followed_by(finish(main, route)))
+        part.followed_by(for_events(&|etcd| finish(etcd, events_route)))
+            .followed_by(finish(main, route))
     }
-}
-
-/// Checks an upgrade to the newest release that `options` name, for `kopsrun upgrade`. Returns
-/// `None` if they name no release, or none that is newer than `reached`.
-pub(crate) async fn observe_newest(
-    cx: &RunContext,
-    options: &EtcdUpgradeOptions,
-    reached: Option<ReleaseVersion>,
-) -> Result<Option<EtcdUpgradeFindings>, StepFailure> {
-    let releases = collect_facts::releases(options).await?;
-    if releases.keys().all(|version| Some(*version) <= reached) {
-        return Ok(None);
-    }
-    let etcd_upgrade = EtcdUpgrade::read(cx, options, releases).await?;
-    let newest = etcd_upgrade.releases.keys().max().ok_or_else(|| {
-        StepFailure::new("none of the given etcd releases can be installed on all members")
-            .hint("use --etcd-programs DIR for members that are systemd services, and --etcd-image IMAGE for static pods")
-    })?;
-    let to = format!("{}.{}", newest.major, newest.minor);
-    etcd_upgrade.check_forward(&to, "--etcd-").await.map(Some)
 }
 
 impl Operation for EtcdUpgradeOptions {
@@ -284,23 +181,17 @@ impl Operation for EtcdUpgradeOptions {
         COMMAND
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        lock_cluster(cx).await?;
-        let releases = collect_facts::releases(self).await?;
-        let upgrade = EtcdUpgrade::read(cx, self, releases).await?;
-        Ok(match &self.to {
-            Some(to) => upgrade.check_forward(to, "--").await?,
-            None => EtcdUpgradeFindings {
-                goal: upgrade.oldest_version(),
-                upgrade,
-                routes: None,
-            },
-        })
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        lock_cluster(cx).await
+    }
+
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        decide::decide(cx, self, state)
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let title = format!("Bring all etcd members to {}", facts.goal);
-        Ok(OperationPlan::new(title, facts.plan_part()?))
+        Ok(OperationPlan::new(title, facts.plan_part()))
     }
 
     async fn report(

@@ -10,7 +10,7 @@ fn version(text: &str) -> ReleaseVersion {
 }
 
 /// Returns a member on the host `node<id>`, with etcd 3.5.21.
-fn make_member(cluster: &TestCluster, id: u64) -> UpgradedMember {
+fn make_member(id: u64) -> UpgradedMember {
     let mut machine = MachineModel::default();
     machine.components.push(ComponentState {
         kind: ComponentKind::Etcd,
@@ -31,7 +31,7 @@ fn make_member(cluster: &TestCluster, id: u64) -> UpgradedMember {
     let host = format!("node{id}");
     let running = Some(version("3.5.21"));
     let host = RestoreHost {
-        remote: cluster.remote(&host),
+        name: host.clone(),
         settings: Default::default(),
         bare: false,
         data_dir: String::new(),
@@ -69,12 +69,11 @@ fn no_drill_waits_for_a_pod_whose_manifest_has_the_release_already() {
     let cluster = TestCluster::new();
     let goal = version("3.6.5");
     for (is_pod, first) in [(true, "node1-3.6.5"), (false, "drill-3.6.5")] {
-        let mut members = [1, 2, 3].map(|id| make_member(&cluster, id));
+        let mut members = [1, 2, 3].map(make_member);
         members[0].host.version = Some(goal);
         members[0].host.service.pod = is_pod;
         let upgrade = Arc::new(EtcdUpgrade {
             cx: cluster.cx.clone(),
-            etcd: EtcdCluster::default(),
             members: members.into(),
             releases: BTreeMap::new(),
             limit: Duration::ZERO,
@@ -90,8 +89,7 @@ fn both_clusters_take_a_release_before_either_takes_the_next() {
     let make_upgrade = |site, events| {
         Arc::new(EtcdUpgrade {
             cx: cluster.cx.with_site(site),
-            etcd: EtcdCluster::default(),
-            members: [2, 3, 1].map(|id| make_member(&cluster, id)).into(),
+            members: [2, 3, 1].map(make_member).into(),
             releases: BTreeMap::new(),
             limit: Duration::ZERO,
             events,

@@ -3,13 +3,11 @@
 use super::rules::{check_rules, compact_to, defragment, describe_member, find_member, sizes};
 use super::{CheckedChange, MemberChange, remove_by_id};
 use crate::engine::{RunContext, StepFailure};
-use crate::facts::etcd::corruption::outliers;
 use crate::facts::etcd::status;
-use crate::steps::members;
+use crate::state::{ClusterState, StateReader};
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_journal::EventSink;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The time that the members may take to become healthy again after a defragmentation.
@@ -21,16 +19,21 @@ const MAX_QUOTA_FRACTION: f64 = 0.9;
 impl CheckedChange {
     /// Checks the rules again, because the confirmation prompt may have waited for a long time, and
     /// then makes the change.
-    pub(super) async fn run(&self) -> Result<String, StepFailure> {
-        let view = self.etcd.cluster_view().await?;
+    pub(crate) async fn run(&self) -> Result<String, StepFailure> {
+        let etcd = self.cx.etcd().await?;
+        let view = etcd.cluster_view().await?;
         check_rules(&view, &self.member_change)?;
-        let result = self.apply_change(&view).await?;
+        let result = self.apply_change(etcd, &view).await?;
         self.result.get_or_init(|| result);
         Ok(String::new())
     }
 
-    async fn apply_change(&self, view: &ClusterView) -> Result<String, StepFailure> {
-        let etcd = &self.etcd;
+    async fn apply_change(
+        &self,
+        etcd: &EtcdCluster,
+        view: &ClusterView,
+    ) -> Result<String, StepFailure> {
+        let cx = &self.cx;
         match &self.member_change {
             MemberChange::Add(url) => {
                 let id = etcd.add_learner(std::slice::from_ref(url)).await?;
@@ -54,8 +57,7 @@ impl CheckedChange {
                 Ok(format!("{} is now the leader", describe_member(member)))
             }
             MemberChange::Defragment { member, free } => {
-                self.defragment_members(view, member.as_deref(), *free)
-                    .await
+                defragment_members(cx, etcd, view, member.as_deref(), *free).await
             }
             MemberChange::Compact { keep } => {
                 let to = compact_to(view, *keep);
@@ -64,58 +66,12 @@ impl CheckedChange {
             }
             MemberChange::Reclaim {} => {
                 etcd.compact(compact_to(view, 0)).await?;
-                self.defragment_members(view, None, 0).await?;
+                defragment_members(cx, etcd, view, None, 0).await?;
                 self.disarm_alarms(view, false).await
             }
-            MemberChange::RemoveCorrupt(ids) => remove_outliers(etcd, view, ids).await,
+            MemberChange::RemoveCorrupt(ids) => remove_outliers(cx, ids).await,
             MemberChange::Disarm { corrupt } => self.disarm_alarms(view, *corrupt).await,
         }
-    }
-
-    /// Defragments the chosen members one at a time, each only when all members are healthy.
-    async fn defragment_members(
-        &self,
-        view: &ClusterView,
-        member: Option<&str>,
-        free: u8,
-    ) -> Result<String, StepFailure> {
-        let chosen = defragment(view, member, free)?;
-        for seen in &chosen {
-            self.wait_until_healthy().await?;
-            self.etcd.defragment(&seen.member).await?;
-            let now = self.etcd.member_health(seen.member.clone()).await;
-            self.cx.inform(
-                None,
-                format!("{}: {} → {}", seen.member.label(), sizes(seen), sizes(&now)),
-            );
-        }
-
-        self.wait_until_healthy().await?;
-        Ok(match chosen.len() {
-            0 => "no database has that much free space".to_owned(),
-            count => format!("{count} databases defragmented"),
-        })
-    }
-
-    async fn wait_until_healthy(&self) -> Result<(), StepFailure> {
-        let probe = async || {
-            let view = self.etcd.cluster_view().await?;
-            let unhealthy = view.members.iter().find(|seen| !seen.healthy());
-            Ok(unhealthy.map_or(Ok(()), |seen| {
-                Err(format!("{} is still unhealthy", seen.member.label()))
-            }))
-        };
-        let on_timeout = |why| {
-            StepFailure::new(format!(
-                "{why} after {} s, so no more members are defragmented",
-                HEALTHY_LIMIT.as_secs()
-            ))
-        };
-
-        self.cx
-            .wait()
-            .until("all etcd members", PAUSE, HEALTHY_LIMIT, probe, on_timeout)
-            .await
     }
 
     /// Disarms the NOSPACE alarms, and the CORRUPT alarms too if `corrupt` is true. Fails if any
@@ -125,18 +81,19 @@ impl CheckedChange {
         view: &ClusterView,
         corrupt: bool,
     ) -> Result<String, StepFailure> {
+        let etcd = self.cx.etcd().await?;
         if view.has_alarm("NOSPACE") {
-            self.has_room(&self.etcd.cluster_view().await?)?;
+            self.has_room(etcd, &etcd.cluster_view().await?)?;
         }
 
         // An alarm outlives the member that raised it.
         for kind in [false, true].into_iter().filter(|kind| corrupt || !kind) {
-            for id in self.etcd.alarmed_members(kind).await? {
-                self.etcd.disarm(id, kind).await?;
+            for id in etcd.alarmed_members(kind).await? {
+                etcd.disarm(id, kind).await?;
             }
         }
 
-        let left = self.etcd.cluster_view().await?.alarms;
+        let left = etcd.cluster_view().await?.alarms;
         match left.as_slice() {
             [] => Ok("no alarm is left".to_owned()),
             left => Err(StepFailure::new(format!(
@@ -147,8 +104,8 @@ impl CheckedChange {
     }
 
     /// Fails unless every database is well below its quota, since the alarm would return at once.
-    fn has_room(&self, view: &ClusterView) -> Result<(), StepFailure> {
-        let quota = status::quota(&self.etcd) as f64;
+    fn has_room(&self, etcd: &EtcdCluster, view: &ClusterView) -> Result<(), StepFailure> {
+        let quota = status::quota(etcd) as f64;
         for seen in &view.members {
             let size = seen.status.as_ref().map_or(0.0, |s| s.db_size as f64);
             if size > quota * MAX_QUOTA_FRACTION {
@@ -169,40 +126,75 @@ impl CheckedChange {
     }
 }
 
+/// Defragments the chosen members one at a time, each only when all members are healthy.
+async fn defragment_members(
+    cx: &RunContext,
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    member: Option<&str>,
+    free: u8,
+) -> Result<String, StepFailure> {
+    let chosen = defragment(view, member, free)?;
+    for seen in &chosen {
+        wait_until_healthy(cx, etcd).await?;
+        etcd.defragment(&seen.member).await?;
+        let now = etcd.member_health(seen.member.clone()).await;
+        cx.inform(
+            None,
+            format!("{}: {} → {}", seen.member.label(), sizes(seen), sizes(&now)),
+        );
+    }
+
+    wait_until_healthy(cx, etcd).await?;
+    Ok(match chosen.len() {
+        0 => "no database has that much free space".to_owned(),
+        count => format!("{count} databases defragmented"),
+    })
+}
+
+async fn wait_until_healthy(cx: &RunContext, etcd: &EtcdCluster) -> Result<(), StepFailure> {
+    let probe = async || {
+        let view = etcd.cluster_view().await?;
+        let unhealthy = view.members.iter().find(|seen| !seen.healthy());
+        Ok(unhealthy.map_or(Ok(()), |seen| {
+            Err(format!("{} is still unhealthy", seen.member.label()))
+        }))
+    };
+    let on_timeout = |why| {
+        StepFailure::new(format!(
+            "{why} after {} s, so no more members are defragmented",
+            HEALTHY_LIMIT.as_secs()
+        ))
+    };
+
+    cx.wait()
+        .until("all etcd members", PAUSE, HEALTHY_LIMIT, probe, on_timeout)
+        .await
+}
+
 /// Compacts all history and defragments every member, so that no database keeps an earlier value.
 pub(crate) async fn erase_history(
     cx: &RunContext,
-    etcd: &Arc<EtcdCluster>,
+    etcd: &EtcdCluster,
 ) -> Result<String, StepFailure> {
-    let change = CheckedChange {
-        cx: cx.clone(),
-        etcd: Arc::clone(etcd),
-        member_change: MemberChange::Reclaim {},
-        notes: Vec::new(),
-        result: OnceLock::new(),
-    };
     etcd.compact(etcd.revision().await?).await?;
-    change
-        .defragment_members(&etcd.cluster_view().await?, None, 0)
-        .await
+    defragment_members(cx, etcd, &etcd.cluster_view().await?, None, 0).await
 }
 
 /// Removes the members whose data differs from the quorum's, and disarms the CORRUPT alarms.
 /// Refuses if these are no longer the members that the operator has `agreed` to remove.
-pub(crate) async fn remove_outliers(
-    etcd: &EtcdCluster,
-    view: &ClusterView,
-    agreed: &[u64],
-) -> Result<String, StepFailure> {
-    if outliers(etcd, view).await? != agreed {
+async fn remove_outliers(cx: &RunContext, agreed: &[u64]) -> Result<String, StepFailure> {
+    let mut reader = StateReader::new(cx);
+    if reader.decide(ClusterState::etcd_outliers).await? != agreed {
         return Err(
             StepFailure::new("the cluster has changed since the plan was made")
                 .hint("make a new plan: kopsrun recover"),
         );
     }
 
+    let etcd = cx.etcd().await?;
     for id in agreed {
-        members::remove_by_id(etcd, &etcd.cluster_view().await?, *id).await?;
+        remove_by_id(etcd, &etcd.cluster_view().await?, *id).await?;
     }
     for id in etcd.alarmed_members(true).await? {
         etcd.disarm(id, true).await?;

@@ -4,16 +4,17 @@ mod apply;
 mod rules;
 
 pub(crate) use apply::erase_history;
+pub(crate) use rules::check_quorum;
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::step::StepDefinition;
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
-use crate::facts::etcd::{corruption, status};
-use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember};
-use kopsrun_journal::RunEnd;
+use crate::engine::report::OperationReport;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::etcd::corruption::DataAgreement;
+use crate::facts::etcd::status;
+use crate::state::{ClusterState, PlanResult};
+use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, ObservedMember};
 use rules::{check_rules, describe_member};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 /// A change of the etcd cluster.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -46,16 +47,15 @@ pub enum MemberChange {
 /// A change that every rule allows.
 pub(crate) struct CheckedChange {
     cx: RunContext,
-    etcd: Arc<EtcdCluster>,
     member_change: MemberChange,
     /// The lines of the plan that explain the change to the operator.
-    notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
     /// The message for the report, set once the change has been made.
-    result: OnceLock<String>,
+    pub(crate) result: OnceLock<String>,
 }
 
 impl MemberChange {
-    fn title(&self) -> String {
+    pub(crate) fn title(&self) -> String {
         match self {
             Self::Add(url) => format!("Add a learner at {url}"),
             Self::Remove(member) => format!("Remove the etcd member {member}"),
@@ -71,103 +71,74 @@ impl MemberChange {
 
     /// Returns true if the change can help to clear an alarm, and so may run without the cluster
     /// lock while an alarm is active.
-    fn leads_out_of_alarm(&self) -> bool {
+    pub(crate) fn leads_out_of_alarm(&self) -> bool {
         !matches!(self, Self::Add(_) | Self::Promote(_) | Self::MoveLeader(_))
     }
 }
 
-impl Operation for MemberChange {
-    type Facts = Arc<CheckedChange>;
-
-    /// A member name may refer to another member by the time of a `resume`.
-    const CAN_RESUME: bool = false;
-    const CHANGES_HOSTS: bool = false;
-    /// These changes repair a broken etcd, so they must not depend on Kubernetes.
-    const WATCHES_KUBERNETES: bool = false;
-
-    fn command(&self) -> &'static str {
-        match self {
-            Self::Add(_) => "etcd add",
-            Self::Remove(_) | Self::RemoveCorrupt(_) => "etcd remove",
-            Self::Promote(_) => "etcd promote",
-            Self::MoveLeader(_) => "etcd move-leader",
-            Self::Defragment { .. } => "etcd defrag",
-            Self::Compact { .. } => "etcd compact",
-            Self::Reclaim {} => "etcd reclaim",
-            Self::Disarm { .. } => "etcd disarm",
-        }
+/// Returns the change with the lines for its plan, or the reason to refuse it.
+pub(crate) fn decide(
+    cx: &RunContext,
+    member_change: &MemberChange,
+    state: &ClusterState,
+) -> PlanResult<CheckedChange> {
+    let changes_members = matches!(
+        member_change,
+        MemberChange::Add(_) | MemberChange::Promote(_) | MemberChange::Remove(_)
+    );
+    let view = state.etcd()?;
+    if changes_members {
+        status::refuse_split(state.etcd_split()?)?;
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let (etcd, closed) = status::open(&cx.site).await?;
-        status::warn_of_closed_hosts(&closed, cx);
-        let view = status::after_election(&etcd).await?;
-
-        if matches!(
-            self,
-            MemberChange::Add(_) | MemberChange::Promote(_) | MemberChange::Remove(_)
-        ) {
-            status::require_no_split(&etcd).await?;
-        }
-        let notes = check_rules(&view, self)?;
-        let changes_copies = match self {
-            MemberChange::Add(_) | MemberChange::Promote(_) => true,
-            MemberChange::Remove(name) => rules::find_member(&view, name)?.healthy(),
-            _ => false,
-        };
-        if changes_copies {
-            corruption::require_equal_data(&etcd, &view).await?;
-        }
-        if notes.is_empty() {
-            return Err(OperationReport::done("nothing to do").into());
-        }
-
-        let etcd = Arc::new(etcd);
-        match cx.lock_etcd(&etcd).await {
-            // During an alarm etcd accepts no writes, so the lock can't be taken.
-            Err(OperationStop::Refused(_))
-                if !view.alarms.is_empty() && self.leads_out_of_alarm() => {}
-            locked => drop(locked?),
-        }
-
-        Ok(Arc::new(CheckedChange {
-            cx: cx.clone(),
-            etcd,
-            member_change: self.clone(),
-            notes,
-            result: OnceLock::new(),
-        }))
+    let notes = check_rules(view, member_change)?;
+    let leaving = match member_change {
+        MemberChange::Remove(name) => Some(rules::find_member(view, name)?.member.id),
+        _ => None,
+    };
+    if changes_members && needs_equal_data(view, leaving) {
+        state.etcd_data()?.require_equal(view)?;
+    }
+    if notes.is_empty() {
+        return Err(OperationReport::done("nothing to do").into());
     }
 
-    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
-        let step = StepDefinition::once("change-etcd", CheckedChange::run)
-            .title(self.title())
-            .sentence("check the quorum rules again, then make the change");
-        let part = PlanPart::new(facts.notes.clone(), vec![step.bind_context(facts)]);
-        Ok(OperationPlan::new(self.title(), part))
-    }
+    Ok(CheckedChange {
+        cx: cx.clone(),
+        member_change: member_change.clone(),
+        notes,
+        result: OnceLock::new(),
+    })
+}
 
-    async fn report(
-        &self,
-        _: &RunContext,
-        facts: &Self::Facts,
-        ended: StepsEnd,
-    ) -> Result<OperationReport, OperationStop> {
-        Ok(match ended.failure {
-            None => OperationReport::done(facts.result.get().cloned().unwrap_or_default())
-                .hints(matches!(self, Self::Promote(_)).then(|| {
-                    "the API servers use it only when their --etcd-servers names it; to check that: kopsrun doctor".to_owned()
-                })),
-            Some((_, why)) if ended.end == RunEnd::Interrupted => {
-                OperationReport::from_interruption(why)
-            }
-            Some((_, why)) => OperationReport::failed(why),
-        })
+/// Returns true unless the membership change removes an unhealthy member, whose data don't count.
+/// `leaving` is the id of the member to remove, or `None` if one is added or promoted.
+fn needs_equal_data(view: &ClusterView, leaving: Option<u64>) -> bool {
+    leaving.is_none_or(|id| view.by_id(id).is_some_and(ObservedMember::healthy))
+}
+
+/// Checks the member lists and the data as `etcd add`, `etcd promote` and `etcd remove` do, for a
+/// caller that has its own client. `leaving` is the id of the member to remove, if any.
+///
+/// # Errors
+/// etcd is split, or the healthy voters have different data or can't be compared.
+pub async fn check_consistency(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+    leaving: Option<u64>,
+) -> Result<(), StepFailure> {
+    status::refuse_split(etcd.describe_split().await.as_deref())?;
+    if needs_equal_data(view, leaving) {
+        DataAgreement::read(etcd, view).await?.require_equal(view)?;
     }
+    Ok(())
 }
 
 /// Checks that the member with this id may be removed now. Returns the lines for the plan.
-pub(crate) fn can_remove(view: &ClusterView, id: u64) -> Result<Vec<String>, StepFailure> {
+///
+/// # Errors
+/// The quorum would be lost, or the member is healthy and etcd would then tolerate no failure.
+pub fn can_remove(view: &ClusterView, id: u64) -> Result<Vec<String>, StepFailure> {
     check_rules(view, &MemberChange::Remove(format!("{id:x}")))
 }
 
@@ -190,7 +161,10 @@ pub async fn move_leader_away(
 }
 
 /// Removes the member `id`. If it is the leader, transfers leadership first.
-pub(crate) async fn remove_by_id(
+///
+/// # Errors
+/// No other voter can become the leader, or etcd refuses the request or doesn't answer.
+pub async fn remove_by_id(
     etcd: &EtcdCluster,
     view: &ClusterView,
     id: u64,

@@ -10,11 +10,8 @@ use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
 /// A learner can be promoted if it is at most this many entries behind the leader.
 const MAX_LEARNER_LAG: u64 = 1_000;
 
-/// Refuses an unsafe change. Otherwise returns the lines of the plan, empty if nothing is to do.
-pub(super) fn check_rules(
-    view: &ClusterView,
-    member_change: &MemberChange,
-) -> Result<Vec<String>, StepFailure> {
+/// Refuses every change if etcd has no quorum.
+pub(crate) fn check_quorum(view: &ClusterView) -> Result<(), StepFailure> {
     let voters = view.voters();
     if view.stale || !voters.has_quorum() {
         return Err(StepFailure::new(format!(
@@ -25,7 +22,17 @@ pub(super) fn check_rules(
         ))
         .hint("recover with the least data loss: kopsrun recover"));
     }
+    Ok(())
+}
 
+/// Refuses an unsafe change. Otherwise returns the lines of the plan, empty if nothing is to do.
+pub(super) fn check_rules(
+    view: &ClusterView,
+    member_change: &MemberChange,
+) -> Result<Vec<String>, StepFailure> {
+    check_quorum(view)?;
+
+    let voters = view.voters();
     match member_change {
         MemberChange::Add(url) => add(view, voters, url),
         MemberChange::Remove(name) => remove(view, voters, name),

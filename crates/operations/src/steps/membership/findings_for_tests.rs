@@ -48,7 +48,7 @@ impl MemberFindings {
 
         Self {
             title: title(request),
-            kube: Some(cluster.kube.clone()),
+            has_kubernetes: true,
             new_key: None,
             leaves_etcd_host: false,
             notes: Vec::new(),
@@ -59,6 +59,7 @@ impl MemberFindings {
                 without: None,
                 with: None,
                 has_new_address: facts.node != facts.target || request.adds,
+                has_events_etcd: false,
             }),
             next: Vec::new(),
         }

@@ -9,14 +9,12 @@ use crate::facts::etcd::inspect_member_machine::{self, MachineInspection};
 use indexmap::IndexMap;
 use kopsrun_backup::BackupSet;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
-use kopsrun_cluster::{EtcdCluster, EtcdMember, RemoteHost, time_for_database};
-use std::sync::Arc;
+use kopsrun_cluster::{ClusterView, EtcdMember, RemoteHost, time_for_database};
 use std::time::Duration;
 
 /// A healthy member whose setup is copied for the new member.
 pub(super) struct TemplateMember {
     pub(super) host: String,
-    pub(super) remote: RemoteHost,
     pub(super) settings: EtcdSettings,
     pub(super) service: EtcdService,
     /// The inventory addresses of this host, each paired with that of the new member's host.
@@ -48,8 +46,8 @@ impl TemplateMember {
 
 /// Everything that the steps of one run work with.
 pub(super) struct MembershipContext {
+    /// The run, with the site and the client of the member's etcd cluster.
     pub(super) cx: RunContext,
-    pub(super) etcd: Arc<EtcdCluster>,
     pub(super) node: MemberHost,
     pub(super) target: MemberHost,
     pub(super) branch: MembershipOrder,
@@ -57,49 +55,61 @@ pub(super) struct MembershipContext {
     pub(super) old: Option<EtcdMember>,
     /// The number of voters after the last step.
     pub(super) voters: usize,
-    pub(super) remote: RemoteHost,
-    /// The connection to the old machine, if that is a different machine and is reachable.
-    pub(super) old_remote: Option<RemoteHost>,
+    /// True if the old machine is a different one, and was reachable when the plan was made.
+    pub(super) reaches_old_machine: bool,
     pub(super) template_member: TemplateMember,
     pub(super) set: Option<BackupSet>,
     /// True if new certificates are issued for the new member.
     pub(super) issues: bool,
-    /// The value of the cluster lock, which this run wrote before it changed anything. `None` for
-    /// the etcd cluster for events, which holds no lock.
-    pub(super) mark: Option<String>,
     pub(super) verified: std::sync::OnceLock<String>,
 }
 
 impl MembershipContext {
+    pub(super) async fn connect_target(&self) -> Result<RemoteHost, StepFailure> {
+        Ok(self.cx.site.host(&self.target.host).await?)
+    }
+
+    pub(super) async fn connect_template(&self) -> Result<RemoteHost, StepFailure> {
+        Ok(self.cx.site.host(&self.template_member.host).await?)
+    }
+
+    pub(super) async fn read_view(&self) -> Result<ClusterView, StepFailure> {
+        Ok(self.cx.etcd().await?.cluster_view().await?)
+    }
+
+    pub(super) async fn read_members(&self) -> Result<Vec<EtcdMember>, StepFailure> {
+        Ok(self.cx.etcd().await?.members().await?)
+    }
+
     /// Returns `limit` plus the time to transfer the largest database. A learner shows no progress
     /// while it receives the database from the leader.
     pub(super) async fn allow_for_database(&self, limit: Duration) -> Duration {
-        let view = self.etcd.cluster_view().await;
+        let view = self.read_view().await;
         let size = view.ok().and_then(|view| view.largest_database());
         limit + time_for_database(size.unwrap_or(0).unsigned_abs())
     }
 
     /// Returns the member on the target host, or `None` if there is none or it is the old member.
     pub(super) async fn new_member(&self) -> Result<Option<EtcdMember>, StepFailure> {
-        let members = self.etcd.members().await?;
+        let members = self.read_members().await?;
         let found = self.target.find(members.iter()).cloned();
         Ok(found.filter(|m| Some(m.id) != self.old.as_ref().map(|o| o.id)))
     }
 
     pub(super) async fn inspect_target(&self) -> Result<MachineInspection, StepFailure> {
-        inspect_member_machine::inspect_machine(&self.remote, &self.template_member.service).await
+        let remote = self.connect_target().await?;
+        inspect_member_machine::inspect_machine(&remote, &self.template_member.service).await
     }
 
-    /// Returns the settings that the new member needs, given the current member list.
-    pub(super) async fn environment(&self) -> Result<IndexMap<String, String>, StepFailure> {
-        let members = self.etcd.members().await?;
+    /// Returns the settings that the new member needs, given the current `members`.
+    pub(super) fn environment(&self, members: &[EtcdMember]) -> IndexMap<String, String> {
         let leaves = |m: &EtcdMember| {
             self.branch != MembershipOrder::LearnerFirst
                 && self.old.as_ref().is_some_and(|o| o.id == m.id)
         };
         let staying = members.iter().filter(|m| !leaves(m));
         let initial = member_settings::initial_cluster(staying, &self.target);
-        Ok(self.template_member.environment_for(&self.target, &initial))
+        self.template_member.environment_for(&self.target, &initial)
     }
 
     /// Returns true if the machine has no etcd binary, or one of another version. Always false if
@@ -127,7 +137,7 @@ impl MembershipContext {
             return Ok(Some("the data directory"));
         }
 
-        let mut wanted = self.environment().await?;
+        let mut wanted = self.environment(&self.read_members().await?);
         // etcd reads this setting only while it has no data, and the members may have changed.
         if is_new(inspection.data(), self.new_member().await?.as_ref()) {
             wanted.shift_remove("ETCD_INITIAL_CLUSTER");

@@ -4,44 +4,45 @@
 //! Work that can fail without affecting the cluster (preparing the machine and its certificates) is
 //! done before the first member changes.
 
-mod collect_facts;
-mod events_member;
+mod certificate_source;
+mod decide;
 mod facts;
 #[cfg(test)]
 mod findings_for_tests;
 mod issue_certificates;
+mod member_places;
 mod member_settings;
+mod member_survey;
 mod member_urls;
 mod membership_context;
 mod plan;
 mod planned_member;
+mod prepare;
 #[cfg(test)]
 mod simulation;
 mod step_file;
 mod step_rules;
 mod steps;
 
+pub(crate) use decide::decide;
 pub(crate) use plan::tolerance;
+pub(crate) use prepare::prepare;
 pub(crate) use steps::remove_member;
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::report::{OperationReport, OperationStop};
+use crate::engine::groups::{self, ETCD};
+use crate::engine::report::OperationReport;
 use crate::engine::{PlanPart, RunContext, StepFailure, StepsEnd};
-use crate::facts::etcd::etcd_service::describe_other_instances;
 use crate::facts::etcd::events;
 use crate::facts::node;
-use crate::facts::recent_backup;
 use crate::steps::host_key::UnconfirmedKey;
 use crate::steps::order::MemberParts;
 use crate::steps::update_apiservers::UpdateApiServers;
-use facts::{MembershipFacts, MembershipOrder};
-use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
-use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_journal::RunEnd;
 use membership_context::MembershipContext;
 use plan::describe_voters;
-use planned_member::{CheckedMemberChange, PlannedMember, choose_overrides, has_healthy_member};
-use std::sync::Arc;
+use planned_member::CheckedMemberChange;
 use std::time::Duration;
 
 /// Returns the name of the file in which a run stores its intent.
@@ -73,13 +74,45 @@ impl MembershipRequest {
     fn target_host(&self) -> &str {
         self.with.as_deref().unwrap_or(&self.node)
     }
+
+    /// Returns true if `host` loses or gets the member.
+    fn changes_host(&self, host: &str) -> bool {
+        host == self.node || host == self.target_host()
+    }
+
+    /// Returns the sorted hosts of the group `etcd`, together with the old and the new host.
+    fn list_hosts(&self, site: &ClusterSite) -> Vec<String> {
+        let mut hosts = groups::etcd_hosts(site);
+        hosts.extend([self.node.clone(), self.target_host().to_owned()]);
+        hosts.sort();
+        hosts.dedup();
+        hosts
+    }
+
+    /// Refuses if the inventory has no etcd hosts, or lacks the old or the new host.
+    fn check_inventory(&self, site: &ClusterSite) -> Result<(), StepFailure> {
+        let group = groups::require_etcd_hosts(site).map_err(|why| {
+            why.hint("list the etcd hosts in this group, as in a kubespray inventory")
+        })?;
+        for name in [self.node.as_str(), self.target_host()] {
+            if !site.inventory.has_host(name) {
+                return Err(StepFailure::new(format!("{name} is not in the inventory"))
+                    .suggest(name, &site.inventory.hosts())
+                    .hint(format!(
+                        "hosts of the group '{ETCD}' are: {}",
+                        group.join(", ")
+                    )));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The change of a member, ready to be run.
 pub(crate) struct MemberFindings {
     pub(crate) title: String,
-    /// The Kubernetes client. `None` if Kubernetes is absent or unreachable: only etcd changes.
-    pub(crate) kube: Option<KubeClient>,
+    /// False if Kubernetes is absent or unreachable. Then only etcd changes.
+    pub(crate) has_kubernetes: bool,
     /// The host key of the new machine, if it is not confirmed. Then only a plan is shown.
     pub(crate) new_key: Option<UnconfirmedKey>,
     /// True if the member moves away from a reachable machine that is not a Kubernetes node.
@@ -90,163 +123,6 @@ pub(crate) struct MemberFindings {
     for_events: Option<CheckedMemberChange>,
     api_servers: Option<UpdateApiServers>,
     next: Vec<String>,
-}
-
-/// Takes the cluster lock, reads etcd and the machines, and decides how the member changes.
-pub(crate) async fn observe(
-    cx: &RunContext,
-    options: &MembershipRequest,
-) -> Result<MemberFindings, OperationStop> {
-    let access = collect_facts::connect(
-        cx,
-        &options.node,
-        options.target_host(),
-        &options.key_consent,
-    )
-    .await?;
-    collect_facts::majority(cx, &access).await?;
-    let mark = cx.lock_etcd(&access.etcd).await?;
-    let (facts, template_member, set) = collect_facts::facts(cx, &access).await?;
-    let mut overrides = choose_overrides(options, &facts, &access);
-
-    let machine = (*template_member.service.instance.machine).clone();
-    let instances = EtcdInstances::from_machine(machine, EtcdClusterKind::Main);
-    let for_events = match events::find_member(&instances) {
-        Some(_) => Box::pin(events_member::plan(cx, options, &access)).await,
-        None => Ok(None),
-    };
-    let (for_events, left_out) = match for_events {
-        Ok(planned) => (planned, None),
-        Err(why) => (
-            None,
-            Some(format!("{} is left out: {}", events::NAME, why.message)),
-        ),
-    };
-
-    // Keep a healthy member if only its Kubernetes node or the host's member for events is missing.
-    overrides.adds |= has_healthy_member(&facts)
-        && options.with.is_none()
-        && !options.in_place
-        && (for_events.is_some() || node::lacks_node(&cx.site, &options.node).await);
-
-    let mut next = Vec::new();
-    if let Some(why) = &left_out {
-        next.push(format!("{why}; when that is fixed, run this command again"));
-    }
-    next.extend(next_steps(options, &facts));
-
-    crate::facts::etcd::status::require_no_split(&access.etcd).await?;
-    let planned = plan::plan(&facts, overrides);
-    let mut plan = planned.map_err(|why| left_out.iter().fold(why, StepFailure::hint))?;
-    plan.notes.extend(left_out);
-
-    let peer_url = &facts.target.peer_url;
-    let peer = &template_member.host;
-    if options.with.is_none()
-        && let Some(old) = &plan.old
-        && !old.peer_urls.contains(peer_url)
-    {
-        plan.notes.push(format!(
-            "the peer URL changes from {} to {peer_url}",
-            old.peer_urls.join(", ")
-        ));
-    }
-    plan.notes.extend(
-        describe_other_instances(&instances)
-            .iter()
-            .map(|text| format!("on {peer}, {text}")),
-    );
-
-    crate::facts::etcd::corruption::require_equal_data(&access.etcd, &facts.view).await?;
-    // A dead member is replaced even without a backup. A healthy cluster is changed only if a
-    // backup allows a rollback.
-    if (options.adds || plan.branch != MembershipOrder::RemoveFirst)
-        && let Some(limit) = options.backup_age
-    {
-        let set = recent_backup::require_recent_backup(&cx.site, limit).await?;
-        plan.notes
-            .push(format!("backup set {set} is recent and verified"));
-    }
-
-    let main = PlannedMember {
-        cx: cx.clone(),
-        access,
-        facts,
-        plan,
-        template_member,
-        set,
-    };
-    let findings = check_consequences(cx, options, main, for_events, mark).await?;
-    Ok(MemberFindings { next, ..findings })
-}
-
-/// Decides if the API servers have to be updated, and checks the step files. `mark` is the value of
-/// the cluster lock.
-async fn check_consequences(
-    cx: &RunContext,
-    options: &MembershipRequest,
-    main: PlannedMember,
-    for_events: Option<PlannedMember>,
-    mark: String,
-) -> Result<MemberFindings, StepFailure> {
-    let new_key = main.access.new_key.clone();
-    let mut notes = Vec::new();
-    let kube = node::open_if_there(&cx.site).await.unwrap_or_else(|why| {
-        notes.push(format!(
-            "Kubernetes doesn't answer, so its steps are skipped ({why}); when it answers again: kopsrun add-node {}",
-            options.target_host()
-        ));
-        None
-    });
-
-    let may_move = main.may_move() || for_events.as_ref().is_some_and(PlannedMember::may_move);
-    let has_new_address = may_move || options.with.is_some() || options.adds;
-    let api_servers = kube.is_some().then(|| UpdateApiServers {
-        cx: cx.with_etcd(
-            Arc::clone(&main.access.etcd),
-            for_events
-                .as_ref()
-                .map(|member| Arc::clone(&member.access.etcd)),
-        ),
-        without: options.with.as_ref().map(|_| options.node.clone()),
-        with: options.with.clone(),
-        has_new_address,
-    });
-
-    let main = main.into_change(options, Some(mark));
-    let for_events = for_events.map(|planned| planned.into_change(options, None));
-    if main.context.is_none() && !cx.mode.plan_only {
-        return Err(StepFailure::new(format!(
-            "{} is not connected",
-            options.target_host()
-        )));
-    }
-
-    let leaves_etcd_host = match main
-        .context
-        .as_ref()
-        .and_then(|context| context.old_remote.as_ref())
-    {
-        Some(old) => !node::is_node(old).await?,
-        None => false,
-    };
-
-    let changes = std::iter::once(&main).chain(&for_events);
-    for context in changes.filter_map(|change| change.context.as_ref()) {
-        context.check_step_file().await?;
-    }
-
-    Ok(MemberFindings {
-        leaves_etcd_host,
-        title: title(options),
-        kube,
-        new_key,
-        notes,
-        main,
-        for_events,
-        api_servers,
-        next: Vec::new(),
-    })
 }
 
 impl MemberFindings {
@@ -293,30 +169,6 @@ impl MemberFindings {
     }
 }
 
-/// Returns hints about what the operator has to do after the change.
-fn next_steps(options: &MembershipRequest, facts: &MembershipFacts) -> Vec<String> {
-    let mut next = Vec::new();
-    if let Some(new) = &options.with {
-        next.push(format!(
-            "in the inventory, add {new} to the groups of {0}, then remove {0}",
-            options.node
-        ));
-    }
-
-    let mut versions = facts.view.members.iter().filter_map(|seen| {
-        seen.status
-            .as_ref()?
-            .version
-            .strip_prefix("3.5.")?
-            .parse::<u32>()
-            .ok()
-    });
-    if versions.any(|patch| (1..20).contains(&patch)) {
-        next.push("this etcd version stores a promoted member as a learner (etcd#19557); that matters only for etcd 3.6, so upgrade to 3.5.32 first".to_owned());
-    }
-    next
-}
-
 fn title(options: &MembershipRequest) -> String {
     let node = &options.node;
     let target = options.target_host();
@@ -330,7 +182,7 @@ fn title(options: &MembershipRequest) -> String {
 }
 
 async fn describe_state(member_change: &MembershipContext) -> String {
-    match member_change.etcd.cluster_view().await {
+    match member_change.read_view().await {
         Ok(view) => {
             let target = match member_change
                 .target

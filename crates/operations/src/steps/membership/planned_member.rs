@@ -1,96 +1,69 @@
 //! Turns the plan for the change of one member into steps that can be run.
 
-use super::collect_facts::ClusterAccess;
 use super::facts::{CertificateSource, MembershipFacts, MembershipIntent};
-use super::membership_context::{MembershipContext, TemplateMember};
-use super::plan::{MembershipOverrides, MembershipPlan};
+use super::member_survey::MemberSurvey;
+use super::membership_context::MembershipContext;
+use super::plan::MembershipPlan;
 use super::{MembershipRequest, intent_file, steps};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{PlanPart, RunContext};
-use crate::facts::etcd::inspect_member_machine::{DataDirState, MachineState};
-use kopsrun_backup::BackupSet;
+use crate::state::{ClusterState, PlanResult};
 use kopsrun_journal::PlannedStep;
 use std::sync::Arc;
 
 pub(super) struct PlannedMember {
+    /// The run, with the site and the client of the member's etcd cluster.
     pub(super) cx: RunContext,
-    pub(super) access: ClusterAccess,
-    pub(super) facts: MembershipFacts,
+    pub(super) survey: MemberSurvey,
     pub(super) plan: MembershipPlan,
-    pub(super) template_member: TemplateMember,
-    pub(super) set: Option<BackupSet>,
-}
-
-pub(super) fn choose_overrides(
-    options: &MembershipRequest,
-    facts: &MembershipFacts,
-    access: &ClusterAccess,
-) -> MembershipOverrides {
-    // After the machine has changed its address, its data belongs to a member that is unreachable
-    // for good. This doesn't apply to the data of another cluster.
-    let has_useless_data = access.has_moved
-        && options.with.is_none()
-        && matches!(facts.machine, MachineState::Reachable { data: DataDirState::Of(identity), .. }
-            if identity.cluster == facts.view.cluster_id);
-    MembershipOverrides {
-        in_place: options.in_place,
-        discard_data: options.discard_data || has_useless_data,
-        adds: options.adds,
-    }
-}
-
-/// Returns true if the host that the command names has a healthy member.
-pub(super) fn has_healthy_member(facts: &MembershipFacts) -> bool {
-    let mut members = facts.view.members.iter();
-    members.any(|seen| seen.healthy() && seen.member.peer_urls.contains(&facts.node.peer_url))
 }
 
 impl PlannedMember {
     /// Returns true if the member's peer URL may change. That is assumed if an earlier run has
     /// removed the old member, whose address is then unknown.
     pub(super) fn may_move(&self) -> bool {
+        let facts = &self.survey.facts;
         let old = self.plan.old.as_ref();
-        old.map_or(self.facts.earlier.is_some(), |old| {
-            !old.peer_urls.contains(&self.facts.target.peer_url)
+        old.map_or(facts.earlier.is_some(), |old| {
+            !old.peer_urls.contains(&facts.target.peer_url)
         })
     }
 
-    /// Adds the context that the steps need to run. `mark` is the value of the cluster lock.
+    /// Adds the context that the steps need to run, if the new machine is reachable.
     pub(super) fn into_change(
         self,
-        options: &MembershipRequest,
-        mark: Option<String>,
-    ) -> CheckedMemberChange {
-        let facts = self.facts;
+        request: &MembershipRequest,
+        state: &ClusterState,
+    ) -> PlanResult<CheckedMemberChange> {
+        let facts = self.survey.facts;
         let plan = self.plan;
-        let access = self.access;
         let mut change = CheckedMemberChange::new(&self.cx.site, &facts, plan.clone());
-        let Some(remote) = access.remotes.get(options.target_host()).cloned() else {
-            return change;
-        };
 
-        let old_remote = if options.with.is_some() {
-            access.remotes.get(&options.node).cloned()
-        } else {
-            None
+        let target_fault = state.host(request.target_host()).why_unreachable();
+        let reaches_old_machine =
+            request.with.is_some() && state.host(&request.node).why_unreachable()?.is_none();
+        if target_fault?.is_some() {
+            return Ok(change);
+        }
+
+        let set = match facts.certificates {
+            CertificateSource::Backup(_) => state.newest_archive(&facts.target.host)?.set.clone(),
+            _ => None,
         };
         change.context = Some(Arc::new(MembershipContext {
             cx: self.cx,
-            etcd: Arc::clone(&access.etcd),
             branch: plan.branch,
             issues: matches!(facts.certificates, CertificateSource::New(_)),
             old: plan.old.clone(),
             voters: plan.steps.last().map_or(0, |step| step.after.voters),
             node: facts.node,
             target: facts.target,
-            remote,
-            old_remote,
-            template_member: self.template_member,
-            set: self.set,
-            mark,
+            reaches_old_machine,
+            template_member: self.survey.template_member,
+            set,
             verified: std::sync::OnceLock::new(),
         }));
-        change
+        Ok(change)
     }
 }
 

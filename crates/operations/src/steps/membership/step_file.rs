@@ -6,9 +6,11 @@ use super::membership_context::MembershipContext;
 use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::supervise;
 use indexmap::IndexMap;
-use kopsrun_cluster::RemoteHost;
+use jiff::Timestamp;
+use kopsrun_cluster::{EtcdMember, RemoteHost};
 use kopsrun_language::value::Value;
 use serde_json::{Value as Json, json};
 use std::time::Duration;
@@ -37,12 +39,25 @@ impl MembershipContext {
     }
 
     /// Checks the step file, so that errors in it are found before anything is changed.
-    pub(super) async fn check_step_file(&self) -> Result<(), StepFailure> {
-        let vars = self.vars(&[]).await?;
-        for part in ["stop-old", "aside", "prepare", "start"] {
-            self.parts().check(&self.target.host, part, vars.clone())?;
-        }
-        Ok(())
+    pub(super) fn check_step_file(&self, state: &ClusterState) -> PlanResult<()> {
+        let kind = self.cx.site.etcd_cluster;
+        let members = state.etcd_of(kind)?.members.iter();
+        let members: Vec<EtcdMember> = members.map(|seen| seen.member.clone()).collect();
+        // A report doesn't have the texts of the template member's files.
+        let files = match self.cx.site.recording {
+            Some(_) => Vec::new(),
+            None => self.member_files(&members)?,
+        };
+
+        let vars = self.build_vars(&files, state.now());
+        let host = self.target.host.clone();
+        let key = ["member_step_file", &self.target.peer_url];
+        let checked = state.read_input(&key, move |reader| {
+            let file = reader.require_run()?.step_file(STEP_FILE);
+            let mut parts = ["stop-old", "aside", "prepare", "start"].into_iter();
+            parts.try_for_each(|part| file.check(&host, part, vars.clone()))
+        });
+        checked.copied()
     }
 
     /// Stops whatever member the host has, waits until its process is gone, and moves the data aside.
@@ -93,7 +108,10 @@ impl MembershipContext {
 
     /// Returns the path and the text of each file of the new member. They are derived from the
     /// template member's unit, drop-ins and settings, or from its manifest.
-    pub(super) async fn member_files(&self) -> Result<Vec<(String, String)>, StepFailure> {
+    pub(super) fn member_files(
+        &self,
+        members: &[EtcdMember],
+    ) -> Result<Vec<(String, String)>, StepFailure> {
         let template = &self.template_member;
         let pairs = host_pairs(&template.settings, &self.target, &template.address_pairs);
         let hosts = [template.host.as_str(), self.target.host.as_str()];
@@ -115,30 +133,37 @@ impl MembershipContext {
             .map(|(path, text)| (path, rewrite_file(&text, hosts, names, &pairs)))
             .collect();
 
-        let environment = self.environment().await?;
+        let environment = self.environment(members);
         let settings = environment
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str()));
         template.service.edit_files(&template.host, files, settings)
     }
 
-    /// Returns the variables for the step file. Text that comes from hosts is passed as data, and
-    /// is never rendered as a template.
+    /// Returns the variables for the step file, for the current members.
     async fn vars(&self, more: &[(&str, Json)]) -> Result<IndexMap<String, Value>, StepFailure> {
+        let files = self.member_files(&self.read_members().await?)?;
+        let mut all = self.build_vars(&files, Timestamp::now());
+        all.extend(vars(more.iter().cloned()));
+        Ok(all)
+    }
+
+    /// Returns the variables for the new member's `files`. Text that comes from hosts is passed as
+    /// data, and is never rendered as a template.
+    fn build_vars(&self, files: &[(String, String)], now: Timestamp) -> IndexMap<String, Value> {
         let service = &self.template_member.service;
-        let files = self.member_files().await?;
         let manifest = match files.first() {
             Some((_, text)) if service.pod => text.as_str(),
             _ => "",
         };
-        let stamp = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S");
+        let stamp = now.strftime("%Y%m%d-%H%M%S");
         let known = [
             ("etcd_aside_suffix", json!(format!("replaced-{stamp}"))),
             ("etcd_program", json!(service.binary().unwrap_or_default())),
             ("etcd_manifest", json!(manifest)),
         ];
         let mut all = service.vars();
-        all.extend(vars(known.into_iter().chain(more.iter().cloned())));
-        Ok(all)
+        all.extend(vars(known));
+        all
     }
 }

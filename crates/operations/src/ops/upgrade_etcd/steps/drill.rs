@@ -5,8 +5,9 @@ use super::ReleaseStep;
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};
 use crate::facts::etcd::member_host::RestoreHost;
-use crate::ops::upgrade_etcd::v2_data::{self, V2Data};
-use crate::ops::upgrade_etcd::{UpgradedMember, stored_members};
+use crate::facts::etcd::stored_members;
+use crate::facts::etcd::v2_data::{self, V2Data};
+use crate::ops::upgrade_etcd::UpgradedMember;
 use crate::tools::backup::{self, drill};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_journal::EventSink;
@@ -32,7 +33,8 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     let etcd_upgrade = &of.etcd_upgrade;
     let site = &etcd_upgrade.cx.site;
 
-    let view = etcd_upgrade.etcd.cluster_view().await?;
+    let etcd = etcd_upgrade.cx.etcd().await?;
+    let view = etcd.cluster_view().await?;
     let oldest = view
         .members
         .iter()
@@ -44,7 +46,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
             // 3.5.32 repairs the entry of a promoted learner only when that member starts, and only
             // on the members that have 3.5.32 by then.
             for seen in &view.members {
-                etcd_upgrade.etcd.store_again(&seen.member).await?;
+                etcd.store_again(&seen.member).await?;
             }
         }
 
@@ -70,7 +72,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
         hosts: etcd_upgrade
             .members
             .iter()
-            .map(|member| member.host.remote.name.clone())
+            .map(|member| member.host.name.clone())
             .collect(),
         more: Vec::new(),
         seal: backup::safety_set::choose_encryption(site, &etcd_upgrade.cx)?,
@@ -96,8 +98,9 @@ async fn check_stored(
     of: &ReleaseStep,
     member: &UpgradedMember,
 ) -> Result<Result<(), String>, StepFailure> {
-    let host = &member.host.remote.name;
-    let stored = stored_members::read(&of.etcd_upgrade, member).await?;
+    let host = &member.host.name;
+    let cx = &of.etcd_upgrade.cx;
+    let stored = stored_members::read(&cx.site, cx.etcd().await?, member.id, host).await?;
     if !stored.differences.is_empty() {
         let differences = stored.differences.join(", ");
         return Ok(Err(format!(
@@ -113,8 +116,8 @@ async fn check_stored(
 
 /// Checks again for v2 data, because the host may by now have an `etcdutl` that can tell.
 async fn check_v2_data(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
-    let name = &host.remote.name;
-    match v2_data::find(host).await? {
+    let name = &host.name;
+    match v2_data::find(&of.connect_host(host).await?, host).await? {
         V2Data::Absent => {}
         V2Data::Present => {
             return Err(StepFailure::new(format!("{name} has v2 data")).hint(v2_data::ADVICE));

@@ -7,7 +7,7 @@ use crate::engine::step::StepDefinition;
 use std::sync::Arc;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
-    let host = &of.member().host.remote.name;
+    let host = &of.member().host.name;
     let version = of.version;
     StepDefinition::once(&format!("back-{host}"), run)
         .title(format!("Roll back etcd {version} on {host}"))
@@ -33,5 +33,6 @@ pub(super) async fn restore(of: &ReleaseStep) -> Result<(), StepFailure> {
     of.run_tag(host, "back", &before).await?;
     of.install(&before).await?;
     of.wait_for(|now| now < of.version).await?;
-    Ok(host.remote.remove(&format!("{kept}/{before}")).await?)
+    let remote = of.connect_host(host).await?;
+    Ok(remote.remove(&format!("{kept}/{before}")).await?)
 }

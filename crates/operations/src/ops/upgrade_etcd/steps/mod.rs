@@ -7,15 +7,14 @@ mod stage;
 mod upgrade_member;
 mod verify;
 
-use super::collect_facts::running_version;
-use super::{EtcdUpgrade, UpgradedMember};
+use super::{EtcdUpgrade, UpgradedMember, running_version};
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepFailure};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::steps::reconfigure::{GateRule, Reconfigure};
-use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_cluster::{ReleaseVersion, RemoteHost};
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,16 +55,15 @@ impl ReleaseStep {
         &self.etcd_upgrade.members[self.member]
     }
 
+    async fn connect_host(&self, host: &RestoreHost) -> Result<RemoteHost, StepFailure> {
+        Ok(self.etcd_upgrade.cx.site.host(&host.name).await?)
+    }
+
     /// Returns the version that the member runs now, or `None` unless the member is healthy.
     async fn running_version(&self) -> Option<ReleaseVersion> {
-        running_version(
-            self.etcd_upgrade
-                .etcd
-                .cluster_view()
-                .await
-                .ok()?
-                .by_id(self.member().id)?,
-        )
+        let etcd = self.etcd_upgrade.cx.etcd().await.ok()?;
+        let view = etcd.cluster_view().await.ok()?;
+        running_version(view.by_id(self.member().id)?)
     }
 
     /// Returns the procedure for changing and restarting the member.
@@ -76,7 +74,7 @@ impl ReleaseStep {
             restarts: vec![ComponentKind::Etcd],
             gate: GateRule::AllMembersHealthy(member.id),
             limit: self.etcd_upgrade.limit,
-            ..Reconfigure::new(cx, &member.host.remote.name)
+            ..Reconfigure::new(cx, &member.host.name)
         }
     }
 
@@ -105,7 +103,7 @@ impl ReleaseStep {
         self.etcd_upgrade
             .cx
             .step_file("upgrade-etcd.yml")
-            .run(&host.remote.name, tag, variables)
+            .run(&host.name, tag, variables)
             .await
     }
 
@@ -138,7 +136,7 @@ impl ReleaseStep {
         let on_timeout = |_| {
             StepFailure::new(format!(
                 "the etcd member on {} isn't healthy {} s after the version change",
-                host.remote.name,
+                host.name,
                 limit.as_secs()
             ))
         };
@@ -149,7 +147,7 @@ impl ReleaseStep {
             .wait()
             .uninterruptible()
             .until(
-                &format!("the etcd member on {}", host.remote.name),
+                &format!("the etcd member on {}", host.name),
                 PAUSE,
                 limit,
                 probe,
@@ -159,7 +157,10 @@ impl ReleaseStep {
         else {
             return Ok(());
         };
-        Err(host.service.add_log(&host.remote, why).await)
+        Err(match self.connect_host(host).await {
+            Ok(remote) => host.service.add_log(&remote, why).await,
+            Err(_) => why.hint(host.service.advice()),
+        })
     }
 }
 
@@ -220,30 +221,17 @@ pub(super) fn finish(etcd_upgrade: &Arc<EtcdUpgrade>, goal: ReleaseVersion) -> V
 pub(super) fn rollback_steps(
     etcd_upgrade: &Arc<EtcdUpgrade>,
     oldest: ReleaseVersion,
-) -> Result<Vec<SharedStep>, StepFailure> {
-    let newer = etcd_upgrade
-        .members
-        .iter()
-        .enumerate()
-        .filter_map(|(index, member)| {
-            Some((
+) -> Vec<SharedStep> {
+    let mut steps = Vec::new();
+    for (index, member) in etcd_upgrade.members.iter().enumerate() {
+        if let Some(version) = member.find_newer_version(oldest) {
+            steps.push(go_back::step(&ReleaseStep::new(
+                etcd_upgrade,
+                version,
                 index,
-                member
-                    .running
-                    .max(member.host.version)
-                    .filter(|own| *own > oldest)?,
-            ))
-        });
-    let mut steps: Vec<_> = newer
-        .map(|(index, version)| go_back::step(&ReleaseStep::new(etcd_upgrade, version, index)))
-        .collect();
-
-    if steps.is_empty() {
-        return Err(StepFailure::new(format!(
-            "all members have etcd {oldest}: there is no partial upgrade to roll back"
-        ))
-        .hint("to undo a completed upgrade, see https://etcd.io/docs/latest/downgrades/"));
+            )));
+        }
     }
     steps.push(verify::step(&ReleaseStep::new(etcd_upgrade, oldest, 0)));
-    Ok(steps)
+    steps
 }

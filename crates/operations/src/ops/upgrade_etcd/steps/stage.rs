@@ -33,7 +33,7 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
     let kept = of.releases_directory();
     let release = &of.etcd_upgrade.releases[&of.version];
-    let remote = &host.remote;
+    let remote = of.connect_host(host).await?;
     let version = of.version.to_string();
     let dir = format!("{kept}/{}", of.version);
 

@@ -6,12 +6,13 @@ use crate::engine::SharedStep;
 use crate::engine::StepCheck;
 use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
+use crate::facts::etcd::upgrade_inputs::read_settings_file;
 use crate::facts::node::api;
-use crate::ops::upgrade_etcd::{collect_facts, settings};
+use crate::ops::upgrade_etcd::settings;
 use std::sync::Arc;
 
 pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
-    let host = &of.member().host.remote.name;
+    let host = &of.member().host.name;
     let version = of.version;
     StepDefinition::new(&format!("{host}-{version}"), check, run)
         .title(format!("Upgrade etcd on {host} to {version}"))
@@ -26,7 +27,7 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
 async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
     if of.running_version().await >= Some(of.version)
         && (!of.member().serves_api
-            || api::answers(&of.etcd_upgrade.cx.site, &of.member().host.remote.name).await)
+            || api::answers(&of.etcd_upgrade.cx.site, &of.member().host.name).await)
     {
         Ok(verify::check_equal_data(of)
             .await
@@ -59,7 +60,8 @@ async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
 async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
     let host = &of.member().host;
     let version = of.version;
-    let (text, [mode, owner, group]) = collect_facts::read_settings(host).await?;
+    let remote = of.connect_host(host).await?;
+    let (text, [mode, owner, group]) = read_settings_file(&remote, &host.settings.file).await?;
     let (mut text, _) = settings::translate(&text, version.minor).map_err(StepFailure::new)?;
     if let (Some(old), Some(new)) = (
         settings::image_of(&text),
@@ -68,7 +70,7 @@ async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
         text = text.replace(old, new);
     }
 
-    host.remote
+    remote
         .write(
             &host.settings.file,
             text.as_bytes(),

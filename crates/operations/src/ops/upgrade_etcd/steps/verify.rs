@@ -3,7 +3,7 @@
 use super::{PAUSE, ReleaseStep};
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};
-use crate::ops::upgrade_etcd::collect_facts;
+use crate::ops::upgrade_etcd::running_version;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,12 +17,13 @@ pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
 }
 
 async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
+    let etcd = of.etcd_upgrade.cx.etcd().await?;
     let probe = || async {
-        let view = of.etcd_upgrade.etcd.cluster_view().await?;
+        let view = etcd.cluster_view().await?;
         let other = view
             .members
             .iter()
-            .find(|seen| collect_facts::running_version(seen) != Some(of.version));
+            .find(|seen| running_version(seen) != Some(of.version));
         Ok(other.map_or(Ok(()), |seen| {
             Err(format!(
                 "the member {} isn't healthy with etcd {}",
@@ -48,13 +49,13 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     crate::facts::cluster_identity::note_etcd_version(&cx.site, of.version, cx);
     let kept = of.releases_directory();
     for member in &of.etcd_upgrade.members {
-        member.host.remote.remove(kept).await?;
+        of.connect_host(&member.host).await?.remove(kept).await?;
     }
     Ok(proof)
 }
 
 pub(super) async fn check_equal_data(of: &ReleaseStep) -> Result<String, StepFailure> {
-    let etcd = &of.etcd_upgrade.etcd;
+    let etcd = of.etcd_upgrade.cx.etcd().await?;
     match etcd.compare_hashes(&etcd.members().await?).await? {
         (revision, true) => Ok(format!("equal data at revision {revision}")),
         (revision, false) => Err(StepFailure::new(format!(

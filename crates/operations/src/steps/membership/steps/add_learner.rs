@@ -40,7 +40,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     member_change.cx.verify_cluster_lock().await?;
     let urls = [member_change.target.peer_url.clone()];
-    member_change.etcd.add_learner(&urls).await?;
+    member_change.cx.etcd().await?.add_learner(&urls).await?;
     Ok(())
 }
 
@@ -48,7 +48,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
 async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> {
     match member_change.new_member().await? {
         Some(m) if m.learner => {
-            member_change.etcd.remove(m.id).await?;
+            member_change.cx.etcd().await?.remove(m.id).await?;
             Ok(format!("the learner {:x} was removed", m.id))
         }
         _ => Ok("there is no learner".to_owned()),

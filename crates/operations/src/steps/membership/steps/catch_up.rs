@@ -92,7 +92,7 @@ async fn entries_behind(member_change: &MembershipContext) -> Result<Option<u64>
         return Ok(None);
     }
 
-    let view = member_change.etcd.cluster_view().await?;
+    let view = member_change.read_view().await?;
     let applied = |id: u64| {
         view.by_id(id)
             .and_then(|s| s.status.as_ref())

@@ -3,11 +3,12 @@
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::facts::certificate_order::{CertificateOrder, usual_directories};
 use crate::facts::certs::etcd_files::{directory_of, named_paths};
 use crate::facts::certs::etcd_member_certs::{LiveAuthorities, check_member_certificates};
 use crate::steps::credentials;
 use crate::steps::membership::facts::CertificateSource;
-use crate::steps::membership::issue_certificates::{issue, new_member_settings, usual_directories};
+use crate::steps::membership::issue_certificates::{new_member_settings, order_certificates};
 use crate::steps::membership::membership_context::MembershipContext;
 use kopsrun_backup::{BackupSet, RestoreOptions};
 use kopsrun_cluster::RemoteHost;
@@ -38,13 +39,9 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 /// equal to the backup's.
 async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
     if member_change.issues {
-        let (files, names) = issue(
-            &member_change.cx.site,
-            &member_change.template_member,
-            &member_change.target,
-        )
-        .await?;
-        let missing = credentials::missing_files(&files, &member_change.remote, &names).await?;
+        let missing = order(member_change)
+            .list_missing(&member_change.cx.site)
+            .await?;
         return Ok(if missing.is_empty() {
             StepCheck::Done(format!("issued on {}", member_change.template_member.host))
         } else {
@@ -70,11 +67,12 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
         &member_change.target.host,
         &member_change.cx.site.backup_keys,
     )?;
+    let remote = member_change.connect_target().await?;
     for entry in kopsrun_backup::select_entries(archive, &paths_in_set(member_change, set)) {
         if entry.sha256.is_empty() {
             continue;
         }
-        let content = read(&member_change.remote, &entry.path).await?;
+        let content = read(&remote, &entry.path).await?;
         let hash: Option<String> = content.map(|c| hex::encode(Sha256::digest(c.expose())));
         if hash.as_ref() != Some(&entry.sha256) {
             return Ok(StepCheck::Needed);
@@ -92,24 +90,22 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     install(member_change).await?;
 
     let template = &member_change.template_member;
-    let live = LiveAuthorities::read(&template.remote, &template.settings).await?;
+    let signer = member_change.connect_template().await?;
+    let live = LiveAuthorities::read(&signer, &template.settings).await?;
     let settings = new_member_settings(template, &member_change.target);
-    let verdicts =
-        check_member_certificates(&member_change.remote, &settings, &BTreeSet::new(), &live)
-            .await?;
+    let remote = member_change.connect_target().await?;
+    let verdicts = check_member_certificates(&remote, &settings, &BTreeSet::new(), &live).await?;
     let faulty = verdicts.iter().filter(|verdict| !verdict.wrong.is_empty());
     let mut faults: Vec<String> = faulty
         .map(|verdict| format!("{}: {}", verdict.path, verdict.wrong.join(", ")))
         .collect();
 
     if faults.is_empty() && member_change.issues {
-        let (files, names) = issue(&member_change.cx.site, template, &member_change.target).await?;
-        let missing = credentials::missing_files(&files, &member_change.remote, &names).await?;
-        faults.extend(
-            missing
-                .iter()
-                .map(|file| format!("{} differs from what was written", file.path())),
-        );
+        let missing = order(member_change)
+            .list_missing(&member_change.cx.site)
+            .await?;
+        let describe = |path| format!("{path} differs from what was written");
+        faults.extend(missing.iter().map(describe));
     } else if faults.is_empty() {
         faults.extend(
             absent(member_change)
@@ -130,23 +126,19 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     }
 }
 
+fn order(member_change: &MembershipContext) -> CertificateOrder {
+    let template = &member_change.template_member;
+    order_certificates(&member_change.cx.site, template, &member_change.target)
+}
+
 async fn install(member_change: &MembershipContext) -> Result<(), StepFailure> {
+    let cx = &member_change.cx;
+    let remote = member_change.connect_target().await?;
     if member_change.issues {
-        let (files, names) = issue(
-            &member_change.cx.site,
-            &member_change.template_member,
-            &member_change.target,
-        )
-        .await?;
-        let signer = &member_change.template_member.remote;
-        return credentials::place(
-            &member_change.cx,
-            &files,
-            &member_change.remote,
-            signer,
-            &names,
-        )
-        .await;
+        let order = order(member_change);
+        let files = order.list_files(&cx.site).await?;
+        let signer = member_change.connect_template().await?;
+        return credentials::place(cx, &files, &remote, &signer, &order.names).await;
     }
 
     let Some(set) = &member_change.set else {
@@ -161,7 +153,7 @@ async fn install(member_change: &MembershipContext) -> Result<(), StepFailure> {
     let live = BTreeMap::new();
     kopsrun_backup::restore(
         set,
-        &member_change.remote,
+        &remote,
         &live,
         &options,
         &DetailSink(&member_change.cx.run),
@@ -211,12 +203,13 @@ fn paths_in_set(member_change: &MembershipContext, set: &BackupSet) -> Vec<Strin
 
 /// Returns the files that etcd's settings name and that the machine lacks.
 async fn absent(member_change: &MembershipContext) -> Result<Vec<String>, StepFailure> {
+    let remote = member_change.connect_target().await?;
     let mut missing = Vec::new();
     for path in named_paths(&new_member_settings(
         &member_change.template_member,
         &member_change.target,
     )) {
-        if read(&member_change.remote, &path).await?.is_none() {
+        if read(&remote, &path).await?.is_none() {
             missing.push(path);
         }
     }

@@ -6,11 +6,15 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::copy_binary;
 use crate::facts::host::find_owning_packages;
-use crate::steps::membership::membership_context::{MembershipContext, TemplateMember};
+use crate::steps::membership::membership_context::MembershipContext;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::foreign::JoinName;
 use serde_json::{Value as Json, json};
+
+/// The programs whose packages a new machine gets, if etcd runs in Docker.
+pub(in crate::steps::membership) const DOCKER_PROGRAMS: [&str; 3] =
+    ["/usr/sbin/dockerd", "/usr/bin/dockerd", "/usr/bin/docker"];
 
 pub(super) const STEP: MembershipStep = MembershipStep {
     id: "prepare",
@@ -37,9 +41,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
 
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     let inspection = member_change.inspect_target().await?;
-    let TemplateMember {
-        remote, service, ..
-    } = &member_change.template_member;
+    let service = &member_change.template_member.service;
 
     let mut more = Vec::new();
     // The operator may name a program with -e etcd_binary=PATH.
@@ -62,7 +64,8 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
         ));
     }
     if service.is_in_docker() && !inspection.has_runtime {
-        more.push(("etcd_packages", json!(find_docker_packages(remote).await?)));
+        let packages = find_docker_packages(&member_change.connect_template().await?).await?;
+        more.push(("etcd_packages", json!(packages)));
     }
     if !service.pod {
         more.push(("etcd_files", list_files(member_change).await?));
@@ -75,11 +78,8 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
 
 /// Returns the packages that provide Docker's programs on a healthy member's host, or an empty list
 /// if no package does.
-pub(in crate::steps::membership) async fn find_docker_packages(
-    remote: &RemoteHost,
-) -> Result<Vec<String>, StepFailure> {
-    let programs = ["/usr/sbin/dockerd", "/usr/bin/dockerd", "/usr/bin/docker"];
-    Ok(find_owning_packages(remote, &programs)
+async fn find_docker_packages(remote: &RemoteHost) -> Result<Vec<String>, StepFailure> {
+    Ok(find_owning_packages(remote, &DOCKER_PROGRAMS)
         .await?
         .into_iter()
         .take(2)
@@ -88,9 +88,9 @@ pub(in crate::steps::membership) async fn find_docker_packages(
 
 /// Lists the new member's files, with the mode and the owner that they have on the template member.
 async fn list_files(member_change: &MembershipContext) -> Result<Json, StepFailure> {
-    let files = member_change.member_files().await?;
+    let files = member_change.member_files(&member_change.read_members().await?)?;
     let paths: Vec<&str> = files.iter().map(|(path, _)| path.as_str()).collect();
-    let originals = host_files::files(&member_change.template_member.remote, &paths).await?;
+    let originals = host_files::files(&member_change.connect_template().await?, &paths).await?;
     let entry = |(path, text): &(String, String)| {
         // The defaults are for a file whose original is a link.
         let usual = || {
@@ -118,9 +118,10 @@ async fn fetch_binaries(
     member_change: &MembershipContext,
     with_etcd: bool,
 ) -> Result<Vec<Json>, StepFailure> {
-    let remote = &member_change.template_member.remote;
+    let remote = &member_change.connect_template().await?;
+    let target = member_change.connect_target().await?;
     let program = member_change.template_member.service.program();
-    let fits = copy_binary::check_same_architecture(remote, &member_change.remote).await;
+    let fits = copy_binary::check_same_architecture(remote, &target).await;
     fits.map_err(|why| {
         why.hint("install the same etcd version on the new machine, or give the path of a binary: -e etcd_binary=PATH")
     })?;

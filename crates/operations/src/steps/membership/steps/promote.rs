@@ -40,5 +40,5 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
         .new_member()
         .await?
         .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
-    Ok(member_change.etcd.promote(member.id).await?)
+    Ok(member_change.cx.etcd().await?.promote(member.id).await?)
 }

@@ -122,7 +122,7 @@ impl MemberRemoval for MembershipContext {
     }
 
     async fn etcd(&self) -> Result<&EtcdCluster, StepFailure> {
-        Ok(&self.etcd)
+        Ok(self.cx.etcd().await?.as_ref())
     }
 
     fn cx(&self) -> &RunContext {

@@ -25,15 +25,16 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 /// Returns `Done` if the removed member's etcd is stopped and its data directory is clear, or if
 /// its machine is unreachable. A removed member can't rejoin.
 async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
-    let Some(remote) = &member_change.old_remote else {
+    if !member_change.reaches_old_machine {
         return Ok(StepCheck::Done(format!(
             "{} is unreachable; its member can't rejoin",
             member_change.node.host
         )));
-    };
+    }
 
+    let remote = member_change.cx.site.host(&member_change.node.host).await?;
     let inspection =
-        inspect_member_machine::inspect_machine(remote, &member_change.template_member.service)
+        inspect_member_machine::inspect_machine(&remote, &member_change.template_member.service)
             .await?;
     Ok(match inspection.data() {
         DataDirState::None if !inspection.running => {
@@ -41,8 +42,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
         }
         DataDirState::Of(identity)
             if member_change
-                .etcd
-                .members()
+                .read_members()
                 .await?
                 .iter()
                 .any(|m| m.id == identity.member) =>
@@ -61,8 +61,9 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
         member_change.branch == MembershipOrder::LearnerFirst,
         "only a member elsewhere is retired"
     );
-    match &member_change.old_remote {
-        Some(remote) => member_change.stop_old_etcd(remote).await,
-        None => Ok(()),
+    if !member_change.reaches_old_machine {
+        return Ok(());
     }
+    let remote = member_change.cx.site.host(&member_change.node.host).await?;
+    member_change.stop_old_etcd(&remote).await
 }

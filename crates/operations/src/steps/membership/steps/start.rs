@@ -44,7 +44,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
     if !new.has_started() {
         return Ok(StepCheck::Needed);
     }
-    let seen = member_change.etcd.member_health(new).await;
+    let seen = member_change.cx.etcd().await?.member_health(new).await;
     Ok(match seen.health {
         MemberHealth::Healthy { .. } | MemberHealth::Learning => {
             StepCheck::Done("joined the cluster and answers".to_owned())
@@ -107,7 +107,8 @@ async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> 
     {
         return Ok("etcd is not running".to_owned());
     }
-    member_change.stop_old_etcd(&member_change.remote).await?;
+    let remote = member_change.connect_target().await?;
+    member_change.stop_old_etcd(&remote).await?;
     Ok("etcd was stopped and its data moved aside".to_owned())
 }
 
@@ -118,5 +119,8 @@ async fn didnt_start(member_change: &MembershipContext, limit: Duration) -> Step
         member_change.target.host,
         limit.as_secs()
     ));
-    service.add_log(&member_change.remote, failure).await
+    match member_change.connect_target().await {
+        Ok(remote) => service.add_log(&remote, failure).await,
+        Err(_) => failure.hint(service.advice()),
+    }
 }

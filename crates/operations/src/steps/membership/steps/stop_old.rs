@@ -25,7 +25,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 /// Returns `Done` if the new machine has neither a process nor data of an earlier member.
 pub(super) async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
     let inspection = member_change.inspect_target().await?;
-    let view = member_change.etcd.cluster_view().await?;
+    let view = member_change.read_view().await?;
     let new = member_change.new_member().await?;
     Ok(step_rules::check_old_etcd(
         &member_change.target.host,
@@ -37,5 +37,6 @@ pub(super) async fn check(member_change: &MembershipContext) -> Result<StepCheck
 }
 
 async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
-    member_change.stop_old_etcd(&member_change.remote).await
+    let remote = member_change.connect_target().await?;
+    member_change.stop_old_etcd(&remote).await
 }

@@ -5,6 +5,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::steps::membership::membership_context::MembershipContext;
 use crate::wording::count_of;
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::{ClusterView, EtcdMember, LOCK_KEY, MemberHealth};
 use std::time::Duration;
 
@@ -37,9 +38,9 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
         .uninterruptible()
         .begin("etcd to be healthy");
     loop {
-        let result = match member_change.etcd.cluster_view().await {
+        let result = match member_change.read_view().await {
             Ok(view) => check_result(member_change, &view).await,
-            Err(error) => Err(error.into()),
+            Err(why) => Err(why),
         };
         match result {
             Ok(sentence) => {
@@ -104,8 +105,11 @@ async fn check_result(
             member_change.target.host
         ));
     };
-    if let Some(mark) = &member_change.mark
-        && member_change.etcd.get_from(new, LOCK_KEY).await?.as_deref() != Some(mark.as_bytes())
+    // This run wrote the cluster lock before it changed anything. The etcd for events has no lock.
+    let etcd = member_change.cx.etcd().await?;
+    if member_change.cx.site.etcd_cluster == EtcdClusterKind::Main
+        && let Some(mark) = member_change.cx.read_lock_value().await
+        && etcd.get_from(new, LOCK_KEY).await?.as_deref() != Some(mark.as_bytes())
     {
         return fail(format!(
             "{} is missing a key that was written before the change",
@@ -113,7 +117,7 @@ async fn check_result(
         ));
     }
 
-    let (revision, same) = member_change.etcd.compare_hashes(&members).await?;
+    let (revision, same) = etcd.compare_hashes(&members).await?;
     if !same {
         return Err(StepFailure::new(format!(
             "the members have different data at revision {revision}"
