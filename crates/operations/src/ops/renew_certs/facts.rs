@@ -3,12 +3,13 @@
 use super::remaining::{RemainingCertificates, signing_request_hint};
 use super::{kubelet, subjects};
 use crate::engine::StepFailure;
-use crate::facts::certs::kubelet_files::{is_client_certificate, is_rotated};
+use crate::facts::certs::certificate_summary::CertificateSummary;
+use crate::facts::certs::credential_paths::TRUST_DIRECTORIES;
+use crate::facts::certs::kubelet_files::{has_rotated_name, is_client_certificate, is_rotated};
 use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::HostRoles;
 use kopsrun_backup::find_certificates::FileRights;
-use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -72,13 +73,30 @@ pub(super) struct CertificateLocation {
     pub(super) host: String,
     /// The path of a PEM file, or of a kubeconfig that embeds the certificate.
     pub(super) path: String,
+    /// The paths by which the components' settings name the file. They may be links.
+    pub(super) names: Vec<String>,
     pub(super) rights: FileRights,
+}
+
+impl CertificateLocation {
+    /// Returns the path of the file, and its other names.
+    pub(super) fn list_paths(&self) -> impl Iterator<Item = &str> {
+        let others = self.names.iter().filter(|name| **name != self.path);
+        [&self.path].into_iter().chain(others).map(String::as_str)
+    }
+
+    /// Returns true for a file of the system's trust store, which holds certificates of other
+    /// machines.
+    fn is_in_trust_store(&self) -> bool {
+        let mut directories = TRUST_DIRECTORIES.iter();
+        directories.any(|directory| Path::new(&self.path).starts_with(directory))
+    }
 }
 
 /// A CA that may sign, with the host and the file that hold its private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SigningAuthority {
-    pub(super) issued: IssuedCertificate,
+    pub(super) issued: CertificateSummary,
     pub(super) host: String,
     pub(super) path: String,
     pub(super) key: String,
@@ -92,7 +110,7 @@ impl SigningAuthority {
     pub(super) fn new(
         host: &str,
         roles: HostRoles,
-        issued: IssuedCertificate,
+        issued: CertificateSummary,
         path: String,
         key: String,
     ) -> Option<Self> {
@@ -121,13 +139,26 @@ pub(super) struct LeafCertificate {
     pub(super) place: CertificateLocation,
     /// The roles of the host that has the file.
     pub(super) roles: HostRoles,
-    pub(super) issued: IssuedCertificate,
+    pub(super) issued: CertificateSummary,
+    /// The index of the [`SigningAuthority`] that has signed it, or `None` if none has.
+    pub(super) signer: Option<usize>,
     /// The file with its private key.
     pub(super) key: Option<String>,
     pub(super) is_read_by_etcd: bool,
+    /// True if a process may read the file that a renewal would not restart.
+    pub(super) has_unknown_reader: bool,
+    /// False for the further client certificates of a kubeconfig, which are never replaced.
+    pub(super) is_first_in_file: bool,
 }
 
 impl LeafCertificate {
+    /// Returns false for a certificate of another CA that a renewal would leave in any case, such as
+    /// the one that a kubelet signs itself.
+    pub(super) fn is_of_cluster(&self, options: &RenewOptions) -> bool {
+        let is_meant = !self.has_unknown_reader || options.names_path(&self.place.path);
+        self.signer.is_some() || is_meant && self.is_first_in_file
+    }
+
     /// Guesses the use from the file, for a certificate whose signing CA is not available.
     fn certificate_use(&self) -> CertificateUse {
         if self.is_read_by_etcd || self.place.path.contains("etcd") {
@@ -142,7 +173,7 @@ impl LeafCertificate {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RenewTarget {
     /// The newest of the existing copies.
-    pub(super) issued: IssuedCertificate,
+    pub(super) issued: CertificateSummary,
     pub(super) authority: SigningAuthority,
     pub(super) places: Vec<CertificateLocation>,
     pub(super) not_after: Timestamp,
@@ -155,15 +186,15 @@ pub(super) struct RenewTarget {
 pub(super) struct RenewPlan {
     pub(super) targets: Vec<RenewTarget>,
     pub(super) notes: Vec<String>,
-    /// True if a due certificate that is still valid is not renewed because of its subject.
-    /// Somebody may depend on it.
-    pub(super) leaves_valid_ones: bool,
+    /// True if a file is damaged, or if a due certificate that is still valid is not renewed although
+    /// its CA could sign. Somebody may depend on it.
+    pub(super) is_incomplete: bool,
     pub(super) remaining: RemainingCertificates,
 }
 
 /// The copies of each certificate, by the index of its CA and by its identity. A value holds the
 /// newest copy and the files that are due. All copies get the same successor.
-type CertificateGroups = BTreeMap<(usize, String), (IssuedCertificate, Vec<CertificateLocation>)>;
+type CertificateGroups = BTreeMap<(usize, String), (CertificateSummary, Vec<CertificateLocation>)>;
 
 /// Chooses the certificates to renew. Remaining lifetimes are measured from `now`.
 ///
@@ -178,9 +209,8 @@ pub(super) fn plan(
     let options = &intent.options;
     let mut notes = Vec::new();
     let mut groups = CertificateGroups::new();
-    let mut signers: BTreeMap<Vec<u8>, Option<usize>> = BTreeMap::new();
     let mut reported = BTreeSet::new();
-    let mut leaves_valid_ones = false;
+    let mut is_incomplete = false;
     let mut remaining = RemainingCertificates::default();
     // Without --within all certificates are due, but one that can't be renewed is a failure only if
     // it expires soon.
@@ -188,30 +218,29 @@ pub(super) fn plan(
 
     for leaf in leaves {
         let LeafCertificate { place, issued, .. } = &leaf;
-        let signer = *signers.entry(issued.der.clone()).or_insert_with(|| {
-            authorities
-                .iter()
-                .position(|ca| issued.signed_by(&ca.issued))
-        });
         let is_selected = options.hosts.contains(&place.host);
         let is_named = options.names_path(&place.path);
-        let authority = signer.map(|signer| &authorities[signer]);
+        let authority = leaf.signer.map(|signer| &authorities[signer]);
         let mut is_due = is_selected && needs_renewal(&leaf, authority, intent, now);
-        // The system's trust store holds certificates of other machines.
-        let is_counted =
-            is_selected && !place.path.starts_with("/usr/local/share/ca-certificates/");
+        let is_counted = is_selected && !place.is_in_trust_store();
 
         let subject = &issued.subject;
         let CertificateLocation { host, path, .. } = place;
         let mut report_skipped = |why: String| {
-            if reported.insert((issued.der.clone(), why.clone())) {
+            if reported.insert((issued.fingerprint.clone(), why.clone())) {
                 notes.push(format!(
                     "not renewed: '{subject}' ({path} on {host}), {why}"
                 ));
             }
         };
 
-        let Some(signer) = signer else {
+        if is_due && !leaf.is_first_in_file {
+            report_skipped("which is not the first client certificate of that file".to_owned());
+            is_due = false;
+            is_incomplete |= issued.not_after > now;
+        }
+
+        let Some(signer) = leaf.signer else {
             // The certificate is self-signed, or comes from an external CA.
             if is_due {
                 report_skipped(format!(
@@ -221,8 +250,7 @@ pub(super) fn plan(
             }
             // Ignore other identities on a worker. Otherwise root on a worker could plant any
             // subject, and have the operator get it signed.
-            let is_foreign =
-                leaf.roles.is_worker() && subjects::reason_to_leave(&leaf, now).is_some();
+            let is_foreign = leaf.roles.is_worker() && subjects::check_leaf(&leaf, now).is_some();
             if is_counted && !is_foreign {
                 remaining.add_leaf(&leaf);
                 if is_due && issued.not_after <= soon {
@@ -241,7 +269,7 @@ pub(super) fn plan(
                 place.host, place.path
             ));
             is_due = false;
-            leaves_valid_ones |= issued.not_after > now;
+            is_incomplete |= issued.not_after > now;
             // A user's certificate may have been left to expire on purpose.
             if issued.not_after <= soon
                 && (issued.not_after > now || is_client_certificate(&place.path))
@@ -253,15 +281,7 @@ pub(super) fn plan(
         if is_counted && !is_due {
             remaining.add_leaf(&leaf);
         }
-
-        let group = groups.entry((signer, issued.identity.clone()));
-        let (newest, places) = group.or_insert_with(|| (issued.clone(), Vec::new()));
-        if issued.not_before > newest.not_before {
-            newest.clone_from(issued);
-        }
-        if is_due {
-            places.push(place.clone());
-        }
+        add_copy(&mut groups, signer, &leaf, is_due);
     }
 
     let targets = build_targets(groups, authorities, intent, now)?;
@@ -269,9 +289,22 @@ pub(super) fn plan(
     Ok(RenewPlan {
         targets,
         notes,
-        leaves_valid_ones,
+        is_incomplete,
         remaining,
     })
+}
+
+/// Adds a leaf certificate to the group of its copies. `signer` is the index of its CA.
+fn add_copy(groups: &mut CertificateGroups, signer: usize, leaf: &LeafCertificate, is_due: bool) {
+    let issued = &leaf.issued;
+    let group = groups.entry((signer, issued.identity.clone()));
+    let (newest, places) = group.or_insert_with(|| (issued.clone(), Vec::new()));
+    if issued.not_before > newest.not_before {
+        newest.clone_from(issued);
+    }
+    if is_due {
+        places.push(leaf.place.clone());
+    }
 }
 
 /// Returns true if the certificate matches `--only`, and either is due or was created by an earlier
@@ -287,7 +320,9 @@ fn needs_renewal(
     let made = issued.not_before == intent.begin;
     let limit = options.within.map(|days| now + hours(days));
     let is_named = options.names_path(&place.path);
-    let renews_itself = is_rotated(&place.path) && !is_named && !kubelet::is_overdue(issued, now);
+    let is_of_kubelet =
+        is_rotated(&place.path) || leaf.has_unknown_reader && has_rotated_name(&place.path);
+    let renews_itself = is_of_kubelet && !is_named && !kubelet::is_overdue(issued, now);
     let used_for =
         authority.map_or_else(|| leaf.certificate_use(), SigningAuthority::certificate_use);
 
@@ -332,7 +367,7 @@ pub(super) fn hours(days: i64) -> SignedDuration {
 /// Returns the expiry time of the new certificate. Its lifetime is that of `--days` or of the old
 /// certificate, but it never outlasts the CA.
 fn end(
-    old: &IssuedCertificate,
+    old: &CertificateSummary,
     authority: &SigningAuthority,
     intent: &RenewIntent,
     now: Timestamp,

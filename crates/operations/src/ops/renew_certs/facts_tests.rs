@@ -1,4 +1,5 @@
 use super::*;
+use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 const MEMBER: HostRoles = HostRoles {
@@ -9,6 +10,28 @@ const MEMBER: HostRoles = HostRoles {
 struct TestPki {
     authority: SigningAuthority,
     issuer: Issuer<'static, KeyPair>,
+}
+
+fn summarize(pem: &str) -> CertificateSummary {
+    let issued = IssuedCertificate::read(pem.as_bytes());
+    issued.expect("a certificate").into()
+}
+
+/// Verifies the signatures as the state does, and makes the plan.
+fn plan(
+    mut leaves: Vec<LeafCertificate>,
+    authorities: &[SigningAuthority],
+    intent: &RenewIntent,
+    now: Timestamp,
+) -> Result<RenewPlan, StepFailure> {
+    let whole = |summary: &CertificateSummary| summary.require_whole().expect("a certificate");
+    for leaf in &mut leaves {
+        let issued = whole(&leaf.issued);
+        leaf.signer = authorities
+            .iter()
+            .position(|ca| issued.signed_by(&whole(&ca.issued)));
+    }
+    super::plan(leaves, authorities, intent, now)
 }
 
 fn pki(name: &str, path: &str, end: i32) -> TestPki {
@@ -23,7 +46,7 @@ fn pki(name: &str, path: &str, end: i32) -> TestPki {
         authority: SigningAuthority::new(
             "node1",
             MEMBER,
-            IssuedCertificate::read(pem.as_bytes()).expect("read"),
+            summarize(&pem),
             path.to_owned(),
             "key".to_owned(),
         )
@@ -58,12 +81,16 @@ fn leaf_for(
         place: CertificateLocation {
             host: host.to_owned(),
             path: "/etc/ssl/etcd/ssl/leaf.pem".to_owned(),
+            names: Vec::new(),
             rights: Default::default(),
         },
         roles: MEMBER,
         key: Some("/leaf-key.pem".to_owned()),
+        signer: None,
         is_read_by_etcd: false,
-        issued: IssuedCertificate::read(pem.as_bytes()).expect("read"),
+        has_unknown_reader: false,
+        is_first_in_file: true,
+        issued: summarize(&pem),
     }
 }
 
@@ -291,6 +318,29 @@ fn an_expired_certificate_of_a_person_gets_no_new_life_unnamed() {
         planned(&["/root/.kube", "/etc/kubernetes/ssl/admin-alice.crt"]).0,
         3
     );
+}
+
+#[test]
+fn a_certificate_that_is_left_alone_is_named() {
+    let ca = pki("kubernetes", "/etc/kubernetes/ssl/ca.crt", 2100);
+    let key = KeyPair::generate().expect("a key");
+    let usual = leaf(&ca, &key, [2024, 2027], "node1");
+    let indirect = LeafCertificate {
+        has_unknown_reader: true,
+        ..usual.clone()
+    };
+    let second = LeafCertificate {
+        is_first_in_file: false,
+        ..usual
+    };
+
+    let authorities = [ca.authority];
+    let intent = intent(RenewOptions::default());
+    for (leaf, reason) in [(indirect, "would not restart"), (second, "not the first")] {
+        let found = plan(vec![leaf], &authorities, &intent, now()).expect("a plan");
+        assert!(found.targets.is_empty() && found.is_incomplete);
+        assert!(found.notes[0].contains(reason), "{:?}", found.notes);
+    }
 }
 
 fn on_worker(leaf: LeafCertificate) -> LeafCertificate {

@@ -3,14 +3,14 @@
 
 use super::facts::RenewTarget;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::report::OperationStop;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::{detect_quorum, status};
+use crate::state::{ClusterState, PlanOutcome, PlanResult};
 use futures::future::join_all;
-use jiff::Timestamp;
 use kopsrun_cluster::etcd::quorum::{VoterCount, quorum};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The time limit for a member to become healthy after it got new certificates.
@@ -25,7 +25,6 @@ pub(super) enum HealthBefore {
     /// and may not afterwards either.
     Ended,
     Known {
-        etcd: Arc<EtcdCluster>,
         /// The IDs of the voters that were already unhealthy.
         unwell: BTreeSet<u64>,
         voters: String,
@@ -33,22 +32,23 @@ pub(super) enum HealthBefore {
 }
 
 impl HealthBefore {
-    pub(super) async fn check_health(
-        site: &ClusterSite,
+    /// Refuses an etcd without a quorum, unless expired certificates may be the cause.
+    pub(super) fn check_health(
         members: &[String],
         targets: &[RenewTarget],
-        now: Timestamp,
-    ) -> Result<Self, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
         let mut places = targets.iter().flat_map(|target| &target.places);
         if !places.any(|place| members.contains(&place.host)) {
             return Ok(Self::Apart);
         }
 
-        let has_expired = |target: &RenewTarget| target.issued.not_after <= now;
-        let (etcd, view) = match connect_etcd(site).await {
-            Ok(connected) => connected,
+        let has_expired = |target: &RenewTarget| target.issued.not_after <= state.now();
+        let view = match state.etcd().attempt()? {
+            Ok(view) => view,
+            // With expired certificates, nobody can connect to etcd.
             Err(_) if targets.iter().any(has_expired) => return Ok(Self::Ended),
-            Err(why) => return Err(why),
+            Err(why) => return Err(why.into()),
         };
 
         let voters = view.voters();
@@ -60,12 +60,12 @@ impl HealthBefore {
                 "etcd has no quorum: {} of {} voters are healthy, so the effect of new certificates can't be checked",
                 voters.healthy, voters.total
             ))
-            .hint("check the members: kopsrun etcd status"));
+            .hint("check the members: kopsrun etcd status")
+            .into());
         }
 
         Ok(Self::Known {
-            etcd: Arc::new(etcd),
-            unwell: unhealthy_voters(&view).map(|seen| seen.member.id).collect(),
+            unwell: unhealthy_voters(view).map(|seen| seen.member.id).collect(),
             voters: format!(
                 "etcd: {} of {} voters are healthy, failure tolerance {}",
                 voters.healthy,
@@ -75,12 +75,13 @@ impl HealthBefore {
         })
     }
 
-    /// Returns the connection to etcd, for the cluster lock. `None` if etcd is down or unaffected.
-    pub(super) fn etcd(&self) -> Option<&Arc<EtcdCluster>> {
-        match self {
-            Self::Known { etcd, .. } => Some(etcd),
-            _ => None,
+    /// Takes the cluster lock if etcd serves, and got its quorum only after [`lock_if_serving`].
+    pub(super) async fn require_lock(&self, cx: &RunContext) -> Result<(), StepFailure> {
+        if matches!(self, Self::Known { .. }) && !cx.has_cluster_lock().await {
+            let (etcd, _) = status::open(&cx.site).await?;
+            cx.lock_etcd_in_step(etcd).await?;
         }
+        Ok(())
     }
 
     /// Returns true if etcd can serve only after the certificates on several nodes are renewed.
@@ -146,6 +147,19 @@ impl HealthBefore {
             voters.healthy, voters.total
         ))
     }
+}
+
+/// Takes the cluster lock if etcd has a quorum. Otherwise the plan refuses, or it renews the expired
+/// certificates that keep etcd down.
+pub(super) async fn lock_if_serving(cx: &RunContext) -> Result<(), OperationStop> {
+    if let Ok(etcd) = cx.etcd().await
+        && let Ok(view) = status::after_election(etcd).await
+        && !view.stale
+        && view.voters().has_quorum()
+    {
+        cx.lock_etcd(etcd).await?;
+    }
+    Ok(())
 }
 
 /// Waits for an etcd that was down to come back with its new certificates. Returns the count of its

@@ -4,11 +4,11 @@
 use super::facts::RenewTarget;
 use super::renew_context::RenewContext;
 use crate::engine::StepFailure;
+use crate::facts::certs::certificate_summary::CertificateSummary;
 use crate::facts::certs::kubelet_files::is_rotated;
 use crate::facts::machine::read_machine;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::is_ready;
-use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use std::time::Duration;
 
 const READY_LIMIT: Duration = Duration::from_secs(120);
@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns true if the kubelet has missed its own renewal, which is due between 70 and 90 percent
 /// of the certificate's lifetime.
-pub(super) fn is_overdue(issued: &IssuedCertificate, now: Timestamp) -> bool {
+pub(super) fn is_overdue(issued: &CertificateSummary, now: Timestamp) -> bool {
     let lifetime = issued.not_after.duration_since(issued.not_before);
     issued.not_after <= now || issued.not_after.duration_since(now) < lifetime / 10
 }
@@ -42,7 +42,7 @@ impl RenewContext {
 
     pub(super) async fn restart_kubelet(&self, host: &str) -> Result<(), StepFailure> {
         if self.needs_kubelet_restart(host).await {
-            let remote = self.remote(host)?;
+            let remote = &self.cx.site.host(host).await?;
             let machine = read_machine(remote).await?;
             let unit = machine.kubelet_unit().ok_or_else(|| {
                 StepFailure::new(format!(

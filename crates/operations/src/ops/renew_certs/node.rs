@@ -1,62 +1,20 @@
 //! Examines one node: its certificate files, the certificates that its etcd serves, and the
 //! processes that read the files. This module changes none of the files.
 
-use super::collect_facts::certificate;
 use super::facts::{CertificateLocation, RenewTarget};
+use super::file_content::certificate;
 use super::processes;
 use super::renew_context::RenewContext;
 use crate::engine::StepFailure;
 use crate::facts::certs::list_certs::tls_address;
 use crate::facts::control_plane;
-use crate::facts::machine::{read_machine, refuse_obstacles};
+use crate::facts::machine::read_machine;
 use crate::steps::supervise;
-use jiff::Timestamp;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::machine::{ComponentKind, MachineModel};
+use kopsrun_cluster::machine::MachineModel;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::{RemoteHost, etcd::etcd_settings, pki::port_certificate};
 use kopsrun_safe_types::secret::Secret;
-use std::collections::BTreeMap;
-
-/// Maps each host whose control plane reads one of the files to the reason why that control plane
-/// is unhealthy, or to `None` if it is healthy. The map is empty if a certificate has expired,
-/// because that explains any fault.
-///
-/// # Errors
-/// A process that reads one of the files runs in a way that kopsrun cannot restart.
-pub(super) async fn find_faults(
-    remotes: &BTreeMap<String, RemoteHost>,
-    targets: &[RenewTarget],
-    now: Timestamp,
-) -> Result<BTreeMap<String, Option<String>>, StepFailure> {
-    let mut faults = BTreeMap::new();
-    let has_expired = targets.iter().any(|target| target.issued.not_after <= now);
-    for (host, remote) in remotes {
-        let places = targets.iter().flat_map(|target| &target.places);
-        let on_host: Vec<_> = places.filter(|place| place.host == *host).collect();
-        if on_host.is_empty() {
-            continue;
-        }
-
-        let machine = read_machine(remote).await?;
-        if !on_host
-            .iter()
-            .any(|place| processes::is_read_by_control_plane(&machine, &place.path))
-        {
-            continue;
-        }
-
-        refuse_obstacles(
-            host,
-            machine.unsupervised_obstacles(&ComponentKind::CONTROL_PLANE),
-        )?;
-        if !has_expired {
-            let fault = control_plane::find_fault(remote, &machine).await;
-            faults.insert(host.clone(), fault);
-        }
-    }
-    Ok(faults)
-}
 
 impl RenewContext {
     pub(super) fn places<'a>(
@@ -69,9 +27,10 @@ impl RenewContext {
         })
     }
 
+    /// Returns the paths of the host's renewed files, and the links by which components read them.
     pub(super) fn paths<'a>(&'a self, host: &'a str) -> Vec<&'a str> {
         self.places(host)
-            .map(|(_, place)| place.path.as_str())
+            .flat_map(|(_, place)| place.list_paths())
             .collect()
     }
 
@@ -79,7 +38,7 @@ impl RenewContext {
         &self,
         place: &CertificateLocation,
     ) -> Result<Secret<Vec<u8>>, StepFailure> {
-        let remote = self.remote(&place.host)?;
+        let remote = self.cx.site.host(&place.host).await?;
         let content = remote.read(&place.path).await;
         content
             .map_err(|error| StepFailure::new(format!("{}: {error}", place.host)))?
@@ -91,7 +50,7 @@ impl RenewContext {
 
     /// Describes the first thing that is not finished on a node, or returns `None` if all is done.
     pub(super) async fn unfinished_on(&self, host: &str) -> Result<Option<String>, StepFailure> {
-        let remote = self.remote(host)?;
+        let remote = &self.cx.site.host(host).await?;
         for (_, place) in self.places(host) {
             let content = self.content(place).await?;
             if !certificate(content.expose()).is_some_and(|issued| self.is_new(&issued)) {
@@ -145,9 +104,9 @@ impl RenewContext {
 
     /// Waits until the control plane of this node is healthy with its new certificates.
     pub(super) async fn wait_for_control_plane(&self, host: &str) -> Result<(), StepFailure> {
-        if self.has_control_plane(host, &read_machine(self.remote(host)?).await?) {
-            supervise::start_and_wait(self.remote(host)?, supervise::START_LIMIT, self.cx.wait())
-                .await
+        let remote = self.cx.site.host(host).await?;
+        if self.has_control_plane(host, &read_machine(&remote).await?) {
+            supervise::start_and_wait(&remote, supervise::START_LIMIT, self.cx.wait()).await
         } else {
             Ok(())
         }

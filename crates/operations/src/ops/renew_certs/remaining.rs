@@ -2,9 +2,9 @@
 //! and what the operator can do about those. Performs no I/O.
 
 use super::facts::LeafCertificate;
+use crate::facts::certs::certificate_summary::CertificateSummary;
 use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
 use jiff::Timestamp;
-use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_cluster::quote;
 use std::collections::BTreeMap;
 
@@ -15,9 +15,9 @@ const MAX_HINTS: usize = 10;
 pub(super) struct RemainingCertificates {
     /// The earliest expiry time, and a description of that certificate.
     pub(super) first: Option<(Timestamp, String)>,
-    /// The due certificates by their DER bytes. A value has a flag that is true for a leaf
+    /// The due certificates by their fingerprints. A value has a flag that is true for a leaf
     /// certificate that etcd does not read, which sorts it last, and the hint.
-    due: BTreeMap<Vec<u8>, (bool, String)>,
+    due: BTreeMap<String, (bool, String)>,
 }
 
 impl RemainingCertificates {
@@ -36,7 +36,7 @@ impl RemainingCertificates {
     /// etcd reads is preferred.
     pub(super) fn add_due(&mut self, leaf: &LeafCertificate, hint: String) {
         let new = (!leaf.is_read_by_etcd, hint);
-        let known = self.due.entry(leaf.issued.der.clone());
+        let known = self.due.entry(leaf.issued.fingerprint.clone());
         let known = known.or_insert_with(|| new.clone());
         if known.0 && !new.0 {
             *known = new;
@@ -49,10 +49,10 @@ impl RemainingCertificates {
     pub(super) fn add_authorities(
         &mut self,
         mut issuers: Vec<String>,
-        authorities: &[IssuedCertificate],
+        authorities: &[CertificateSummary],
         now: Timestamp,
     ) {
-        let mut latest: BTreeMap<&str, &IssuedCertificate> = BTreeMap::new();
+        let mut latest: BTreeMap<&str, &CertificateSummary> = BTreeMap::new();
         for ca in authorities {
             let known = latest.entry(&ca.subject).or_insert(ca);
             if ca.not_after > known.not_after {
@@ -71,7 +71,7 @@ impl RemainingCertificates {
                 let hint = format!(
                     "the CA '{issuer}' is valid only until {day}; renew it: kopsrun certs renew --ca"
                 );
-                self.due.insert(ca.der.clone(), (false, hint));
+                self.due.insert(ca.fingerprint.clone(), (false, hint));
             }
         }
     }

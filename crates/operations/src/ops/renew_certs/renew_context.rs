@@ -6,19 +6,17 @@ use super::health::HealthBefore;
 use crate::engine::{RunContext, StepFailure};
 use crate::tools::sign_certs;
 use jiff::Timestamp;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 pub(super) struct RenewContext {
     pub(super) cx: RunContext,
-    pub(super) remotes: BTreeMap<String, RemoteHost>,
     pub(super) targets: Vec<RenewTarget>,
     /// The hosts with files to renew, in the order of their steps.
     pub(super) hosts: Vec<String>,
-    /// The new certificates, by the DER bytes of those that they replace.
-    pub(super) signed: tokio::sync::Mutex<BTreeMap<Vec<u8>, IssuedCertificate>>,
+    /// The new certificates, by the fingerprints of those that they replace.
+    pub(super) signed: tokio::sync::Mutex<BTreeMap<String, IssuedCertificate>>,
     pub(super) intent: RenewIntent,
     pub(super) health: HealthBefore,
     /// The hosts whose control plane was already unhealthy for a reason other than its
@@ -34,12 +32,6 @@ pub(super) struct RenewContext {
 }
 
 impl RenewContext {
-    pub(super) fn remote(&self, host: &str) -> Result<&RemoteHost, StepFailure> {
-        self.remotes
-            .get(host)
-            .ok_or_else(|| StepFailure::new(format!("{host} is not connected")))
-    }
-
     /// Returns true if this renewal created the certificate.
     pub(super) fn is_new(&self, issued: &IssuedCertificate) -> bool {
         issued.not_before == self.intent.begin
@@ -51,25 +43,27 @@ impl RenewContext {
         target: &RenewTarget,
     ) -> Result<IssuedCertificate, StepFailure> {
         if target.made {
-            return Ok(target.issued.clone());
+            return Ok(Arc::unwrap_or_clone(target.issued.require_whole()?));
         }
         let mut signed = self.signed.lock().await;
-        if let Some(new) = signed.get(&target.issued.der) {
+        if let Some(new) = signed.get(&target.issued.fingerprint) {
             return Ok(new.clone());
         }
         let new = self.sign(target).await?;
-        signed.insert(target.issued.der.clone(), new.clone());
+        signed.insert(target.issued.fingerprint.clone(), new.clone());
         Ok(new)
     }
 
     /// Signs the new certificate with openssl on the host that has the CA's key, which stays there.
     async fn sign(&self, target: &RenewTarget) -> Result<IssuedCertificate, StepFailure> {
         let authority = &target.authority;
-        let remote = self.remote(&authority.host)?;
+        let issuer = authority.issued.require_whole()?;
         let renewal = target
             .issued
-            .renewal(&authority.issued, self.intent.begin, target.not_after)
+            .require_whole()?
+            .renewal(&issuer, self.intent.begin, target.not_after)
             .map_err(StepFailure::new)?;
-        sign_certs::sign(remote, &authority.key, &renewal, &authority.issued).await
+        let remote = self.cx.site.host(&authority.host).await?;
+        sign_certs::sign(&remote, &authority.key, &renewal, &issuer).await
     }
 }

@@ -2,6 +2,7 @@
 //! Renewing a certificate extends somebody's access to the cluster.
 
 use super::facts::LeafCertificate;
+use crate::facts::certs::certificate_summary::CertificateSummary;
 use jiff::Timestamp;
 use kopsrun_backup::HostRoles;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
@@ -29,23 +30,37 @@ const WORKER_GROUPS: [&str; 3] = ["system:kube-proxy", "system:node-proxier", "s
 /// Returns why this file is renewed only if the operator names it, or `None` if it is renewed
 /// anyway.
 pub(super) fn reason_to_leave(leaf: &LeafCertificate, now: Timestamp) -> Option<String> {
+    check_leaf(leaf, now).or_else(|| {
+        let why = "because kopsrun would not restart the process that reads it";
+        leaf.has_unknown_reader.then(|| why.to_owned())
+    })
+}
+
+/// Like [`reason_to_leave`], but only for the reasons that the subject gives.
+pub(super) fn check_leaf(leaf: &LeafCertificate, now: Timestamp) -> Option<String> {
     if leaf.is_read_by_etcd && !leaf.roles.is_worker() {
         return None;
     }
-    judge_subject(
-        &leaf.issued,
-        &leaf.place.host,
-        &leaf.place.path,
-        leaf.roles,
-        now,
-    )
+    let place = &leaf.place;
+    check_subject(&leaf.issued, &place.host, &place.path, leaf.roles, now)
+}
+
+/// Like [`check_subject`], for a whole certificate.
+pub(crate) fn judge_subject(
+    issued: &IssuedCertificate,
+    host: &str,
+    path: &str,
+    roles: HostRoles,
+    now: Timestamp,
+) -> Option<String> {
+    check_subject(&issued.clone().into(), host, path, roles, now)
 }
 
 /// Returns why the certificate at `path` on `host` must not be renewed automatically, or `None` if
 /// it may be. On a worker, only its own certificates are renewed. On other hosts, expired user
 /// certificates are not renewed.
-pub(crate) fn judge_subject(
-    issued: &IssuedCertificate,
+fn check_subject(
+    issued: &CertificateSummary,
     host: &str,
     path: &str,
     roles: HostRoles,
@@ -75,7 +90,7 @@ pub(crate) fn judge_subject(
     };
 
     if roles.is_worker() {
-        if !issued.is_fully_parsed() {
+        if !issued.is_fully_parsed {
             return Some("whose subject or extensions can't be parsed".to_owned());
         }
         let is_workers_own = values("CN=").next().is_some()

@@ -8,10 +8,12 @@ use crate::engine::fan_out::try_join_hosts;
 use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, StepCheck, StepFailure};
 use crate::facts::certs::credential_file::{PemBlock, format_sections};
-use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials, SIGNER_SUFFIX};
+use crate::facts::certs::credential_paths::SIGNER_SUFFIX;
+use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials};
 use crate::facts::certs::rotation::DIRECTORY;
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::etcd::status;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::reconfigure::replace_files::{FileReplacement, change_in_waves};
 use crate::wording::list_some;
 use kopsrun_cluster::RemoteHost;
@@ -85,7 +87,7 @@ async fn check(context: &PhaseOnHosts) -> Result<StepCheck, StepFailure> {
     } = context;
     let checks = hosts.iter().map(async |host| {
         rotation
-            .is_pending(&rotation.read_host(host).await?, *phase)
+            .is_pending_now(&rotation.read_host(host).await?, *phase)
             .await
     });
     Ok(StepCheck::done_if(
@@ -142,15 +144,8 @@ impl RotateContext {
         if self.is_cluster_down {
             return Ok(());
         }
-        let etcd = Arc::new(status::open(&self.cx.site).await?.0);
-        self.cx
-            .lock_etcd(&etcd)
-            .await
-            .map(drop)
-            .map_err(|stop| match stop.into_report() {
-                Ok(report) => report.to_failure(),
-                Err(error) => StepFailure::new(error.to_string()),
-            })
+        let (etcd, _) = status::open(&self.cx.site).await?;
+        self.cx.lock_etcd_in_step(etcd).await
     }
 
     /// Returns the host's files as they are after the phase, apart from new leaf certificates, and
@@ -164,7 +159,7 @@ impl RotateContext {
         let mut files = host.files.clone();
         let mut readers = BTreeSet::new();
         files.retain(|path, _| !path.ends_with(SIGNER_SUFFIX));
-        let roles = self.identify_host(&host.remote.name).roles;
+        let roles = self.identify_host(&host.name).roles;
 
         for change in self.list_changes(state) {
             let before = files.clone();
@@ -185,28 +180,39 @@ impl RotateContext {
     }
 
     /// Returns true if the phase still has to change a file or restart a component on this host.
-    pub(super) async fn is_pending(
+    pub(super) fn is_pending(
+        &self,
+        host: &HostCredentials,
+        phase: TrustPhase,
+        state: &ClusterState,
+    ) -> PlanResult<bool> {
+        let rotation = self.state();
+        let (files, readers) = self.edit_files(host, phase, &rotation);
+        let changes = self.list_changes(&rotation);
+        if !readers.is_empty() || !self.list_pending(host, phase, &changes).is_empty() {
+            return Ok(true);
+        }
+
+        let due = state.host(&host.name).due_restarts();
+        let is_own = |change: &String| change == self.name_phase(phase);
+        Ok(!signer::list_updates(host, &files, state)?.is_empty()
+            || due?.first().is_some_and(is_own))
+    }
+
+    async fn is_pending_now(
         &self,
         host: &HostCredentials,
         phase: TrustPhase,
     ) -> Result<bool, StepFailure> {
-        let state = self.state();
-        let (files, readers) = self.edit_files(host, phase, &state);
-        Ok(!readers.is_empty()
-            || !self
-                .list_pending(host, phase, &self.list_changes(&state))
-                .is_empty()
-            || !signer::list_updates(host, &files).await?.is_empty()
-            || self
-                .prepare_replacement(&host.remote, phase)
-                .has_due_restarts()
-                .await?)
+        self.decide_now(|state| self.is_pending(host, phase, state))
+            .await
     }
 
     async fn change_host(&self, name: &str, phase: TrustPhase) -> Result<(), StepFailure> {
+        let remote = self.cx.site.host(name).await?;
         let host = self.read_host(name).await?;
         let state = self.state();
-        if !self.is_pending(&host, phase).await? {
+        if !self.is_pending_now(&host, phase).await? {
             return Ok(());
         }
 
@@ -214,7 +220,7 @@ impl RotateContext {
         let pending = self.list_pending(&host, phase, &self.list_changes(&state));
         for (leaf, new) in pending
             .iter()
-            .zip(self.issue_leaves(&host, &pending).await?)
+            .zip(self.issue_leaves(&remote, &pending).await?)
         {
             leaf.change.replace_leaf(
                 &mut files,
@@ -239,15 +245,19 @@ impl RotateContext {
             )
         });
         let mut updates: Vec<_> = updates.collect();
-        for update in signer::list_updates(&host, &files).await? {
+        let of_signer = self.decide_now(|state| signer::list_updates(&host, &files, state));
+        for update in of_signer.await? {
             updates.push(update);
             readers.insert(ComponentKind::ControllerManager);
         }
 
-        self.prepare_replacement(&host.remote, phase)
+        self.prepare_replacement(&remote, phase)
             .run(&updates, readers)
             .await?;
-        if self.is_pending(&self.read_host(name).await?, phase).await? {
+        if self
+            .is_pending_now(&self.read_host(name).await?, phase)
+            .await?
+        {
             let paths = list_some(updates.iter().map(|update| &update.path));
             return Err(StepFailure::new(format!(
                 "{name} was changed, and needs the change again"
@@ -258,7 +268,7 @@ impl RotateContext {
         if matches!(phase, TrustPhase::Sign | TrustPhase::Extend) {
             let has_record =
                 phase == TrustPhase::Sign && self.servers.iter().any(|server| server == name);
-            host.remote
+            remote
                 .remove(if has_record { PENDING_KEYS } else { DIRECTORY })
                 .await?;
         }

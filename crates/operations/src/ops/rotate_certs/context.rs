@@ -8,6 +8,7 @@ use crate::engine::fan_out::try_join_hosts;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::certs::rotation::RotationRecord;
+use crate::state::{ClusterState, PlanResult, StateReader};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
@@ -70,6 +71,15 @@ impl RotateContext {
             names: [host, self.nodes.get(host).map_or(host, String::as_str)],
             roles,
         }
+    }
+
+    /// Applies a rule of the plan to the cluster as it is now, through new clients.
+    pub(super) async fn decide_now<T>(
+        &self,
+        rule: impl Fn(&ClusterState) -> PlanResult<T>,
+    ) -> Result<T, StepFailure> {
+        let mut reader = StateReader::new(&self.cx.with_new_clients());
+        Ok(reader.decide(rule).await?)
     }
 
     pub(super) async fn read_host(&self, host: &str) -> Result<HostCredentials, StepFailure> {

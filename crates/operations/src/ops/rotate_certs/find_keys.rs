@@ -7,8 +7,7 @@ use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{CredentialFile, HostCredentials};
 use crate::facts::certs::rotation::{KeyPurpose, RotatedKey};
 use crate::facts::machine::locate_on_host;
-use futures::future::join_all;
-use jiff::Timestamp;
+use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_backup::HostRoles;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
 use kopsrun_cluster::machine::ComponentKind::ApiServer;
@@ -142,37 +141,30 @@ fn list_host_keys(
     keys
 }
 
-/// Refuses to continue if a CA has expired. Hosts that can't be read are left out.
-///
-/// # Errors
-/// On one of these hosts, the CA of Kubernetes or etcd that is in use has expired.
-pub(crate) async fn refuse_expired_authority(
+/// Refuses if the CA of Kubernetes or etcd that one of these hosts uses has expired.
+pub(crate) fn refuse_expired_authority(
     site: &ClusterSite,
     hosts: &[String],
-) -> Result<(), StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<()> {
     let roles = site.roles();
     let servers = hosts.iter().filter(|host| !roles(host).is_worker());
-    for host in join_all(servers.map(|host| Box::pin(HostCredentials::read(site, host))))
-        .await
-        .iter()
-        .flatten()
-    {
-        let keys = list_host_keys(host, roles(&host.remote.name))
+    // A host that can't be read is left out, because it must not stop a recovery.
+    let servers = collect_all(servers.map(|host| state.host(host).credentials().attempt()))?;
+
+    for host in servers.into_iter().flatten() {
+        let keys = list_host_keys(host, roles(&host.name))
             .into_iter()
             .filter(|(purpose, _)| *purpose != KeyPurpose::FrontProxy);
         for key in keys.filter_map(|(_, key)| key.ok()) {
-            if let Some(old) = key
-                .old
-                .certificate
-                .as_ref()
-                .filter(|certificate| certificate.not_after <= Timestamp::now())
+            if let Some(old) = &key.old.certificate
+                && old.not_after <= state.now()
             {
-                let why = format!(
-                    "{} expired on {}",
-                    key.describe(),
-                    old.not_after.strftime("%F")
-                );
-                return Err(StepFailure::new(why).hint("renew it first: kopsrun certs renew --ca"));
+                let day = old.not_after.strftime("%F");
+                let failure = StepFailure::new(format!("{} expired on {day}", key.describe()));
+                return Err(failure
+                    .hint("renew it first: kopsrun certs renew --ca")
+                    .into());
             }
         }
     }
@@ -185,13 +177,13 @@ pub(crate) async fn refuse_expired_authority(
 /// # Errors
 /// A wanted key can't be identified on one of these control-plane and etcd hosts.
 pub(super) fn find_keys(
-    servers: &[HostCredentials],
+    servers: &[&HostCredentials],
     roles: impl Fn(&str) -> HostRoles,
     is_wanted: impl Fn(KeyPurpose) -> bool,
 ) -> Result<Vec<RotatedKey>, StepFailure> {
     let mut keys: Vec<RotatedKey> = Vec::new();
     for host in servers {
-        let name = &host.remote.name;
+        let name = &host.name;
         for (purpose, result) in list_host_keys(host, roles(name)) {
             match result {
                 Ok(key) => match keys

@@ -1,6 +1,7 @@
 //! The record of a rotation and its private keys, which are stored on the hosts. A new private key
 //! is stored only on hosts that had the old one.
 
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure, host_files};
 use crate::facts::certs::credential_file::PemBlock;
@@ -8,9 +9,9 @@ use crate::facts::certs::host_credentials::{
     CredentialFile, CredentialFiles, HostCredentials, find_private_key,
 };
 use crate::facts::certs::rotation::{DIRECTORY, RECORD, RotationRecord};
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::credentials;
 use crate::tools::sign_certs;
-use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
@@ -21,36 +22,32 @@ use x509_parser::public_key::PublicKey;
 
 /// For each control-plane and etcd host, the files that are searched for private keys.
 #[derive(Clone, Default)]
-pub(super) struct KeyStore(Vec<(RemoteHost, CredentialFiles)>);
+pub(super) struct KeyStore(Vec<(String, CredentialFiles)>);
 
 pub(super) struct KeyOnHost<'a> {
-    pub(super) remote: &'a RemoteHost,
+    pub(super) host: &'a str,
     pub(super) path: &'a str,
     pub(super) private: &'a PemBlock,
 }
 
 impl KeyStore {
-    pub(super) async fn read(servers: &[HostCredentials]) -> Result<Self, StepFailure> {
-        let reads = servers.iter().map(async |host| {
-            let files = host_files::files(&host.remote, &[DIRECTORY])
-                .await?
-                .into_iter();
-            Ok::<_, StepFailure>((
-                host.remote.clone(),
-                files
-                    .map(|(path, file)| (path, CredentialFile::parse(file)))
-                    .collect(),
-            ))
+    /// Returns a store with the files that a rotation keeps on these hosts.
+    pub(super) fn from_state(servers: &[String], state: &ClusterState) -> PlanResult<Self> {
+        let files = servers.iter().map(|host| {
+            let files = state.host(host).rotation_files()?;
+            Ok((host.clone(), files.clone()))
         });
-        try_join_all(reads).await.map(Self)
+        collect_all(files).map(Self)
     }
 
     /// Returns a store with the files that are in use. A rotation replaces those files.
-    pub(super) fn from_live_files(servers: &[HostCredentials]) -> Self {
+    pub(super) fn from_live_files<'a>(
+        servers: impl IntoIterator<Item = &'a HostCredentials>,
+    ) -> Self {
         Self(
             servers
-                .iter()
-                .map(|host| (host.remote.clone(), host.files.clone()))
+                .into_iter()
+                .map(|host| (host.name.clone(), host.files.clone()))
                 .collect(),
         )
     }
@@ -59,17 +56,17 @@ impl KeyStore {
     ///
     /// # Errors
     /// A record is damaged, or two hosts have different ones.
-    pub(super) fn parse_record(&self) -> Result<Option<RotationRecord>, StepFailure> {
+    pub(super) fn find_record(&self) -> Result<Option<RotationRecord>, StepFailure> {
         let mut first: Option<(&str, RotationRecord)> = None;
-        for (remote, files) in &self.0 {
-            let (host, Some(file)) = (&remote.name, files.get(RECORD)) else {
+        for (host, files) in &self.0 {
+            let record = RotationRecord::from_files(files).map_err(|error| {
+                StepFailure::new(format!("{host}: {RECORD} can't be read: {error}"))
+                    .hint("copy it from another control-plane or etcd host")
+            })?;
+            let Some(record) = record else {
                 continue;
             };
-            let record: RotationRecord = serde_json::from_slice(file.found.bytes.expose())
-                .map_err(|error| {
-                    StepFailure::new(format!("{host}: {RECORD} can't be read: {error}"))
-                        .hint("copy it from another control-plane or etcd host")
-                })?;
+
             let (other, known) = first.get_or_insert_with(|| (host, record.clone()));
             if *known != record {
                 let why = format!(
@@ -89,17 +86,17 @@ impl KeyStore {
     }
 
     /// Returns the hosts, sorted so that those with the most key files come last.
-    pub(super) fn list_hosts(&self) -> Vec<&RemoteHost> {
+    pub(super) fn list_hosts(&self) -> Vec<String> {
         let mut hosts: Vec<_> = self.0.iter().collect();
         hosts.sort_by_key(|(_, files)| files.len());
-        hosts.into_iter().map(|(remote, _)| remote).collect()
+        hosts.into_iter().map(|(host, _)| host.clone()).collect()
     }
 
     pub(super) fn find_key(&self, public: &PemBlock) -> Option<KeyOnHost<'_>> {
-        self.0.iter().find_map(|(remote, files)| {
+        self.0.iter().find_map(|(host, files)| {
             let (path, private) = find_private_key(files, public)?;
             Some(KeyOnHost {
-                remote,
+                host,
                 path,
                 private,
             })
@@ -124,6 +121,7 @@ impl KeyStore {
     /// Issues a certificate like `template` for `public_key`, signed by `authority`, until `end`.
     pub(super) async fn issue_certificate(
         &self,
+        site: &ClusterSite,
         authority: &PemBlock,
         template: &IssuedCertificate,
         public_key: &[u8],
@@ -139,7 +137,8 @@ impl KeyStore {
         let unsigned = template
             .rekey(issuer, public_key, validity)
             .map_err(StepFailure::new)?;
-        Ok(sign_certs::sign(key.remote, key.path, &unsigned, issuer)
+        let remote = site.host(key.host).await?;
+        Ok(sign_certs::sign(&remote, key.path, &unsigned, issuer)
             .await?
             .into())
     }
@@ -158,9 +157,9 @@ pub(super) async fn write_private(
     Ok(())
 }
 
-/// Returns the time that is `days` from now, but at least one day and at most 100 years.
-pub(super) fn add_days(days: i64) -> Timestamp {
-    Timestamp::now() + SignedDuration::from_hours(24 * days.clamp(1, 36_500))
+/// Returns the time that is `days` from `now`, but at least one day and at most 100 years.
+pub(super) fn add_days(now: Timestamp, days: i64) -> Timestamp {
+    now + SignedDuration::from_hours(24 * days.clamp(1, 36_500))
 }
 
 pub(super) struct NewKey {

@@ -15,6 +15,7 @@ use crate::wording::count_of;
 use constcat::concat;
 use jiff::Timestamp;
 use kopsrun_backup::certificate::CertificateInfo;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeSet;
@@ -98,9 +99,7 @@ impl RotateContext {
     ) -> Vec<PendingLeaf<'a>> {
         let mut pending: Vec<PendingLeaf<'a>> = Vec::new();
         for &change in changes {
-            for old in
-                change.list_outdated(phase, &host.files, self.identify_host(&host.remote.name))
-            {
+            for old in change.list_outdated(phase, &host.files, self.identify_host(&host.name)) {
                 if let Some(template) = old.block.certificate.clone()
                     && old.key.is_ok()
                     && pending.iter().all(|known| known.old.block != old.block)
@@ -120,22 +119,22 @@ impl RotateContext {
     /// signing request was written and has no answer yet.
     pub(super) async fn issue_leaves(
         &self,
-        host: &HostCredentials,
+        remote: &RemoteHost,
         pending: &[PendingLeaf<'_>],
     ) -> Result<Vec<Option<[PemBlock; 2]>>, StepFailure> {
         let wanted: Vec<_> = pending
             .iter()
             .map(|leaf| (leaf.key_path(), &leaf.old.block))
             .collect();
-        let keys = generate_keys(&self.cx, &host.remote, &wanted).await?;
+        let keys = generate_keys(&self.cx, remote, &wanted).await?;
         let state = self.state();
 
         let tasks = pending.iter().zip(&keys).map(async |(leaf, key)| {
             let authority = leaf.change.successor();
             let old = &leaf.template;
-            let certificate = match self.locate_request(&host.remote.name, leaf, key) {
+            let certificate = match self.locate_request(&remote.name, leaf, key) {
                 Some(request) if state.store.find_key(authority).is_none() => {
-                    exchange_request(host, leaf, key, request).await?
+                    exchange_request(remote, leaf, key, request).await?
                 }
                 _ => {
                     let last = authority
@@ -145,10 +144,11 @@ impl RotateContext {
                     let end =
                         Timestamp::now().checked_add(old.not_after.duration_since(old.not_before));
                     let end = end.map_or(last, |end| end.min(last));
+                    let site = &self.cx.site;
                     Some(
                         state
                             .store
-                            .issue_certificate(authority, old, &key.public.public_key, end)
+                            .issue_certificate(site, authority, old, &key.public.public_key, end)
                             .await?,
                     )
                 }
@@ -177,7 +177,8 @@ impl RotateContext {
         let changes = self.list_changes(&state);
         let tasks = self.list_hosts().map(async |name| {
             let host = self.read_host(name).await?;
-            self.issue_leaves(&host, &self.list_pending(&host, TrustPhase::Sign, &changes))
+            let pending = self.list_pending(&host, TrustPhase::Sign, &changes);
+            self.issue_leaves(&self.cx.site.host(name).await?, &pending)
                 .await
         });
         let all = try_join_hosts(tasks.collect()).await?.concat();
@@ -197,7 +198,7 @@ impl RotateContext {
 /// Returns the certificate that answers `request`. If there is none yet, writes the request and
 /// returns `None`.
 async fn exchange_request(
-    host: &HostCredentials,
+    remote: &RemoteHost,
     leaf: &PendingLeaf<'_>,
     key: &NewKey,
     request: PathBuf,
@@ -221,8 +222,7 @@ async fn exchange_request(
         .template
         .signing_request(&key.public.public_key)
         .map_err(StepFailure::new)?;
-    let signature =
-        sign_certs::sign_bytes(&host.remote, &leaf.key_path(), &unsigned.to_sign).await?;
+    let signature = sign_certs::sign_bytes(remote, &leaf.key_path(), &unsigned.to_sign).await?;
     let text = unsigned.finish_request(&signature).unwrap_or_default();
     let written = request
         .parent()

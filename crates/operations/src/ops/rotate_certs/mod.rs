@@ -5,8 +5,8 @@
 //! The order is that of <https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/>.
 
 mod change_hosts;
-mod collect_facts;
 mod context;
+mod decide;
 mod dependents;
 mod find_keys;
 mod key_store;
@@ -15,8 +15,10 @@ mod new_keys;
 mod phase;
 mod plan;
 mod preconditions;
+mod prepare;
 mod prove;
 mod restart_pods;
+mod select_keys;
 mod signer;
 mod tokens;
 
@@ -24,8 +26,9 @@ pub use crate::facts::certs::rotation::KeyPurpose;
 pub(crate) use find_keys::refuse_expired_authority;
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepsEnd, groups};
-use crate::facts::{node, recent_backup};
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::rolling::RollingOptions;
 use context::RotateContext;
 use serde::{Deserialize, Serialize};
@@ -105,53 +108,12 @@ impl Operation for RotateCertsOptions {
         true
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let (rotation, servers) = Box::pin(collect_facts::read_context(self, cx)).await?;
-        let mut notes = rotation.check_keys(&servers)?;
-        let is_commit_begun = rotation.is_commit_begun(&servers);
-        let is_commit_due = self.goal == RotationGoal::Commit && !is_commit_begun;
-        let mut dependents = Box::pin(rotation.check_hosts(is_commit_due)).await?;
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        prepare::lock_cluster(self, cx).await
+    }
 
-        if rotation.is_first_run() || is_commit_due && !rotation.is_cluster_down {
-            Box::pin(rotation.check_health(&servers)).await?;
-        }
-        if let Some(limit) = self.rolling.backup_age
-            && rotation.is_first_run()
-        {
-            recent_backup::require_recent_backup(&cx.site, limit).await?;
-        }
-
-        let mut restarts = PlanPart::default();
-        let drops_keys = matches!(self.goal, RotationGoal::Commit | RotationGoal::Back);
-        if rotation.has_kubernetes && self.goal != RotationGoal::Extend {
-            let kube = node::open(&cx.site).await?;
-            if drops_keys {
-                dependents.extend(rotation.list_cluster_dependents(&kube).await?);
-            }
-            if self.restart_pods {
-                restarts = restart_pods::plan_restarts(&rotation, &kube).await?;
-            }
-        }
-
-        if rotation.is_cluster_down {
-            notes.push("a CA has expired, so all hosts are changed first, and health is checked at the end".to_owned());
-        } else if groups::control_plane_hosts(&cx.site).len() == 1
-            || groups::etcd_hosts(&cx.site).len() == 1
-        {
-            notes.push("there is only one control-plane node or etcd member, so the API pauses at each restart".to_owned());
-        }
-        if drops_keys {
-            notes.extend(dependents);
-            let leaves = self.goal.name_keys().1;
-            notes.push(format!("every kubeconfig, certificate and token from the {leaves} keys stops working, also outside the cluster"));
-        }
-
-        Ok(RotateCertsFindings {
-            rotation: Arc::new(rotation),
-            notes,
-            restarts,
-            is_commit_begun,
-        })
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        decide::decide(cx, self, state)
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {

@@ -8,16 +8,19 @@ use crate::engine::{StepCheck, StepFailure, host_files};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
 use crate::facts::certs::rotation::{DIRECTORY, RECORD, RotatedKey, RotationRecord};
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::credentials::SKEW;
 use crate::tools::sign_certs;
 use jiff::Timestamp;
 use kopsrun_backup::fingerprint::{history_path, parse_history};
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::secret::Secret;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyUsagePurpose};
 use std::path::Path;
 
 /// The CA that the operator supplies with `--ca-cert` and `--ca-key`.
+#[derive(Clone)]
 pub(super) struct SuppliedAuthority {
     pub(super) certificate: PemBlock,
     pub(super) key: Option<PemBlock>,
@@ -108,24 +111,26 @@ impl RotateContext {
                 supplied.key.clone()
             }
             (None, Some(old)) => {
+                let remote = self.cx.site.host(old.host).await?;
                 // A random path, so that no existing key is reused: it may have leaked together
                 // with the old one.
                 let path = format!("{DIRECTORY}/new-{:016x}", rand::random::<u64>());
-                let new = generate_keys(&self.cx, old.remote, &[(path.clone(), &key.old)])
+                let new = generate_keys(&self.cx, &remote, &[(path.clone(), &key.old)])
                     .await?
                     .remove(0);
                 key.new = new.public.clone();
                 if let Some(certificate) = &key.old.certificate {
                     let draft = draft_authority(certificate, &new)
                         .ok_or_else(|| StepFailure::new("the new CA can't be made"))?;
+                    let now = Timestamp::now();
                     let unsigned = draft
-                        .renewal(&draft, Timestamp::now() - SKEW, add_days(self.options.days))
+                        .renewal(&draft, now - SKEW, add_days(now, self.options.days))
                         .map_err(StepFailure::new)?;
-                    key.new = sign_certs::sign(old.remote, &path, &unsigned, &draft)
+                    key.new = sign_certs::sign(&remote, &path, &unsigned, &draft)
                         .await?
                         .into();
                 }
-                old.remote.remove(&path).await?;
+                remote.remove(&path).await?;
                 Some(new.private)
             }
             (None, None) => {
@@ -139,8 +144,9 @@ impl RotateContext {
         if let Some(new) = &key.new.certificate
             && can_cross_sign(key, live)
         {
+            let site = &self.cx.site;
             key.cross = Some(
-                live.issue_certificate(&key.old, new, &key.new.public_key, new.not_after)
+                live.issue_certificate(site, &key.old, new, &key.new.public_key, new.not_after)
                     .await?,
             );
         }
@@ -201,7 +207,7 @@ impl RotateContext {
 
             for host in servers
                 .iter()
-                .filter(|host| change.may_hold_key(roles(&host.remote.name)))
+                .filter(|host| change.may_hold_key(roles(&host.name)))
             {
                 let has_key = contents
                     .iter()
@@ -209,9 +215,10 @@ impl RotateContext {
                 if !has_key && !is_external {
                     continue;
                 }
+                let remote = self.cx.site.host(&host.name).await?;
                 for (public, content) in &contents {
                     if let Some(content) = content {
-                        write_private(&host.remote, &stored_path(public), content.expose()).await?;
+                        write_private(&remote, &stored_path(public), content.expose()).await?;
                     }
                 }
             }
@@ -219,18 +226,14 @@ impl RotateContext {
 
         // Write the records after all keys: once any record exists, no run generates other keys.
         for host in &servers {
-            write_history(host, &record).await?;
-            write_private(
-                &host.remote,
-                RECORD,
-                &format!("{:#}\n", serde_json::json!(record)),
-            )
-            .await?;
+            let remote = self.cx.site.host(&host.name).await?;
+            write_history(&remote, host, &record).await?;
+            let text = format!("{:#}\n", serde_json::json!(record));
+            write_private(&remote, RECORD, &text).await?;
         }
-        self.set_state(RotationState {
-            store: KeyStore::read(&servers).await?,
-            record,
-        });
+        let store = self.decide_now(|state| KeyStore::from_state(&self.servers, state));
+        let store = store.await?;
+        self.set_state(RotationState { record, store });
         Ok(())
     }
 }
@@ -244,7 +247,11 @@ pub(super) fn can_cross_sign(key: &RotatedKey, live: &KeyStore) -> bool {
 
 /// Adds the hashes of the old and new CAs to the host's history files. These files show that
 /// earlier backup sets and runs still belong to the cluster.
-async fn write_history(host: &HostCredentials, record: &RotationRecord) -> Result<(), StepFailure> {
+async fn write_history(
+    remote: &RemoteHost,
+    host: &HostCredentials,
+    record: &RotationRecord,
+) -> Result<(), StepFailure> {
     for key in record
         .keys
         .iter()
@@ -256,7 +263,7 @@ async fn write_history(host: &HostCredentials, record: &RotationRecord) -> Resul
             .filter(|path| host.files.contains_key(*path))
             .map(|path| history_path(path))
         {
-            let files = host_files::files(&host.remote, &[&path]).await?;
+            let files = host_files::files(remote, &[&path]).await?;
             let mut history = files
                 .get(&path)
                 .map(|file| parse_history(file.bytes.expose()))
@@ -268,7 +275,7 @@ async fn write_history(host: &HostCredentials, record: &RotationRecord) -> Resul
                     .map(PemBlock::key_hash),
             );
             let text = history.into_iter().collect::<Vec<_>>().join("\n") + "\n";
-            host.remote
+            remote
                 .write(&path, text.as_bytes(), ["0644", "0", "0"], false)
                 .await?;
         }
@@ -276,13 +283,15 @@ async fn write_history(host: &HostCredentials, record: &RotationRecord) -> Resul
     Ok(())
 }
 
-/// Sets `key.new` to the same CA with a later expiry date, for `certs renew --ca`. Writes nothing.
-/// An existing copy that expires almost as late comes from an earlier run, and is reused.
-pub(super) async fn extend_authority(
-    key: &mut RotatedKey,
-    servers: &[HostCredentials],
+/// Returns `key` with the same CA as its successor, but with a later expiry date, for
+/// `certs renew --ca`. An existing copy that expires almost as late comes from an earlier run, and is
+/// reused.
+pub(super) fn extend_authority(
+    key: &RotatedKey,
+    servers: &[&HostCredentials],
     days: i64,
-) -> Result<(), StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<RotatedKey> {
     let files = servers
         .iter()
         .flat_map(|host| host.files.values())
@@ -293,25 +302,26 @@ pub(super) async fn extend_authority(
     let latest = copies
         .filter_map(|block| block.certificate.as_ref())
         .max_by_key(|certificate| certificate.not_after);
-    let live = KeyStore::from_live_files(servers);
+    let live = KeyStore::from_live_files(servers.iter().copied());
     let (Some(latest), Some(signer)) = (latest, live.find_key(&key.old)) else {
         return Err(StepFailure::new(format!(
             "{} is signed by another CA, or no host has its private key",
             key.describe()
         ))
-        .hint("to replace it by another CA, see: kopsrun certs rotate --help"));
+        .hint("to replace it by another CA, see: kopsrun certs rotate --help")
+        .into());
     };
 
-    let nearly = add_days(days) - jiff::SignedDuration::from_hours(days.clamp(1, 36_500));
-    key.new = if latest.not_after > nearly {
-        latest.clone().into()
+    let end = add_days(state.now(), days);
+    let nearly = end - jiff::SignedDuration::from_hours(days.clamp(1, 36_500));
+    let extended = if latest.not_after > nearly {
+        latest
     } else {
-        let unsigned = latest
-            .renewal(latest, latest.not_before, add_days(days))
-            .map_err(StepFailure::new)?;
-        sign_certs::sign(signer.remote, signer.path, &unsigned, latest)
-            .await?
-            .into()
+        let host = state.host(signer.host);
+        host.extended_authority(latest, signer.path, end)?
     };
-    Ok(())
+    Ok(RotatedKey {
+        new: extended.clone().into(),
+        ..key.clone()
+    })
 }

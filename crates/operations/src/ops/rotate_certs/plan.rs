@@ -159,14 +159,8 @@ impl RotateContext {
             .until("etcd", PAUSE, supervise::START_LIMIT, probe, on_timeout)
             .await?;
 
-        let remotes: Vec<_> = self
-            .state()
-            .store
-            .list_hosts()
-            .into_iter()
-            .cloned()
-            .collect();
-        supervise::start_control_planes(&remotes, self.cx.wait()).await?;
+        let hosts = self.state().store.list_hosts();
+        supervise::start_control_planes(&self.cx.site, &hosts, self.cx.wait()).await?;
         Ok("etcd and the control plane are healthy".to_owned())
     }
 
@@ -186,8 +180,8 @@ impl RotateContext {
             Ok::<_, StepFailure>(self.cx.site.host(host).await?.remove(DIRECTORY).await?)
         });
         try_join_hosts(removals.collect()).await?;
-        for remote in self.state().store.list_hosts() {
-            remote.remove(DIRECTORY).await?;
+        for host in self.state().store.list_hosts() {
+            self.cx.site.host(&host).await?.remove(DIRECTORY).await?;
         }
         Ok(String::new())
     }

@@ -11,12 +11,13 @@ use crate::engine::{StepFailure, groups};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
 use crate::facts::certs::rotation::{FINISH_HINT, KeyPurpose};
-use crate::facts::etcd::host_members;
-use crate::facts::etcd::{events, status};
+use crate::facts::etcd::{events, host_members};
 use crate::facts::machine::refuse_obstacles;
-use crate::facts::{control_plane, node};
+use crate::facts::node;
+use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::steps::reconfigure::replace_files::check_restarts;
 use crate::wording::list_some;
+use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::kube::is_ready;
 use kopsrun_cluster::machine::ComponentKind;
 use std::collections::BTreeMap;
@@ -36,7 +37,7 @@ impl RotateContext {
     }
 
     /// Returns true if a control-plane or etcd host no longer trusts an old key.
-    pub(super) fn is_commit_begun(&self, servers: &[HostCredentials]) -> bool {
+    pub(super) fn is_commit_begun(&self, servers: &[&HostCredentials]) -> bool {
         self.list_changes(&self.state()).iter().any(|change| {
             let files = servers
                 .iter()
@@ -64,10 +65,10 @@ impl RotateContext {
     /// Refuses options that don't fit the keys. Returns notes for the plan.
     pub(super) fn check_keys(
         &self,
-        servers: &[HostCredentials],
+        servers: &[&HostCredentials],
     ) -> Result<Vec<String>, StepFailure> {
         let state = self.state();
-        let live = KeyStore::from_live_files(servers);
+        let live = KeyStore::from_live_files(servers.iter().copied());
         let options = &self.options;
 
         if options.goal != RotationGoal::Commit && self.is_commit_begun(servers) {
@@ -159,18 +160,54 @@ impl RotateContext {
         Ok(notes)
     }
 
-    /// Refuses an unhealthy cluster. Call this only before a rotation or its commit has begun,
-    /// because a later run may be what repairs the cluster.
-    pub(super) async fn check_health(
-        &self,
-        servers: &[HostCredentials],
-    ) -> Result<(), StepFailure> {
+    /// Refuses an unhealthy cluster, but only before a rotation or its commit has begun: a later run
+    /// may be what repairs the cluster.
+    pub(super) fn check_health(&self, is_commit_due: bool, state: &ClusterState) -> PlanResult<()> {
+        let is_beginning = self.is_first_run() || is_commit_due && !self.is_cluster_down;
+        if !is_beginning {
+            return Ok(());
+        }
+
+        let of_hosts = collect_all(self.servers.iter().map(|host| {
+            let fault = state.host(host).control_plane_fault()?;
+            Ok(fault.map(|why| format!("{host}: {why}")))
+        }));
+        let mut faults = self.list_etcd_faults(state.etcd()?);
+        faults.extend(of_hosts?.into_iter().flatten());
+        if self.has_kubernetes {
+            let unready = state.nodes()?.iter().filter(|object| !is_ready(object));
+            faults.extend(
+                unready.map(|object| format!("the node {} is not Ready", node::name(object))),
+            );
+        }
+
+        if !faults.is_empty() {
+            return Err(StepFailure::new(format!(
+                "a rotation needs a healthy cluster: {}",
+                list_some(&faults)
+            ))
+            .hint("see what to do: kopsrun doctor")
+            .into());
+        }
+        Ok(())
+    }
+
+    /// Refuses to begin a rotation without a recent backup.
+    pub(super) fn check_backup(&self, state: &ClusterState) -> PlanResult<()> {
+        if let Some(limit) = self.options.rolling.backup_age
+            && self.is_first_run()
+        {
+            state.require_recent_backup(limit)?;
+        }
+        Ok(())
+    }
+
+    fn list_etcd_faults(&self, view: &ClusterView) -> Vec<String> {
         let site = &self.cx.site;
-        let view = status::etcd(site).await?.view;
         let hosts = groups::etcd_hosts(site);
         let known: Vec<_> = hosts
             .iter()
-            .filter_map(|host| Some(host_members::find_member(site, &view, host)?.member.id))
+            .filter_map(|host| Some(host_members::find_member(site, view, host)?.member.id))
             .collect();
 
         let mut faults: Vec<_> = view
@@ -194,32 +231,7 @@ impl RotateContext {
             faults
                 .push("etcd has two members, and would lose its quorum at each restart".to_owned());
         }
-
-        for host in servers {
-            faults.extend(
-                control_plane::find_fault(&host.remote, &host.machine)
-                    .await
-                    .map(|why| format!("{}: {why}", host.remote.name)),
-            );
-        }
-        if self.has_kubernetes {
-            let nodes = node::open(site).await?.nodes().await?;
-            faults.extend(
-                nodes
-                    .iter()
-                    .filter(|object| !is_ready(object))
-                    .map(|object| format!("the node {} is not Ready", node::name(object))),
-            );
-        }
-
-        if !faults.is_empty() {
-            return Err(StepFailure::new(format!(
-                "a rotation needs a healthy cluster: {}",
-                list_some(&faults)
-            ))
-            .hint("see what to do: kopsrun doctor"));
-        }
-        Ok(())
+        faults
     }
 
     /// Refuses a certificate in use that can't be replaced, and one whose key has a second purpose.
@@ -235,8 +247,7 @@ impl RotateContext {
         };
         let token_key = host.find_by_flag(ComponentKind::ApiServer, SIGNING_KEY_FLAG);
 
-        for leaf in change.list_outdated(phase, &host.files, self.identify_host(&host.remote.name))
-        {
+        for leaf in change.list_outdated(phase, &host.files, self.identify_host(&host.name)) {
             let path = &leaf.path;
             if let Err(why) = &leaf.key
                 && host.is_used(path)
@@ -264,8 +275,9 @@ impl RotateContext {
         Ok(())
     }
 
-    async fn check_host(&self, host: &HostCredentials) -> Result<(), StepFailure> {
-        let name = &host.remote.name;
+    /// Refuses a host whose files or components the steps could not change.
+    fn check_host(&self, host: &HostCredentials, has_openssl: bool) -> Result<(), StepFailure> {
+        let name = &host.name;
         let state = self.state();
         let refusal = |why| StepFailure::new(format!("{name}: {why}"));
 
@@ -279,12 +291,7 @@ impl RotateContext {
                 "{path} has a certificate or key that is not base64 on one line"
             )));
         }
-        if !host
-            .remote
-            .query(&["sh", "-c", "command -v openssl"])
-            .await?
-            .is_success
-        {
+        if !has_openssl {
             return Err(
                 refusal("openssl is missing, and makes the new keys".to_owned())
                     .hint("install openssl on that host"),
@@ -318,61 +325,77 @@ impl RotateContext {
         Ok(())
     }
 
+    /// Refuses a host on which one of the first two phases is not done.
+    fn require_new_keys(&self, host: &HostCredentials, state: &ClusterState) -> PlanResult<()> {
+        let phases = [TrustPhase::Trust, TrustPhase::Sign];
+        let is_pending = collect_all(phases.map(|phase| self.is_pending(host, phase, state)))?;
+        if !is_pending.contains(&true) {
+            return Ok(());
+        }
+
+        let name = &host.name;
+        let mut failure = StepFailure::new(format!(
+            "{name} still needs the old keys: the rotation is not complete"
+        ))
+        .hint(CONTINUE_HINT);
+        if self.identify_host(name).roles.is_worker() {
+            failure = failure.hint(format!("if the old files come back, somebody on that worker wants to keep the old keys: kopsrun remove-node {name}"));
+        }
+        Err(failure.into())
+    }
+
     /// Checks all hosts, and returns notes on the files that depend on the retiring keys. If
     /// `is_commit_due` is set, the first two phases must be done.
-    pub(super) async fn check_hosts(
+    pub(super) fn check_hosts(
         &self,
         is_commit_due: bool,
-    ) -> Result<Vec<String>, StepFailure> {
-        let checks = self.list_hosts().map(async |name| {
-            let host = self.read_host(name).await?;
-            self.check_host(&host).await?;
-            if is_commit_due
-                && (self.is_pending(&host, TrustPhase::Trust).await?
-                    || self.is_pending(&host, TrustPhase::Sign).await?)
-            {
-                let mut failure = StepFailure::new(format!(
-                    "{name} still needs the old keys: the rotation is not complete"
-                ))
-                .hint(CONTINUE_HINT);
-                if self.identify_host(name).roles.is_worker() {
-                    failure = failure.hint(format!("if the old files come back, somebody on that worker wants to keep the old keys: kopsrun remove-node {name}"));
-                }
-                return Err(failure);
+        state: &ClusterState,
+    ) -> PlanResult<Vec<String>> {
+        let dependents = collect_all(self.list_hosts().map(|name| {
+            let has_openssl = state.host(name).has_openssl();
+            let host = state.host(name).credentials()?;
+            self.check_host(host, has_openssl?)?;
+            if is_commit_due {
+                self.require_new_keys(host, state)?;
             }
-            Ok(self.list_host_dependents(&host))
-        });
+            Ok(self.list_host_dependents(host))
+        }))?;
 
         let mut hosts: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for (name, dependents) in self
-            .list_hosts()
-            .zip(try_join_hosts(checks.collect()).await?)
-        {
+        for (name, dependents) in self.list_hosts().zip(dependents) {
             for dependent in dependents {
                 hosts.entry(dependent).or_default().push(name);
             }
         }
 
         if is_commit_due {
-            if let Some(((_, text), hosts)) =
-                hosts.iter().find(|((is_of_network, _), _)| *is_of_network)
-            {
-                return Err(refuse_network_file(&list_some(hosts), text));
-            }
-            let late = self.find_old_tokens(&self.list_node_hosts()).await?;
-            if !late.is_empty() {
-                return Err(StepFailure::new(format!(
-                    "the rotation is not complete, because these pods still have old tokens: {}",
-                    super::tokens::describe_pods(&late)
-                ))
-                .hint(CONTINUE_HINT));
-            }
+            let of_network = hosts.iter().find(|((is_of_network, _), _)| *is_of_network);
+            let network = of_network.map_or(Ok(()), |((_, text), hosts)| {
+                Err(refuse_network_file(&list_some(hosts), text))
+            });
+            PlanChecks::default()
+                .and(&network)
+                .and(&self.require_new_tokens(state))
+                .finish()?;
         }
 
         Ok(hosts
             .into_iter()
             .map(|((_, text), hosts)| format!("{}: {text}", list_some(hosts)))
             .collect())
+    }
+
+    fn require_new_tokens(&self, state: &ClusterState) -> PlanResult<()> {
+        let late = self.list_old_tokens(&self.list_node_hosts(), state)?;
+        if late.is_empty() {
+            return Ok(());
+        }
+        Err(StepFailure::new(format!(
+            "the rotation is not complete, because these pods still have old tokens: {}",
+            super::tokens::describe_pods(&late)
+        ))
+        .hint(CONTINUE_HINT)
+        .into())
     }
 
     /// Refuses files of the network add-on that still need the retiring keys. This is a step when
@@ -399,7 +422,7 @@ fn refuse_network_file(hosts: &str, text: &str) -> StepFailure {
 }
 
 fn check_etcd(host: &HostCredentials) -> Result<(), StepFailure> {
-    let name = &host.remote.name;
+    let name = &host.name;
     let instances = list_etcd_instances(host);
     let of_events = events::find_member(&instances).map(|instance| &instance.state);
     if let Some(other) = instances

@@ -237,8 +237,9 @@ impl RotateContext {
             let chain: Vec<_> = cross.chain([authority]).collect();
             if store.find_key(authority).is_some() {
                 let end = Timestamp::now() + SignedDuration::from_hours(1);
+                let site = &self.cx.site;
                 let leaf = store
-                    .issue_certificate(authority, &stranger, &key.public.public_key, end)
+                    .issue_certificate(site, authority, &stranger, &key.public.public_key, end)
                     .await?;
                 return Ok(Some(present_certificate(
                     [&leaf, &key.private].into_iter().chain(chain),
@@ -286,6 +287,7 @@ impl RotateContext {
         let identify = async |public| match store.find_key(public) {
             Some(key) => {
                 sign_token(
+                    &self.cx.site,
                     answer["status"]["token"].as_str().unwrap_or_default(),
                     public,
                     &key,

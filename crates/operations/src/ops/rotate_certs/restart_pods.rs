@@ -3,10 +3,11 @@
 use super::context::RotateContext;
 use crate::engine::{PlanPart, StepFailure};
 use crate::facts::certs::rotation::{is_older_pod, read_root_change};
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::readiness::ReadinessConditions;
 use crate::steps::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
 use http::Method;
-use kopsrun_cluster::kube::{KubeClient, Pod};
+use kopsrun_cluster::kube::Pod;
 use kopsrun_cluster::machine::ComponentKind;
 use serde_json::json;
 use std::sync::Arc;
@@ -18,9 +19,9 @@ async fn list_older_pods(
     rollout: &RollingContext,
     target: &RollingTarget,
 ) -> Result<Vec<Pod>, StepFailure> {
-    let change = read_root_change(&rollout.kube).await?;
-    let mut pods = rollout
-        .kube
+    let kube = rollout.cx.kube().await?;
+    let change = read_root_change(kube).await?;
+    let mut pods = kube
         .pods_on(&target.name, &rollout.options.drain.selector)
         .await?
         .take_for_own_object();
@@ -54,7 +55,9 @@ impl NodeChange for PodRestart {
                 let path = format!("/api/v1/namespaces/{namespace}/pods/{name}");
                 let body = json!({ "preconditions": { "uid": pod.metadata.uid } });
                 rollout
-                    .kube
+                    .cx
+                    .kube()
+                    .await?
                     .send(
                         &format!("delete the pod {namespace}/{name}"),
                         Method::DELETE,
@@ -91,12 +94,12 @@ impl NodeChange for PodRestart {
     }
 }
 
-/// Plans one drain for each node. `kube` stays valid for these steps, because they run either
-/// before any certificate changes or after all have changed.
-pub(super) async fn plan_restarts(
+/// Plans one drain for each node. These steps share one client, which the first of them opens. It
+/// stays valid, because they run either before any certificate changes or after all have changed.
+pub(super) fn plan_restarts(
     rotation: &RotateContext,
-    kube: &KubeClient,
-) -> Result<PlanPart, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<PlanPart> {
     let targets: Vec<_> = rotation
         .nodes
         .iter()
@@ -104,24 +107,18 @@ pub(super) async fn plan_restarts(
             name: name.clone(),
             host: host.clone(),
             is_node: true,
-            plane: rotation.identify_host(host).roles.control_plane,
+            is_control_plane: rotation.identify_host(host).roles.control_plane,
             ready: ReadinessConditions::default(),
         })
         .collect();
     let options = rotation.options.rolling.clone();
-    let notes = rolling::survey_pods(
-        &rotation.cx,
-        kube,
-        &targets.iter().collect::<Vec<_>>(),
-        &options.drain,
-    )
-    .await?;
+    let all: Vec<_> = targets.iter().collect();
+    let notes = rolling::survey_pods(&all, &options.drain, state)?;
 
     let rollout = Arc::new(RollingContext {
         command: "restart-pods",
         step_suffix: String::new(),
-        cx: rotation.cx.clone(),
-        kube: kube.clone(),
+        cx: rotation.cx.with_new_clients(),
         options,
         change: Arc::new(PodRestart),
         progress: Arc::default(),

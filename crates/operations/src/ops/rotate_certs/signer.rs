@@ -1,11 +1,13 @@
 //! Keeps the controller manager able to sign certificates. It refuses a file with two CAs, so while
 //! there are two, its flags name a separate file that contains only the first.
 
-use crate::engine::{StepFailure, host_files};
+use crate::engine::StepFailure;
 use crate::facts::certs::credential_file::PemBlock;
-use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials, SIGNER_SUFFIX};
+use crate::facts::certs::credential_paths::SIGNER_SUFFIX;
+use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials};
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::machine::locate_on_host;
+use crate::state::{ClusterState, PlanResult};
 use kopsrun_cluster::machine::ComponentKind::ControllerManager;
 use kopsrun_cluster::machine::edit::replace_assignment;
 
@@ -79,7 +81,7 @@ pub(super) fn edit_flags(
             .component(ControllerManager)
             .and_then(|manager| manager.config.flag(&flag.name));
         if flag.copy.is_none() || !component.copies.is_empty() || now != Some(&value) {
-            let name = &host.remote.name;
+            let name = &host.name;
             let supervisor = &component.supervisor;
             return Err(StepFailure::new(format!("{name}: --{} can't be set to {value} in {supervisor}", flag.name))
                 .hint("it needs the flag as plain text, the whole directory mounted, and no second manifest"));
@@ -92,10 +94,11 @@ pub(super) fn edit_flags(
 
 /// Returns the updates of the signer files and of the controller manager's flags that are needed
 /// when the host's files become `next`.
-pub(super) async fn list_updates(
+pub(super) fn list_updates(
     host: &HostCredentials,
     next: &CredentialFiles,
-) -> Result<Vec<FileUpdate>, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<Vec<FileUpdate>> {
     let bundle = |flag: &SignerFlag| {
         next.get(&flag.path)
             .filter(|file| file.blocks().count() > 1)
@@ -110,7 +113,9 @@ pub(super) async fn list_updates(
         .iter()
         .filter_map(|flag| flag.copy.as_deref())
         .chain(settings.iter().map(|(path, _)| path.as_str()));
-    let existing = host_files::files(&host.remote, &paths.collect::<Vec<_>>()).await?;
+    let existing = state
+        .host(&host.name)
+        .files_at(&paths.collect::<Vec<_>>())?;
 
     let mut updates: Vec<FileUpdate> = Vec::new();
     for flag in &flags {

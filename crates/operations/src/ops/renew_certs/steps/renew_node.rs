@@ -4,8 +4,8 @@ use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::machine::read_machine;
-use crate::ops::renew_certs::collect_facts::{certificate, replace_certificate};
 use crate::ops::renew_certs::facts::CertificateLocation;
+use crate::ops::renew_certs::file_content::{certificate, replace_certificate};
 use crate::ops::renew_certs::processes;
 use crate::ops::renew_certs::renew_context::RenewContext;
 use crate::steps::reconfigure::{GateRule, Reconfigure};
@@ -56,7 +56,7 @@ async fn check(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<StepCheck,
 }
 
 async fn run(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<(), StepFailure> {
-    let remote = renewal.remote(host)?;
+    let remote = &renewal.cx.site.host(host).await?;
 
     // Sign all certificates before writing any, so that a failure to sign changes nothing.
     let mut new = Vec::new();
@@ -64,6 +64,7 @@ async fn run(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<(), StepFail
         new.push((place, renewal.successor(target).await?));
     }
     renewal.health.gate(&renewal.cx).await?;
+    renewal.health.require_lock(&renewal.cx).await?;
     renewal.cx.check_cancelled()?;
 
     let paths = renewal.paths(host);
@@ -196,7 +197,7 @@ async fn undo(node_renewal: &NodeRenewal) -> Result<String, StepFailure> {
     }
 
     let NodeRenewal { renewal, host } = node_renewal;
-    let remote = renewal.remote(host)?;
+    let remote = &renewal.cx.site.host(host).await?;
     let mut files = Vec::new();
     for (_, place) in renewal.places(host) {
         // Restore only the files that this renewal has written.

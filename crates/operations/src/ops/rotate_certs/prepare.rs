@@ -1,0 +1,79 @@
+//! Takes the cluster lock for a rotation. An interrupted run may have left etcd or the API server in
+//! the middle of a restart, and an expired CA may keep both down.
+
+use super::RotateCertsOptions;
+use super::select_keys::{check_site, list_restarting, select_keys};
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::report::OperationStop;
+use crate::engine::{RunContext, StepFailure, groups};
+use crate::facts::etcd::status;
+use crate::facts::node;
+use crate::state::{ClusterState, PlanResult, StateReader};
+use kopsrun_cluster::EtcdCluster;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The time limit for the only API server or etcd member to come back from a restart that an
+/// interrupted run began.
+const RESTART_LIMIT: Duration = Duration::from_secs(120);
+
+/// Takes the cluster lock, unless a CA has expired and the cluster is down.
+pub(super) async fn lock_cluster(
+    options: &RotateCertsOptions,
+    cx: &RunContext,
+) -> Result<(), OperationStop> {
+    let site = &cx.site;
+    check_site(site)?;
+
+    let servers = groups::servers(site);
+    let mut reader = StateReader::new(cx);
+    let (etcd, restarting) = tokio::join!(
+        open_serving(site, false),
+        reader.decide(|state| list_restarting(&servers, state))
+    );
+    if let Ok(etcd) = etcd
+        && restarting.is_ok_and(|hosts| hosts.is_empty())
+    {
+        cx.lock_etcd(&Arc::new(etcd)).await?;
+        return Ok(());
+    }
+
+    // The hosts' files show why the cluster may be down, and whether it is worth a wait.
+    let find_causes = |state: &ClusterState| -> PlanResult<[bool; 3]> {
+        let keys = select_keys(options, site, state)?;
+        Ok([keys.has_kubernetes, keys.has_expired, keys.is_restart_due])
+    };
+    let [has_kubernetes, has_expired, is_restart_due] = reader.decide(find_causes).await?;
+    if has_expired && open_serving(site, has_kubernetes).await.is_err() {
+        return Ok(());
+    }
+
+    let probe = async || match open_serving(site, has_kubernetes).await {
+        Err(why) if is_restart_due => Ok(Err(why.message)),
+        opened => opened.map(Ok),
+    };
+    let on_timeout = |why| StepFailure::new(why).hint("find the cause: kopsrun doctor");
+    let etcd = cx
+        .wait()
+        .until(
+            "the restart of an earlier run",
+            Duration::from_secs(1),
+            RESTART_LIMIT,
+            probe,
+            on_timeout,
+        )
+        .await?;
+    cx.lock_etcd(&Arc::new(etcd)).await?;
+    Ok(())
+}
+
+/// Opens a new client of etcd. Fails if etcd has no quorum or, with `needs_api`, if Kubernetes
+/// doesn't answer.
+async fn open_serving(site: &ClusterSite, needs_api: bool) -> Result<EtcdCluster, StepFailure> {
+    let (etcd, _) = Box::pin(status::open(site)).await?;
+    etcd.members().await?;
+    if needs_api {
+        Box::pin(node::open(site)).await?.nodes().await?;
+    }
+    Ok(etcd)
+}
