@@ -1,11 +1,11 @@
 //! A part of `recover`: updates the API servers whose list of etcd members is out of date.
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepsEnd};
-use crate::facts::etcd::status;
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::update_apiservers::UpdateApiServers;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// Options of `update etcd-servers`. There are none.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,14 +18,18 @@ impl Operation for EtcdServersOptions {
         "update etcd-servers"
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let etcd = Arc::new(status::open(&cx.site).await?.0);
-        cx.lock_etcd(&etcd).await?;
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        cx.lock_etcd(cx.etcd().await?).await?;
+        Ok(())
+    }
+
+    fn decide(&self, cx: &RunContext, _: &ClusterState) -> PlanResult<Self::Facts> {
         Ok(UpdateApiServers {
-            cx: cx.with_etcd(etcd, None),
+            cx: cx.clone(),
             without: None,
             with: None,
             has_new_address: false,
+            has_events_etcd: false,
         })
     }
 
@@ -43,7 +47,8 @@ impl Operation for EtcdServersOptions {
         _: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let done = OperationReport::done("the reachable API servers name all etcd members");
+        let done =
+            OperationReport::done("the API servers that could be read name all etcd members");
         Ok(ended.into_report(cx, done, "API servers that were finished keep the new list"))
     }
 }

@@ -1,8 +1,10 @@
 //! The step that runs the trial start, before the first change or drain.
 
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanPart, RunContext, StepFailure};
-use crate::tools::backup::trial_start::{NOT_SHOWN, TrialChange, TrialStart};
+use crate::engine::{PlanPart, RunContext, StepFailure, groups};
+use crate::state::{ClusterHost, ClusterState, PlanOutcome, PlanResult};
+use crate::tools::backup::trial_start::{NO_HOST, NOT_SHOWN, TrialChange, TrialStart};
 use std::sync::Arc;
 
 struct TrialContext {
@@ -12,22 +14,41 @@ struct TrialContext {
 
 /// Plans a trial start on the first of `hosts` that can run one. If none can, returns only a note
 /// with the reason. `subject` names what is tried.
-pub(crate) async fn plan_trial(
+pub(crate) fn plan_trial(
     cx: &RunContext,
     hosts: &[String],
     id: &str,
     subject: &str,
     change: impl Fn(&str) -> TrialChange,
-) -> PlanPart {
-    let trial = match TrialStart::prepare(&cx.site, hosts, change).await {
-        Ok(trial) => trial,
-        Err(why) => {
-            return PlanPart::from_notes(vec![format!(
-                "there is NO trial start of {subject}: {why}"
-            )]);
+    state: &ClusterState,
+) -> PlanResult<PlanPart> {
+    let site = &cx.site;
+    let mut why = NO_HOST.to_owned();
+    for host in hosts.iter().filter(|host| groups::is_member(site, host)) {
+        // A host that can't be read is passed over, like any other that can't run the trial start.
+        match prepare_trial(site, state.host(host), change(host)).attempt()? {
+            Ok(trial) => return Ok(plan_step(cx, id, subject, trial)),
+            Err(failure) => why = failure.message,
         }
-    };
+    }
 
+    let note = format!("there is NO trial start of {subject}: {why}");
+    Ok(PlanPart::from_notes(vec![note]))
+}
+
+fn prepare_trial(
+    site: &ClusterSite,
+    host: ClusterHost<'_>,
+    change: TrialChange,
+) -> PlanResult<TrialStart> {
+    let uses_kms = host.uses_kms();
+    let machine = host.machine()?;
+    Ok(TrialStart::new(
+        site, host.name, machine, uses_kms?, change,
+    )?)
+}
+
+fn plan_step(cx: &RunContext, id: &str, subject: &str, trial: TrialStart) -> PlanPart {
     let step = StepDefinition::once(id, run)
         .title(format!("Try {subject} on a copy of the data"))
         .sentence(format!(

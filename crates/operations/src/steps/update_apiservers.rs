@@ -9,12 +9,13 @@ use crate::engine::{groups, host_files};
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
 use crate::facts::{control_plane, urls};
+use crate::state::{ClusterHost, PlanResult};
 use crate::steps::reconfigure::{GateRule, Reconfigure};
-use crate::wording::count_of;
-use futures::future::join_all;
+use crate::wording::{count_of, list_some};
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
+use kopsrun_journal::EventSink;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +40,8 @@ pub(crate) struct UpdateApiServers {
     /// True if the members' addresses have changed. If false, a list that the operator has chosen
     /// on purpose stays as it is.
     pub(crate) has_new_address: bool,
+    /// False if the list for the etcd for events stays as it is, even if the cluster has that etcd.
+    pub(crate) has_events_etcd: bool,
 }
 
 /// The client URLs of the voters. For an empty set, the API servers keep the list that they have.
@@ -109,7 +112,7 @@ fn misses_members(
     list != members && !list.is_disjoint(members) && !list.iter().all(is_own)
 }
 
-fn is_outdated(
+fn lacks_members(
     site: &ClusterSite,
     host: &str,
     machine: &MachineModel,
@@ -119,19 +122,30 @@ fn is_outdated(
     misses_members(&control_plane::etcd_servers_of(machine), members, &own)
 }
 
-/// Returns the hosts whose API server runs with other etcd members than those in `view`. A host
-/// that can't be read is left out.
-pub(crate) async fn find_outdated_hosts(
+/// Returns true if the host's API server runs with other etcd members than those in `view`.
+///
+/// # Errors
+/// The host can't be read. It must then not be reported as up to date.
+pub(crate) fn is_outdated(
     site: &ClusterSite,
     view: &ClusterView,
-    hosts: &[String],
-) -> Vec<String> {
+    host: ClusterHost<'_>,
+) -> PlanResult<bool> {
     let members = client_urls_of(view.members.iter().map(|seen| seen.member.clone()));
-    let checks = hosts.iter().map(async |host| {
-        let machine = read_machine(&site.host(host).await.ok()?).await.ok()?;
-        is_outdated(site, host, &machine, &members).then(|| host.clone())
-    });
-    join_all(checks).await.into_iter().flatten().collect()
+    Ok(lacks_members(site, host.name, host.machine()?, &members))
+}
+
+/// Returns the result of the step when it has no more API server to update. `left_out` are the hosts
+/// about which that says nothing.
+fn describe_result(members: usize, left_out: &[String]) -> String {
+    let members = count_of(members, "member");
+    if left_out.is_empty() {
+        return format!("up to date ({members})");
+    }
+    format!(
+        "NOT verified on {}; any other API server is up to date ({members})",
+        list_some(left_out)
+    )
 }
 
 /// A configuration file of an API server, with the text that it should have.
@@ -177,17 +191,21 @@ impl UpdateApiServers {
     }
 
     async fn members(&self) -> Result<EtcdServers, StepFailure> {
-        Ok(EtcdServers {
-            main: list_client_urls(self.cx.etcd().await?).await?,
-            events: match self.cx.events_etcd().await? {
-                Some(events) => list_client_urls(events).await?,
-                None => BTreeSet::new(),
-            },
-        })
+        let main = list_client_urls(self.cx.etcd().await?).await?;
+        let mut events = BTreeSet::new();
+        if self.has_events_etcd
+            && let Some(etcd) = self.cx.events_etcd().await?
+        {
+            events = list_client_urls(etcd).await?;
+        }
+        Ok(EtcdServers { main, events })
     }
 
     /// Returns the edit for this host if its file lists other members, or if its API server has not
     /// yet restarted with that file. Returns `None` otherwise.
+    ///
+    /// # Errors
+    /// The host can't be read, or its API server has an outdated list from an unknown file.
     async fn outdated_file(
         &self,
         host: &str,
@@ -204,13 +222,17 @@ impl UpdateApiServers {
 
         let is_due = remote.stat(RESTART_DUE).await?.is_some();
         let may_rewrite =
-            self.has_new_address || is_outdated(&self.cx.site, host, &machine, &members.main);
+            self.has_new_address || lacks_members(&self.cx.site, host, &machine, &members.main);
+        let runs_old_list = may_rewrite && is_behind(&list_arguments(&machine), members);
         // A later file overrides an earlier one.
         let Some((path, text)) = server.files.iter().rfind(|(_, text)| text.contains(FLAG)) else {
+            if runs_old_list {
+                return Err(StepFailure::new("no known file has the outdated flag"));
+            }
             return Ok(None);
         };
 
-        let is_old = is_due || may_rewrite && is_behind(&list_arguments(&machine), members);
+        let is_old = is_due || runs_old_list;
         let rewritten = if may_rewrite {
             rewrite_etcd_servers(text, members)
         } else {
@@ -221,7 +243,8 @@ impl UpdateApiServers {
         };
 
         let content = host_files::files(&remote, &[path]).await?.remove(path);
-        Ok(content.map(|content| ApiServerEdit {
+        let content = content.ok_or_else(|| StepFailure::new(format!("{path} can't be read")))?;
+        Ok(Some(ApiServerEdit {
             remote,
             path: path.clone(),
             content,
@@ -230,23 +253,37 @@ impl UpdateApiServers {
         }))
     }
 
+    /// Reports the hosts that can't be read, but doesn't fail for them: a dead control-plane node
+    /// must not stop the replacement of another one.
     async fn check_servers(&self) -> Result<StepCheck, StepFailure> {
         let members = self.members().await?;
+        let mut failures = Vec::new();
         for host in self.control_plane_hosts() {
-            // An unreachable host is skipped.
-            if let Ok(Some(_)) = self.outdated_file(&host, &members).await {
-                return Ok(StepCheck::Needed);
+            match self.outdated_file(&host, &members).await {
+                Ok(Some(_)) => return Ok(StepCheck::Needed),
+                Ok(None) => {}
+                Err(why) => failures.push((host, why)),
             }
         }
-        Ok(StepCheck::Done(format!(
-            "up to date ({})",
-            count_of(members.main.len(), "member")
+
+        let mut left_out = Vec::new();
+        for (host, why) in failures {
+            let text = format!(
+                "--etcd-servers of its API server may be outdated: {why}; check it later: kopsrun doctor"
+            );
+            self.cx.warn(Some(&host), text);
+            left_out.push(host);
+        }
+        Ok(StepCheck::Done(describe_result(
+            members.main.len(),
+            &left_out,
         )))
     }
 
     async fn point(&self) -> Result<(), StepFailure> {
         let members = self.members().await?;
         for host in self.control_plane_hosts() {
+            // The check that follows this step reports a host that can't be read.
             let Ok(Some(ApiServerEdit {
                 remote,
                 path,
@@ -335,6 +372,12 @@ mod tests {
             ["c b a", "a", "balancer", "127.0.0.1"].map(misses),
             [false; 4]
         );
+    }
+
+    #[test]
+    fn a_host_that_was_not_read_is_never_up_to_date() {
+        assert_eq!(describe_result(3, &[]), "up to date (3 members)");
+        assert!(describe_result(3, &["node3".to_owned()]).starts_with("NOT verified on node3;"));
     }
 
     #[test]

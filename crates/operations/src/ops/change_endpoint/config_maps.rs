@@ -31,7 +31,7 @@ impl EndpointContext {
                 .insert(ENDPOINTS_IN_USE.to_owned(), all);
             Ok(())
         };
-        edit(&self.kube, CLUSTER_CONFIGURATION.0, annotate)
+        edit(self.cx.kube().await?, CLUSTER_CONFIGURATION.0, annotate)
             .await
             .map(|()| String::new())
     }
@@ -39,28 +39,28 @@ impl EndpointContext {
     /// Writes the new endpoint to `cluster-info` and kube-proxy's ConfigMap, and restarts
     /// kube-proxy.
     pub(super) async fn update_clients(&self) -> Result<String, StepFailure> {
+        let kube = self.cx.kube().await?;
         let replace = |map: &mut ConfigMap| {
             for (_, text) in map.data.iter_mut().flatten() {
                 *text = replace_servers(text, |_| Some(self.new.clone()));
             }
             Ok(())
         };
-        edit_in(&self.kube, "kube-public", "cluster-info", replace).await?;
-        edit_in(&self.kube, NAMESPACE, "kube-proxy", replace).await?;
+        edit_in(kube, "kube-public", "cluster-info", replace).await?;
+        edit_in(kube, NAMESPACE, "kube-proxy", replace).await?;
 
-        if self.kube.object(KUBE_PROXY).await?.is_none() {
+        if kube.object(KUBE_PROXY).await?.is_none() {
             return Ok("there is no DaemonSet kube-proxy".to_owned());
         }
         // The annotation's value is the endpoint, so a repeated run doesn't restart the pods again.
         let metadata =
             json!({ "annotations": { "kopsrun.io/api-endpoint": format_address(&self.new) } });
         let patch = json!({ "spec": { "template": { "metadata": metadata } } });
-        self.kube
-            .send("restart kube-proxy", Method::PATCH, KUBE_PROXY, &patch)
+        kube.send("restart kube-proxy", Method::PATCH, KUBE_PROXY, &patch)
             .await?;
 
         let probe = async || {
-            let set = self.kube.object(KUBE_PROXY).await?.unwrap_or_default();
+            let set = kube.object(KUBE_PROXY).await?.unwrap_or_default();
             let count = |name: &str| set["status"][name].as_u64().unwrap_or_default();
             let done = count("updatedNumberScheduled").min(count("numberAvailable"));
             let all = count("desiredNumberScheduled");
@@ -109,6 +109,7 @@ impl EndpointContext {
             *text = settings::format_document(&cluster, false);
             Ok(())
         };
-        edit(&self.kube, name, write).await.map(|()| String::new())
+        let kube = self.cx.kube().await?;
+        edit(kube, name, write).await.map(|()| String::new())
     }
 }

@@ -4,23 +4,20 @@
 //! so that `apply` reports a difference until the change is complete.
 
 mod config_maps;
+mod decide;
 mod nodes;
 mod old_address;
 
-use crate::engine::fan_out::try_join_hosts;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
-use crate::facts::addresses;
-use crate::facts::api_route::declared_endpoint::{ServerAddress, compare_endpoint, parse_endpoint};
-use crate::facts::api_route::{cluster_endpoint, names_of};
-use crate::facts::machine::read_machine;
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::facts::api_route::declared_endpoint::ServerAddress;
+use crate::facts::api_route::names_of;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
-use crate::facts::urls::{host_and_port, url_host};
-use crate::facts::{control_plane, node};
+use crate::facts::urls::url_host;
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::lock_cluster;
-use crate::wording::list_some;
-use kopsrun_cluster::kube::KubeClient;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -35,7 +32,6 @@ pub struct EndpointOptions {}
 /// The state that the steps share.
 pub(crate) struct EndpointContext {
     cx: RunContext,
-    kube: KubeClient,
     spec: ClusterSpec,
     new: ServerAddress,
     former: BTreeSet<ServerAddress>,
@@ -100,95 +96,14 @@ impl Operation for EndpointOptions {
         true
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let site = &cx.site;
-        let spec = ClusterSpec::read(site)?;
-        let kube = node::open(site).await?;
-        let wanted = spec.endpoint.host_and_port();
-        lock_cluster(cx).await?;
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        // An unreachable API explains more than a failure of the lock would.
+        cx.kube().await?;
+        lock_cluster(cx).await
+    }
 
-        let Some(mut drift) = compare_endpoint(site, &kube, &spec).await? else {
-            return Err(
-                OperationReport::done("the cluster has the inventory's API endpoint").into(),
-            );
-        };
-        let new = parse_endpoint(&wanted).filter(|new| format_address(new) == wanted);
-        let new = new.ok_or_else(|| {
-            StepFailure::new(format!(
-                "the inventory's API endpoint {wanted} must be a name or an address, with a port"
-            ))
-        })?;
-        drift.former.extend(
-            cluster_endpoint(&kube)
-                .await?
-                .as_deref()
-                .and_then(host_and_port),
-        );
-        drift.former.remove(&new);
-
-        let nodes = node::map_all_hosts(site, &addresses::list_nodes(site, &kube).await?)?;
-        let mut control_plane_ports = BTreeMap::new();
-        let mut served = Vec::new();
-        for host in nodes.keys().filter(|host| spec.is_control_plane(host)) {
-            let remote = site.host(host).await.map_err(StepFailure::from)?;
-            let machine = read_machine(&remote).await?;
-            let down = || {
-                StepFailure::new(format!("the API server on {host} is not running"))
-                    .hint("see what to do: kopsrun doctor")
-            };
-            control_plane_ports.insert(
-                host.clone(),
-                control_plane::api_address(&machine).ok_or_else(down)?.1,
-            );
-            served.extend(
-                control_plane::served_certificate(&remote, &machine)
-                    .await
-                    .map(|certificate| certificate.der),
-            );
-        }
-
-        let context = EndpointContext {
-            cx: cx.clone(),
-            kube,
-            spec,
-            new,
-            former: drift.former,
-            nodes,
-            control_plane_ports,
-            proof: OnceLock::new(),
-        };
-        let files = try_join_hosts(
-            context
-                .nodes
-                .keys()
-                .map(|host| Box::pin(context.check_node(host, &served)))
-                .collect(),
-        )
-        .await?;
-
-        let describe = |path: &String| {
-            let hosts = context
-                .nodes
-                .keys()
-                .zip(&files)
-                .filter(|(_, paths)| paths.contains(path));
-            format!("{path} on {}", list_some(hosts.map(|(host, _)| host)))
-        };
-        let paths: BTreeSet<_> = files.iter().flatten().collect();
-        let mut others: Vec<_> = paths.into_iter().map(describe).collect();
-        others.extend(context.find_mentions().await?);
-        let mut notes: Vec<_> = others
-            .iter()
-            .map(|what| format!("not changed, and has the old address: {what}"))
-            .collect();
-        notes.push(
-            "kubeconfigs outside the cluster and the service account issuer stay as they are"
-                .to_owned(),
-        );
-        Ok(EndpointFindings {
-            context: Arc::new(context),
-            notes,
-        })
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        decide::decide(cx, state)
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {

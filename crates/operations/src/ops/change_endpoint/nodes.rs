@@ -12,17 +12,16 @@ use crate::facts::machine::read_machine;
 use crate::facts::spec::ApiEndpoint;
 use crate::facts::urls::{host_and_port, is_loopback};
 use crate::facts::{control_plane, node};
-use crate::ops::configure::certificate::sign_with_names;
 use crate::steps::create::local_balancer;
-use crate::steps::reconfigure::replace_files::{FileReplacement, change_in_waves, check_restarts};
+use crate::steps::reconfigure::replace_files::{FileReplacement, change_in_waves};
 use crate::steps::route::move_endpoint::reads_kubeconfig;
 use crate::steps::supervise::START_LIMIT;
+use crate::tools::sign_certs::sign_with_names;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::PORT;
 use kopsrun_cluster::machine::ComponentKind;
-use kopsrun_cluster::machine::layout::{ADMIN_KUBECONFIG, KUBE_DIR};
-use kopsrun_cluster::pki::port_certificate::server_certificate;
+use kopsrun_cluster::machine::layout::ADMIN_KUBECONFIG;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,13 +54,13 @@ pub(super) fn replace_servers(
 }
 
 pub(super) fn plan_nodes(context: &Arc<EndpointContext>) -> PlanPart {
-    let planes = context
+    let control_plane = context
         .control_plane_ports
         .keys()
         .map(|host| (host.as_str(), host.as_str(), vec![host.clone()]));
     let workers =
         Some(("workers", "the workers", context.list_workers())).filter(|all| !all.2.is_empty());
-    PlanPart::from_steps(planes.chain(workers).map(|(id, name, hosts)| {
+    PlanPart::from_steps(control_plane.chain(workers).map(|(id, name, hosts)| {
         StepDefinition::new(&format!("endpoint-{id}"), check, run)
             .title(format!("Move the clients on {name}"))
             .sentence("wait until the new endpoint answers there, write the kubeconfigs, and restart their readers")
@@ -73,10 +72,11 @@ async fn check(step: &HostsToMove) -> Result<StepCheck, StepFailure> {
     let HostsToMove { context, hosts } = step;
     let checks = hosts.iter().map(async |name| {
         let host = Box::pin(HostCredentials::read(&context.cx.site, name)).await?;
+        let remote = context.cx.site.host(name).await?;
         Ok::<_, StepFailure>(
             !context.list_updates(&host).0.is_empty()
                 || context
-                    .prepare_replacement(&host.remote)
+                    .prepare_replacement(&remote)
                     .has_due_restarts()
                     .await?,
         )
@@ -110,8 +110,11 @@ impl EndpointContext {
     }
 
     /// Returns the updates of the host's kubeconfigs, and the components that read those files.
-    fn list_updates(&self, host: &HostCredentials) -> (Vec<FileUpdate>, BTreeSet<ComponentKind>) {
-        let name = &host.remote.name;
+    pub(super) fn list_updates(
+        &self,
+        host: &HostCredentials,
+    ) -> (Vec<FileUpdate>, BTreeSet<ComponentKind>) {
+        let name = &host.name;
         let own_port = self.control_plane_ports.get(name).copied();
         let of_kubelet = host.find_named(&host.machine.kubelet_kubeconfig());
 
@@ -137,7 +140,7 @@ impl EndpointContext {
                     || self
                         .control_plane_ports
                         .keys()
-                        .any(|plane| self.is_control_plane_address(plane, server));
+                        .any(|other| self.is_control_plane_address(other, server));
                 match own_port {
                     // Components keep using their own node's API server, as with kubeadm: during an
                     // upgrade, the other API servers may be too old for them.
@@ -166,64 +169,8 @@ impl EndpointContext {
         (updates, all_readers)
     }
 
-    /// Checks that the host can move to the new endpoint. Returns the files of other software that
-    /// have the old address. `served` are the certificates of the API servers, in DER.
-    pub(super) async fn check_node(
-        &self,
-        name: &str,
-        served: &[Vec<u8>],
-    ) -> Result<Vec<String>, StepFailure> {
-        let host = HostCredentials::read(&self.cx.site, name).await?;
-        let remote = &host.remote;
-        let new = format_address(&self.new);
-        check_restarts(name, &host.machine, &self.list_updates(&host).1)?;
-        // A dry run: the certificate is dropped, only a failure matters.
-        self.sign_certificate(&host).await?;
-
-        let kubeconfig = host.machine.kubelet_kubeconfig();
-        let text = host
-            .find_named(&kubeconfig)
-            .map(|(_, file)| String::from_utf8_lossy(file.found.bytes.expose()));
-        if text
-            .and_then(|text| node::kubeconfig::value(&text, "server"))
-            .is_none()
-        {
-            return Err(StepFailure::new(format!(
-                "{name}: {kubeconfig} has no line that begins with `server:`"
-            )));
-        }
-
-        match server_certificate(remote, &self.new.0, self.new.1).await {
-            Some(shown) if served.contains(&shown) => {}
-            Some(_) => {
-                return Err(StepFailure::new(format!("{name} finds another certificate at {new} than those of this cluster's API servers"))
-                    .hint("the load balancer must pass TCP through, and not end TLS"));
-            }
-            None if self.find_balancer_image(name).is_some() => {
-                // Only a failure matters here.
-                self.list_backends()?;
-                local_balancer::refuse_other_nginx(remote).await?;
-            }
-            None => {
-                return Err(
-                    StepFailure::new(format!("{name} reaches no API server at {new}"))
-                        .hint("set up the load balancer, its name and the firewall first"),
-                );
-            }
-        }
-
-        let mentions = host.foreign.iter().filter(|(path, file)| {
-            let text = String::from_utf8_lossy(file.found.bytes.expose());
-            // Static pod manifests contain their node's address for other reasons.
-            self.mentions_old_address(&text)
-                && (!path.starts_with(KUBE_DIR)
-                    || node::kubeconfig::value(&text, "server").is_some())
-        });
-        Ok(mentions.map(|(path, _)| path.clone()).collect())
-    }
-
     /// Returns the image of the local load balancer, or `None` if the host needs no such balancer.
-    fn find_balancer_image(&self, host: &str) -> Option<&str> {
+    pub(super) fn find_balancer_image(&self, host: &str) -> Option<&str> {
         match &self.spec.endpoint {
             ApiEndpoint::LocalBalancer { image }
                 if !self.control_plane_ports.contains_key(host) =>
@@ -234,7 +181,7 @@ impl EndpointContext {
         }
     }
 
-    fn list_backends(&self) -> Result<Vec<String>, StepFailure> {
+    pub(super) fn list_backends(&self) -> Result<Vec<String>, StepFailure> {
         let address = |(host, port): (&String, &u16)| {
             let why = format!(
                 "the local load balancers need `ip` for {host} in the inventory, and its API server at port {PORT}"
@@ -251,25 +198,19 @@ impl EndpointContext {
         certificate.is_some_and(|info| self.list_names().iter().all(|name| info.covers_host(name)))
     }
 
-    /// Signs an API server certificate with the endpoint's names, and returns the update without
-    /// writing it. Returns `None` if the host has no API server, or its certificate has the names.
-    async fn sign_certificate(
+    /// Returns the path of the API server's certificate if it lacks the endpoint's names. Returns
+    /// `None` if it has them, or if the host has no API server.
+    pub(super) fn find_outdated_certificate<'a>(
         &self,
-        host: &HostCredentials,
-    ) -> Result<Option<FileUpdate>, StepFailure> {
-        if !self.control_plane_ports.contains_key(&host.remote.name) {
-            return Ok(None);
+        host: &'a HostCredentials,
+    ) -> Option<&'a str> {
+        if !self.control_plane_ports.contains_key(&host.name) {
+            return None;
         }
 
-        let file = host.find_by_flag(ComponentKind::ApiServer, "tls-cert-file");
-        match file
-            .filter(|(_, file)| !self.has_names(CertificateInfo::read(file.found.bytes.expose())))
-        {
-            Some((path, _)) => sign_with_names(&host.remote, path, &self.list_names())
-                .await
-                .map(Some),
-            None => Ok(None),
-        }
+        let (path, file) = host.find_by_flag(ComponentKind::ApiServer, "tls-cert-file")?;
+        let has_names = self.has_names(CertificateInfo::read(file.found.bytes.expose()));
+        (!has_names).then_some(path.as_str())
     }
 
     pub(super) async fn check_names(&self) -> Result<StepCheck, StepFailure> {
@@ -292,8 +233,10 @@ impl EndpointContext {
     pub(super) async fn add_names(&self) -> Result<(), StepFailure> {
         for name in self.control_plane_ports.keys() {
             let host = Box::pin(HostCredentials::read(&self.cx.site, name)).await?;
-            if let Some(update) = self.sign_certificate(&host).await? {
-                self.prepare_replacement(&host.remote)
+            if let Some(path) = self.find_outdated_certificate(&host) {
+                let remote = self.cx.site.host(name).await?;
+                let update = sign_with_names(&remote, path, &self.list_names()).await?;
+                self.prepare_replacement(&remote)
                     .run(&[update], BTreeSet::new())
                     .await?;
             }
@@ -324,7 +267,7 @@ impl EndpointContext {
 
     async fn move_node(&self, name: &str) -> Result<(), StepFailure> {
         let host = HostCredentials::read(&self.cx.site, name).await?;
-        let remote = &host.remote;
+        let remote = &self.cx.site.host(name).await?;
         let new = format_address(&self.new);
         if let Some(image) = self.find_balancer_image(name)
             && !is_ready(remote, &self.new.0, self.new.1).await

@@ -1,32 +1,14 @@
-//! Finds objects that have the old address in their settings, and programs still connected to it.
+//! Finds the programs that are still connected to the old address.
 
 use super::{EndpointContext, format_address};
 use crate::engine::StepFailure;
 use crate::engine::fan_out::try_join_hosts;
-use crate::facts::settings::to_text;
 use crate::facts::urls::is_loopback;
 use crate::wording::list_some;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_cluster::quote;
-use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
-/// The kinds of objects that are searched for the old address, each with its API path.
-const WITH_SETTINGS: [(&str, &str); 5] = [
-    ("Secret", "/api/v1/secrets?fieldSelector=type%3DOpaque"),
-    ("ConfigMap", "/api/v1/configmaps"),
-    ("DaemonSet", "/apis/apps/v1/daemonsets"),
-    ("Deployment", "/apis/apps/v1/deployments"),
-    ("StatefulSet", "/apis/apps/v1/statefulsets"),
-];
-/// The ConfigMaps that this operation updates itself.
-const REWRITTEN: [&str; 3] = [
-    "kube-system/kubeadm-config",
-    "kube-system/kube-proxy",
-    "kube-public/cluster-info",
-];
 /// A script that prints the programs with a connection to `$old`, or `?` if it can't tell.
 const LIST_CLIENTS: &str = r#"resolve() { getent ahosts "$1" | cut -d' ' -f1 | sort -u; }
 command -v ss >/dev/null || { echo '?'; exit 0; }
@@ -37,54 +19,6 @@ for address in $(resolve "$old"); do
 done"#;
 
 impl EndpointContext {
-    pub(super) fn mentions_old_address(&self, text: &str) -> bool {
-        let is_part = |letter: char| letter.is_ascii_alphanumeric() || ".-".contains(letter);
-        let mut hosts = self
-            .former
-            .iter()
-            .map(|(host, _)| host)
-            .filter(|host| !is_loopback(host));
-        hosts.any(|host| {
-            text.match_indices(host).any(|(at, _)| {
-                !text[..at].ends_with(is_part) && !text[at + host.len()..].starts_with(is_part)
-            })
-        })
-    }
-
-    /// Returns the objects in the cluster that have the old address, such as Cilium's DaemonSet in
-    /// `KUBERNETES_SERVICE_HOST`.
-    pub(super) async fn find_mentions(&self) -> Result<Vec<String>, StepFailure> {
-        let mut found = Vec::new();
-        for (kind, path) in WITH_SETTINGS {
-            let mut visit = |object: Json| {
-                let name = ["namespace", "name"]
-                    .map(|key| to_text(&object["metadata"][key]))
-                    .join("/");
-                let values = object["data"]
-                    .as_object()
-                    .into_iter()
-                    .flat_map(|data| data.values())
-                    .map(to_text);
-                let decode = |value: String| match STANDARD.decode(&value) {
-                    Ok(bytes) if kind == "Secret" => String::from_utf8_lossy(&bytes).into_owned(),
-                    _ => value,
-                };
-                let mut settings = values
-                    .map(decode)
-                    .chain([object["spec"]["template"]["spec"].to_string()]);
-                if settings.any(|text| self.mentions_old_address(&text))
-                    && !(kind == "ConfigMap" && REWRITTEN.contains(&name.as_str()))
-                {
-                    found.push(format!("the {kind} {name}"));
-                }
-            };
-            self.kube
-                .for_each_object(path, |object| visit(object.take_to_show()))
-                .await?;
-        }
-        Ok(found)
-    }
-
     async fn list_clients(&self, host: &str) -> Result<BTreeSet<String>, StepFailure> {
         let remote = self.cx.site.host(host).await?;
         let mut programs = BTreeSet::new();
@@ -100,7 +34,7 @@ impl EndpointContext {
             let is_backend = self
                 .control_plane_ports
                 .keys()
-                .any(|plane| self.is_control_plane_address(plane, old));
+                .any(|other| self.is_control_plane_address(other, old));
             let old_host = quote(&old.0);
             let new_host = quote(&self.new.0);
             let script = format!(

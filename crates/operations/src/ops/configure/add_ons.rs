@@ -30,8 +30,8 @@ pub(super) fn plan_part(context: &Arc<ConfigureContext>) -> PlanPart {
 
 async fn run(upload: &ManifestUpload) -> Result<String, StepFailure> {
     let ManifestUpload { context, file } = upload;
-    let host = context
-        .kube
+    let kube = context.cx.kube().await?;
+    let host = kube
         .host()
         .unwrap_or_else(|| context.spec.control_plane_hosts[0].clone());
     let remote = context.cx.site.host(&host).await?;
@@ -41,7 +41,7 @@ async fn run(upload: &ManifestUpload) -> Result<String, StepFailure> {
     // earlier version has to be applied again.
     let known = read_manifests(context.spec.manifests())?;
     let known: BTreeSet<_> = known.iter().map(ManifestText::checksum).collect();
-    config_maps::record(&context.kube, |applied| {
+    config_maps::record(kube, |applied| {
         applied.manifests.retain(|sum| known.contains(sum));
     })
     .await?;
@@ -69,7 +69,7 @@ async fn run(upload: &ManifestUpload) -> Result<String, StepFailure> {
         .await;
     applied.map_err(|why| why.hint("its other objects may have changed; to undo that, put the earlier manifest back and run apply again"))?;
 
-    config_maps::record(&context.kube, |applied| {
+    config_maps::record(kube, |applied| {
         applied.manifests.extend([file.checksum()]);
     })
     .await?;

@@ -134,7 +134,7 @@ impl ConfigureContext {
         let declared = SettingDocuments::from_overrides(&self.spec)
             .get(kind)
             .clone();
-        record(&self.kube, |applied| {
+        record(self.cx.kube().await?, |applied| {
             *applied.documents.get_mut(kind) = declared;
         })
         .await
@@ -155,7 +155,7 @@ pub(super) fn step(context: &Arc<ConfigureContext>, kind: DocumentKind) -> Optio
 async fn check(upload: &DocumentUpload) -> Result<StepCheck, StepFailure> {
     let DocumentUpload { context, kind } = upload;
     let (name, key) = kind.config_map();
-    let live = settings::read_config_map(&context.kube, name, key).await?;
+    let live = settings::read_config_map(context.cx.kube().await?, name, key).await?;
     let is_done = live.as_ref() == Some(context.drift.desired.get(*kind));
     Ok(StepCheck::done_if(is_done, "it has the new settings"))
 }
@@ -163,6 +163,6 @@ async fn check(upload: &DocumentUpload) -> Result<StepCheck, StepFailure> {
 async fn run(upload: &DocumentUpload) -> Result<(), StepFailure> {
     let DocumentUpload { context, kind } = upload;
     let write = |map: &mut ConfigMap| context.set_document(*kind, map).map(drop);
-    edit(&context.kube, kind.config_map().0, write).await?;
+    edit(context.cx.kube().await?, kind.config_map().0, write).await?;
     context.record_document(*kind).await
 }

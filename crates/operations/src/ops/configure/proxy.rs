@@ -44,7 +44,7 @@ fn path_of(pod: &Pod) -> String {
 }
 
 async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
-    let kube = &context.kube;
+    let kube = context.cx.kube().await?;
     let (name, key) = KIND.config_map();
     let nodes = kube.nodes().await?;
     let wait = context.cx.wait();
@@ -159,7 +159,7 @@ async fn replace_pod(
     watch: Duration,
     wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
-    let kube = &context.kube;
+    let kube = context.cx.kube().await?;
     let old = list_proxy_pods(kube, node).await?;
     for pod in &old {
         match kube

@@ -51,7 +51,6 @@ fn draw_plan(kubelet_setting: &str) -> String {
 
     let context = ConfigureContext {
         cx: cluster.cx.clone(),
-        kube: cluster.kube.clone(),
         spec: ClusterSpec::read(&cluster.cx.site).expect("a spec"),
         options: RollingOptions::default(),
         drift,

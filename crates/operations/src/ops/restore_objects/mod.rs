@@ -2,7 +2,7 @@
 //! API. Writing them into etcd would keep their UIDs, but bypass admission and the allocation of
 //! addresses.
 
-mod collect_facts;
+mod checks;
 mod decide;
 mod notes;
 mod owners;
@@ -13,12 +13,13 @@ mod tests;
 mod volumes;
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanResult};
 use crate::tools::backup::stored_objects::ObjectSelection;
 use crate::wording::count_of;
 use decide::{ObjectAction, ObjectDecisions};
 use kopsrun_cluster::common_cause::shorten_list;
-use kopsrun_cluster::kube::KubeClient;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,7 +49,6 @@ pub struct RestoreObjectsOptions {
 
 pub(crate) struct ObjectRestore {
     cx: RunContext,
-    kube: KubeClient,
     decisions: ObjectDecisions,
     owners: owners::OwnerResolver,
     notes: Vec<String>,
@@ -95,9 +95,12 @@ impl Operation for RestoreObjectsOptions {
         "restore objects"
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        crate::steps::lock_cluster(cx).await?;
-        Ok(Arc::new(collect_facts::observe(cx, self).await?))
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        crate::steps::lock_cluster(cx).await
+    }
+
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        checks::decide(cx, self, state).map(Arc::new)
     }
 
     fn plan(&self, _: &RunContext, restore: &Self::Facts) -> Result<OperationPlan, OperationStop> {

@@ -5,6 +5,7 @@ use crate::facts::settings::items;
 use crate::tools::backup::stored_objects::manifest::CreationStage;
 use crate::tools::backup::stored_objects::{ObjectRole, RECREATED, SelectedObjects};
 use crate::wording::{count_of, format_duration, list_some};
+use jiff::Timestamp;
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::snapshot::history::ObjectKey;
 
@@ -15,12 +16,9 @@ pub(super) fn list_notes(
     set: &BackupSet,
     decisions: &ObjectDecisions,
     selected: &SelectedObjects,
+    now: Timestamp,
 ) -> Vec<String> {
-    let age = format_duration(
-        jiff::Timestamp::now()
-            .duration_since(set.manifest.taken)
-            .as_secs_f64(),
-    );
+    let age = format_duration(now.duration_since(set.manifest.taken).as_secs_f64());
     let end = set
         .manifest
         .snapshot

@@ -3,17 +3,12 @@
 //! linked by name at the end.
 
 use super::decide::{ObjectAction, ObjectDecisions, PlannedObject};
-use crate::engine::StepFailure;
-use crate::engine::fan_out::try_join_hosts;
 use crate::facts::api_resources::ServedResource;
+use crate::facts::live_objects::ObjectUids;
 use crate::facts::settings::items;
 use crate::tools::backup::stored_objects::ObjectRole;
-use kopsrun_cluster::kube::KubeClient;
 use serde_json::Value as Json;
-use std::collections::{BTreeMap, BTreeSet};
-
-/// A map from the API path of an owner to its live UID.
-pub(super) type OwnerUids = BTreeMap<String, Json>;
+use std::collections::BTreeSet;
 
 /// Finds the API paths of owners. It searches the resources of the restored objects first, then
 /// those that the cluster serves.
@@ -46,29 +41,10 @@ impl OwnerResolver {
         list_references(&child.stored.body).filter_map(|owner| self.find_path(child, owner))
     }
 
-    /// Reads the live UIDs of the owners of `children`. Owners that are being deleted are left out,
-    /// because their children would be deleted with them.
-    pub(super) async fn read_uids(
-        &self,
-        kube: &KubeClient,
-        children: &[PlannedObject],
-    ) -> Result<OwnerUids, StepFailure> {
-        let paths: BTreeSet<_> = children
-            .iter()
-            .flat_map(|child| self.list_paths(child))
-            .collect();
-        let reads = paths.into_iter().map(async |path| {
-            let owner = kube
-                .object(&path)
-                .await?
-                .filter(|owner| owner["metadata"]["deletionTimestamp"].is_null());
-            Ok::<_, StepFailure>(owner.map(|owner| (path, owner["metadata"]["uid"].clone())))
-        });
-        Ok(try_join_hosts(reads.collect())
-            .await?
-            .into_iter()
-            .flatten()
-            .collect())
+    /// Returns the API paths of the owners of all `children`.
+    pub(super) fn list_owner_paths(&self, children: &[PlannedObject]) -> BTreeSet<String> {
+        let paths = children.iter().flat_map(|child| self.list_paths(child));
+        paths.collect()
     }
 
     /// Returns the owner references for `child`: those from the backup set with the current UIDs,
@@ -77,7 +53,7 @@ impl OwnerResolver {
         &self,
         child: &PlannedObject,
         live: &Json,
-        uids: &OwnerUids,
+        uids: &ObjectUids,
     ) -> Vec<Json> {
         let mut all: Vec<_> = list_references(live).cloned().collect();
         for old in list_references(&child.stored.body) {
@@ -101,7 +77,7 @@ impl OwnerResolver {
 
     /// Skips the children whose owners are not restored, and marks existing children for linking to
     /// their restored owners. Repeats after each skip, because a skipped child may be an owner too.
-    pub(super) fn decide_children(&self, decisions: &mut ObjectDecisions, uids: &OwnerUids) {
+    pub(super) fn decide_children(&self, decisions: &mut ObjectDecisions, uids: &ObjectUids) {
         loop {
             let new: BTreeSet<_> = decisions
                 .objects

@@ -1,47 +1,10 @@
 //! Gives a Service its addresses and node ports back, if they are still free. Does no I/O.
 
 use super::decide::{ObjectAction, ObjectDecisions};
-use crate::facts::settings::{items, to_text};
+use crate::facts::live_objects::{ADDRESS_FIELDS, list_allocations};
 use crate::tools::backup::stored_objects::manifest::remove_fields;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
-
-const ADDRESS_FIELDS: [&str; 2] = ["clusterIP", "clusterIPs"];
-
-/// Returns the addresses and node ports that the API server has allocated to a Service. Each comes
-/// as a description, the JSON pointer of the mapping that holds it, and the names of its fields.
-pub(super) fn list_allocations(service: &Json) -> Vec<(String, String, &'static [&'static str])> {
-    let spec = &service["spec"];
-    let addresses = items(&spec["clusterIPs"]).filter(|address| *address != "None");
-    let addresses = addresses.map(|address| {
-        (
-            format!("address {}", to_text(address)),
-            "/spec".to_owned(),
-            &ADDRESS_FIELDS[..],
-        )
-    });
-
-    let ports = items(&spec["ports"]).enumerate().map(|(index, port)| {
-        (
-            &port["nodePort"],
-            format!("/spec/ports/{index}"),
-            &["nodePort"],
-        )
-    });
-    let ports = ports.chain([(
-        &spec["healthCheckNodePort"],
-        "/spec".to_owned(),
-        &["healthCheckNodePort"],
-    )]);
-
-    addresses
-        .chain(
-            ports
-                .filter(|(port, ..)| port.is_u64())
-                .map(|(port, place, fields)| (format!("node port {port}"), place, &fields[..])),
-        )
-        .collect()
-}
 
 /// Copies the live addresses into the manifest: those of an existing Service can't be changed.
 pub(super) fn keep_addresses(manifest: &mut Json, live: &Json) {

@@ -1,13 +1,13 @@
 //! The steps that write the objects, stage by stage, and then link them to their owners. A failed
 //! stage stops the later ones, so no workload starts without its data.
 
-use super::collect_facts::{RBAC, list_in_namespace};
+use super::checks::{RBAC, format_list_path};
 use super::decide::{ObjectAction, PlannedObject, is_unfinished};
-use super::owners::OwnerUids;
 use super::{ObjectRestore, UNFINISHED};
 use crate::engine::fan_out::{join_hosts, try_join_hosts};
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};
+use crate::facts::live_objects::{self, ObjectUids, ObjectWrite};
 use crate::facts::settings::{items, to_text};
 use crate::tools::backup::stored_objects::manifest::CreationStage;
 use crate::tools::backup::stored_objects::select::NAMESPACES;
@@ -28,6 +28,12 @@ const WAIT_LIMIT: Duration = Duration::from_secs(120);
 struct RestoreStage {
     restore: Arc<ObjectRestore>,
     stage: CreationStage,
+}
+
+/// The restore with its connection, for the time of one step.
+struct ConnectedRestore<'a> {
+    restore: &'a ObjectRestore,
+    kube: &'a KubeClient,
 }
 
 pub(super) fn list_steps(restore: &Arc<ObjectRestore>) -> Vec<SharedStep> {
@@ -83,13 +89,8 @@ fn name_stage(stage: CreationStage) -> (&'static str, &'static str) {
     }
 }
 
-/// Creates the object, or replaces `live` if it is given. `query` is empty or begins with `&`.
-pub(super) async fn send_manifest(
-    kube: &KubeClient,
-    object: &PlannedObject,
-    live: Option<&Json>,
-    query: &str,
-) -> Result<Json, KubeError> {
+/// Returns the request that creates the object, or that replaces `live` if it is given.
+pub(super) fn build_write(object: &PlannedObject, live: Option<&Json>) -> ObjectWrite {
     let key = &object.stored.key;
     let mut body = object.manifest.clone();
     // If a CRD has no status subresource, the status is written together with the object.
@@ -112,13 +113,12 @@ pub(super) async fn send_manifest(
             ("overwrite", Method::PUT, object.object_path())
         }
     };
-    kube.send(
-        &format!("{verb} {key}"),
+    ObjectWrite {
+        what: format!("{verb} {key}"),
         method,
-        &format!("{path}?fieldManager={UNFINISHED}&fieldValidation=Strict{query}"),
-        &body,
-    )
-    .await
+        path: format!("{path}?fieldManager={UNFINISHED}&fieldValidation=Strict"),
+        body,
+    }
 }
 
 pub(super) fn describe_rejection(object: &PlannedObject, why: &KubeError) -> StepFailure {
@@ -163,23 +163,27 @@ async fn write_stage(
         .list_changes()
         .filter(|object| object.stored.creation_stage() == *stage);
     let objects: Vec<&PlannedObject> = objects.collect();
-    let written = restore
-        .write_all(objects.clone(), |object| restore.write_object(object))
+    let writer = ConnectedRestore::open(restore).await?;
+    let written = writer
+        .write_all(objects.clone(), |object| writer.write_object(object))
         .await?;
 
     for object in objects {
         if object.stored.key.resource == "resourcequotas" {
-            wait_for_quota(restore, object).await?;
+            wait_for_quota(&writer, object).await?;
         }
     }
     Ok(written)
 }
 
 /// Waits until the controller has counted the usage of a new quota. Before that, it limits nothing.
-async fn wait_for_quota(restore: &ObjectRestore, quota: &PlannedObject) -> Result<(), StepFailure> {
+async fn wait_for_quota(
+    writer: &ConnectedRestore<'_>,
+    quota: &PlannedObject,
+) -> Result<(), StepFailure> {
     let key = &quota.stored.key;
     let probe = async || {
-        let live = restore.read_live(quota).await?;
+        let live = writer.read_live(quota).await?;
         let is_counted = live["status"]["hard"] == live["spec"]["hard"];
         Ok(if is_counted {
             Ok(())
@@ -191,7 +195,8 @@ async fn wait_for_quota(restore: &ObjectRestore, quota: &PlannedObject) -> Resul
         StepFailure::new(format!("Kubernetes has not counted the usage of {key}"))
             .hint("check kube-controller-manager: kopsrun status")
     };
-    restore
+    writer
+        .restore
         .cx
         .wait()
         .until(
@@ -205,10 +210,9 @@ async fn wait_for_quota(restore: &ObjectRestore, quota: &PlannedObject) -> Resul
 }
 
 async fn link_owners(restore: &ObjectRestore) -> Result<String, StepFailure> {
-    let uids = restore
-        .owners
-        .read_uids(&restore.kube, &restore.decisions.objects)
-        .await?;
+    let writer = ConnectedRestore::open(restore).await?;
+    let owners = restore.owners.list_owner_paths(&restore.decisions.objects);
+    let uids = live_objects::read_uids(writer.kube, owners).await?;
 
     // Children come first: a later run finds surviving children only through an owner that is
     // still unfinished.
@@ -221,16 +225,21 @@ async fn link_owners(restore: &ObjectRestore) -> Result<String, StepFailure> {
             .get("ownerReferences")
             .is_some()
     });
-    let linked = restore
-        .write_all(children, |object| restore.finish_object(object, &uids))
+    let linked = writer
+        .write_all(children, |object| writer.finish_object(object, &uids))
         .await?;
-    restore
-        .write_all(others, |object| restore.finish_object(object, &uids))
+    writer
+        .write_all(others, |object| writer.finish_object(object, &uids))
         .await?;
     Ok(linked)
 }
 
-impl ObjectRestore {
+impl<'r> ConnectedRestore<'r> {
+    async fn open(restore: &'r ObjectRestore) -> Result<Self, StepFailure> {
+        let kube = restore.cx.kube().await?;
+        Ok(Self { restore, kube })
+    }
+
     /// Writes all objects in parallel, and retries the writes that may only have come too early.
     /// Returns the number of objects as text.
     async fn write_all<'a, F: Future<Output = Result<(), KubeError>>>(
@@ -239,7 +248,11 @@ impl ObjectRestore {
         write: impl Fn(&'a PlannedObject) -> F,
     ) -> Result<String, StepFailure> {
         let count = left.len();
-        let mut wait = self.cx.wait().begin("the API server to take the objects");
+        let mut wait = self
+            .restore
+            .cx
+            .wait()
+            .begin("the API server to take the objects");
         loop {
             let results = join_hosts(left.iter().copied().map(&write).collect()).await;
             let failed: Vec<_> = left
@@ -314,13 +327,14 @@ impl ObjectRestore {
 
     async fn write_object(&self, object: &PlannedObject) -> Result<(), KubeError> {
         let overwrite = async || {
-            send_manifest(&self.kube, object, Some(&self.read_live(object).await?), "").await
+            let live = self.read_live(object).await?;
+            build_write(object, Some(&live)).send(self.kube).await
         };
         let live = match object.action {
             ObjectAction::Overwrite => return overwrite().await.map(drop),
             ObjectAction::Rebind => return self.release_volume(object).await,
             ObjectAction::Finish => self.read_live(object).await?,
-            ObjectAction::Create => match send_manifest(&self.kube, object, None, "").await {
+            ObjectAction::Create => match build_write(object, None).send(self.kube).await {
                 Err(why) if why.code() == 409 && object.is_default_account() => overwrite().await?,
                 // The namespace was missing when the plan was made, and one that this run has just
                 // created has no RoleBinding yet.
@@ -350,8 +364,9 @@ impl ObjectRestore {
     /// Returns true if the object is a namespace that contains RoleBindings.
     async fn has_role_bindings(&self, object: &PlannedObject) -> Result<bool, KubeError> {
         let key = &object.stored.key;
+        let path = format_list_path(RBAC, "rolebindings", &key.name);
         Ok(key.resource == NAMESPACES
-            && !list_in_namespace(&self.kube, RBAC, "rolebindings", &key.name)
+            && !live_objects::list_objects(self.kube, &path)
                 .await?
                 .is_empty())
     }
@@ -376,12 +391,12 @@ impl ObjectRestore {
     async fn finish_object(
         &self,
         object: &PlannedObject,
-        uids: &OwnerUids,
+        uids: &ObjectUids,
     ) -> Result<(), KubeError> {
         let old = &object.stored.body["metadata"];
         if old.get("ownerReferences").is_some() {
             let live = self.read_live(object).await?;
-            let references = self.owners.merge_references(object, &live, uids);
+            let references = self.restore.owners.merge_references(object, &live, uids);
             self.patch_object(object, "", json!({ "metadata": { "resourceVersion": live["metadata"]["resourceVersion"], "ownerReferences": references } })).await?;
         }
         if object.action == ObjectAction::Relink {
@@ -412,6 +427,7 @@ impl ObjectRestore {
 }
 
 async fn verify_objects(restore: &ObjectRestore) -> Result<String, StepFailure> {
+    let writer = ConnectedRestore::open(restore).await?;
     let decisions = &restore.decisions;
     for claim in decisions
         .objects
@@ -420,7 +436,7 @@ async fn verify_objects(restore: &ObjectRestore) -> Result<String, StepFailure> 
     {
         let key = &claim.stored.key;
         let probe = async || {
-            let phase = to_text(&restore.read_live(claim).await?["status"]["phase"]);
+            let phase = to_text(&writer.read_live(claim).await?["status"]["phase"]);
             Ok((phase == "Bound").then_some(()).ok_or(phase))
         };
         let on_timeout = |phase| {
@@ -443,7 +459,7 @@ async fn verify_objects(restore: &ObjectRestore) -> Result<String, StepFailure> 
     let all = try_join_hosts(
         decisions
             .list_changes()
-            .map(|object| restore.read_live(object))
+            .map(|object| writer.read_live(object))
             .collect(),
     )
     .await?;

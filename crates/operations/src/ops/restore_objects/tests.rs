@@ -3,8 +3,9 @@
 use super::RestoreObjectsOptions;
 use super::decide::ObjectAction::{self, Create, Differs, Exists, Overwrite, Rebind, Relink, Skip};
 use super::decide::ObjectDecisions;
-use super::owners::{OwnerResolver, OwnerUids};
+use super::owners::OwnerResolver;
 use crate::facts::api_resources::ServedResource;
+use crate::facts::live_objects::ObjectUids;
 use crate::facts::settings::merge_over;
 use crate::tools::backup::stored_objects::{ObjectRole, SnapshotObject};
 use kopsrun_backup::snapshot::history::ObjectKey;
@@ -57,7 +58,7 @@ fn decide_all(
             .collect(),
     );
     let mut decisions = ObjectDecisions::new(all, options);
-    owners.decide_children(&mut decisions, &OwnerUids::new());
+    owners.decide_children(&mut decisions, &ObjectUids::new());
     decisions.decide_volumes(options.empty_volumes);
     decisions.decide_addresses([("node port 30080".to_owned(), "other/web".to_owned())].into());
     (

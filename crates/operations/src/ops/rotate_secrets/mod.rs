@@ -3,31 +3,26 @@
 //!
 //! The order is that of <https://kubernetes.io/docs/tasks/administer-cluster/encrypt-data/#rotating-a-decryption-key>.
 
+mod decide;
 mod phases;
 mod rewrite;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{
-    Operation, OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepFailure, StepsEnd,
-    groups,
+    OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepFailure, StepsEnd, groups,
 };
-use crate::facts::configuration::declared::ENCRYPT;
 use crate::facts::configuration::update::{ComponentUpdate, FileUpdate};
 use crate::facts::encryption::{
-    self, EncryptionFile, EncryptionKey, InstalledKeys, NodeEncryption, RETIRED_FILE, ROTATION_MARK,
+    self, EncryptionFile, EncryptionKey, InstalledKeys, RETIRED_FILE, ROTATION_MARK,
 };
-use crate::facts::etcd::status;
-use crate::facts::{concurrent_maintenance, encryption_faults, node};
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::change_settings::{self, prepare_rollout};
 use crate::steps::members;
-use crate::steps::readiness::ReadinessConditions;
 use crate::steps::rolling::{RollingOptions, RollingTarget, steps};
 use crate::tools::backup::safety_set;
-use kopsrun_cluster::EtcdCluster;
-use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::ComponentKind;
-use kopsrun_cluster::machine::layout::KUBESPRAY_PKI;
 use kopsrun_safe_types::secret::Secret;
 use phases::RotationPhase;
 use serde::{Deserialize, Serialize};
@@ -50,8 +45,6 @@ pub struct RotateOptions {
 
 pub(crate) struct KeyRotation {
     cx: RunContext,
-    kube: KubeClient,
-    etcd: Arc<EtcdCluster>,
     key: EncryptionKey,
     /// The resources that are encrypted, as `snapshot::resource` names them.
     resources: Vec<String>,
@@ -117,66 +110,18 @@ impl RotatedNode {
     }
 }
 
-/// Returns the node's encryption configuration, and its file of retired keys if it has one.
-///
-/// # Errors
-/// kopsrun doesn't have the node's keys, or can't find all values that are encrypted with them.
-fn require_keys(
-    node: NodeEncryption,
-) -> Result<(InstalledKeys, Option<InstalledKeys>), StepFailure> {
-    let host = &node.remote.name;
-    let file = node.file.ok_or_else(|| {
-        StepFailure::new(format!(
-            "the API server on {host} has no encryption configuration"
-        ))
-        .hint(format!(
-            "to turn the encryption on, set `{ENCRYPT}: true` in the inventory, then: kopsrun apply"
-        ))
-    })?;
-    if file.content.has_kms() {
-        return Err(StepFailure::new(format!(
-            "the API server on {host} uses a KMS plugin, so its keys are rotated in the KMS"
-        )));
-    }
-
-    let has_events = file
-        .content
-        .meant_entries()
-        .flat_map(|entry| &entry.resources)
-        .any(|name| name.contains('*') || name.starts_with("events"));
-    if node
-        .api_server
-        .flag("etcd-prefix")
-        .is_some_and(|prefix| prefix.trim_matches('/') != "registry")
-        || has_events && node.api_server.flag("etcd-servers-overrides").is_some()
-    {
-        return Err(StepFailure::new(format!(
-            "the API server on {host} has --etcd-prefix or encrypts in a second etcd, so kopsrun can't check that no value has the old key"
-        )));
-    }
-
-    if file.content.meant_entries().next().is_none() {
-        return Err(StepFailure::new(format!(
-            "{host}: {} names no resource to encrypt",
-            file.path
-        )));
-    }
-    Ok((file, node.retired))
-}
-
 impl KeyRotation {
     async fn check_mark(&self) -> Result<StepCheck, StepFailure> {
         Ok(StepCheck::done_if(
-            encryption::is_rotation_begun(&self.etcd).await?,
+            encryption::is_rotation_begun(self.cx.etcd().await?).await?,
             "noted in etcd",
         ))
     }
 
     async fn set_mark(&self) -> Result<(), StepFailure> {
-        Ok(self
-            .etcd
-            .put(ROTATION_MARK, &encryption::format_mark(&self.etcd).await?)
-            .await?)
+        let etcd = self.cx.etcd().await?;
+        let mark = encryption::format_mark(etcd).await?;
+        Ok(etcd.put(ROTATION_MARK, &mark).await?)
     }
 
     async fn back_up(&self) -> Result<String, StepFailure> {
@@ -184,19 +129,19 @@ impl KeyRotation {
     }
 
     async fn erase_history(&self) -> Result<String, StepFailure> {
-        members::erase_history(&self.cx, &self.etcd).await
+        members::erase_history(&self.cx, self.cx.etcd().await?).await
     }
 
     async fn finish(&self) -> Result<String, StepFailure> {
         let result = self.back_up().await?;
-        self.etcd.delete_prefix(ROTATION_MARK).await?;
+        self.cx.etcd().await?.delete_prefix(ROTATION_MARK).await?;
         Ok(result)
     }
 }
 
 impl RotationFindings {
     fn plan_phases(&self, options: &RollingOptions) -> [Vec<SharedStep>; 3] {
-        let KeyRotation { cx, kube, key, .. } = &*self.rotation;
+        let KeyRotation { cx, key, .. } = &*self.rotation;
         let all: Vec<_> = self
             .nodes
             .iter()
@@ -218,7 +163,7 @@ impl RotationFindings {
                 .iter()
                 .map(|(target, update)| (target.host.clone(), vec![update.clone()]))
                 .collect();
-            let rollout = prepare_rollout(cx, kube, "rotate", suffix, options, updates);
+            let rollout = prepare_rollout(cx, "rotate", suffix, options, updates);
 
             let what =
                 "write the file, restart kube-apiserver, and put the old file back if that fails";
@@ -242,93 +187,16 @@ impl Operation for RotateOptions {
         COMMAND
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let site = &cx.site;
-        change_settings::wait_for_reverts(cx, &groups::control_plane_hosts(site)).await?;
-        let kube = node::open(site).await?;
-        let etcd = Arc::new(status::open(site).await?.0);
-        cx.lock_etcd(&etcd).await?;
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        change_settings::wait_for_reverts(cx, &groups::control_plane_hosts(&cx.site)).await?;
+        // An unreachable API explains more than a failure of the lock would.
+        cx.kube().await?;
+        cx.lock_etcd(cx.etcd().await?).await?;
+        Ok(())
+    }
 
-        let all = kube.nodes().await?;
-        if let Some(other) = all.iter().find(|object| {
-            node::is_control_plane(object)
-                && node::host(site, &all, node::name(object))
-                    .is_none_or(|host| !groups::control_plane_hosts(site).contains(&host))
-        }) {
-            return Err(StepFailure::new(format!("the control-plane node {} is not in the inventory's group, and would not get the new key", node::name(other))).into());
-        }
-        concurrent_maintenance::refuse(
-            &concurrent_maintenance::find_maintenance(&kube, &all).await?,
-            self.rolling.despite_others,
-        )?;
-
-        let planes = NodeEncryption::read_all(site).await?;
-        encryption_faults::check_nodes(&planes)?;
-        if self.only_turns_on && encryption_faults::find_gap(&planes, &etcd).await?.is_none() {
-            return Err(OperationReport::done("Secrets are encrypted already").into());
-        }
-
-        let mut nodes = Vec::new();
-        for plane in planes {
-            let remote = plane.remote.clone();
-            let is_loaded = plane.is_loaded;
-            let (file, retired) = require_keys(plane)?;
-            let restart = ComponentUpdate {
-                kind: ComponentKind::ApiServer,
-                files: Vec::new(),
-                restarts: true,
-                changes: Vec::new(),
-            };
-            change_settings::check_components(&remote, &[restart]).await?;
-            let name = node::name(node::require_node(site, &all, &remote.name)?).to_owned();
-            let target = RollingTarget {
-                name,
-                host: remote.name,
-                is_node: false,
-                plane: true,
-                ready: ReadinessConditions::default(),
-            };
-            nodes.push(RotatedNode {
-                target,
-                file,
-                retired,
-                is_loaded,
-            });
-        }
-
-        let files: Vec<_> = nodes.iter().map(|node| &node.file.content).collect();
-        let is_marked = encryption::is_rotation_begun(&etcd).await?;
-        let unfinished = phases::find_unfinished(&files, is_marked);
-        let meant = files.iter().take(1).flat_map(|file| file.meant_entries());
-        let resources: Vec<_> = meant.flat_map(|entry| entry.resources.clone()).collect();
-
-        let mut notes = vec![format!("the new key is for: {}", resources.join(", "))];
-        notes.extend(unfinished.as_ref().map(|key| {
-            format!(
-                "this finishes the rotation to {}, and makes no further key",
-                key.name
-            )
-        }));
-        if nodes
-            .iter()
-            .any(|node| node.file.path.starts_with(KUBESPRAY_PKI))
-        {
-            notes.push("the next run of kubespray may overwrite the file with its own key, and then no Secret can be read: copy the file into its template first".to_owned());
-        }
-
-        let key = unfinished.unwrap_or_else(|| phases::generate_key(&files));
-        let rotation = Arc::new(KeyRotation {
-            cx: cx.clone(),
-            kube,
-            etcd,
-            key,
-            resources,
-        });
-        Ok(RotationFindings {
-            rotation,
-            notes,
-            nodes,
-        })
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        decide::decide(cx, self, state)
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {

@@ -43,7 +43,7 @@ async fn list_stale(rotation: &KeyRotation) -> Result<Vec<String>, StepFailure> 
             stale.push(String::from_utf8_lossy(key).into_owned());
         }
     };
-    rotation.etcd.scan(REGISTRY, visit).await?;
+    rotation.cx.etcd().await?.scan(REGISTRY, visit).await?;
     Ok(stale)
 }
 
@@ -81,15 +81,15 @@ fn find_path(served: &[ServedResource], key: &str) -> Option<String> {
 /// stale, and does so even if the object is immutable.
 async fn run(rotation: &KeyRotation) -> Result<(), StepFailure> {
     let stale = list_stale(rotation).await?;
-    let served = &list_resources(&rotation.kube).await?;
+    let kube = rotation.cx.kube().await?;
+    let served = &list_resources(kube).await?;
 
     let writes = stale.iter().map(async |key| {
         let name = key.trim_start_matches(REGISTRY);
         let path =
             find_path(served, key).ok_or_else(|| format!("{name}: no API server serves it"))?;
         tokio::time::sleep(PAUSE).await;
-        match rotation
-            .kube
+        match kube
             .send(&format!("write {name}"), Method::PATCH, &path, &json!({}))
             .await
         {

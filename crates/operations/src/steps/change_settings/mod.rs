@@ -14,17 +14,19 @@ use crate::facts::configuration::update::{ComponentUpdate, FileUpdate};
 use crate::facts::configuration::{pod, rules, running_kubelet};
 use crate::facts::machine::{read_machine, refuse_obstacles};
 use crate::facts::{api_requests, control_plane, controllers, node, settings};
+use crate::state::{ClusterHost, PlanResult, collect_all};
 use crate::steps::readiness::{self, ReadinessConditions};
 use crate::steps::rolling::{
     ChangeResult, NodeChange, RollingContext, RollingOptions, RollingTarget,
 };
 use crate::steps::{serving_certificate, supervise};
 use fallback::PendingChange;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::layout::KUBEADM_KUBELET_CONFIG;
-use kopsrun_cluster::machine::{ComponentKind, ComponentState, ComponentSupervisor};
-use kopsrun_cluster::{RemoteHost, quote};
+use kopsrun_cluster::machine::{
+    ComponentConfig, ComponentKind, ComponentState, ComponentSupervisor,
+};
 use kopsrun_journal::EventSink;
 use kopsrun_safe_types::secret::Secret;
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +51,6 @@ pub(crate) struct SettingsChange {
 /// Returns the context of one pass over the nodes. `suffix` is appended to the IDs of its steps.
 pub(crate) fn prepare_rollout(
     cx: &RunContext,
-    kube: &KubeClient,
     command: &'static str,
     suffix: &str,
     options: &RollingOptions,
@@ -65,7 +66,6 @@ pub(crate) fn prepare_rollout(
         command,
         step_suffix: suffix.to_owned(),
         cx: cx.clone(),
-        kube: kube.clone(),
         // The change does the soak itself, while the node can still restore its old files.
         options: RollingOptions {
             soak: Duration::ZERO,
@@ -80,56 +80,57 @@ pub(crate) fn prepare_rollout(
 ///
 /// # Errors
 /// A restart would not reach the component, or would not give it these files.
-pub(crate) async fn check_components(
-    remote: &RemoteHost,
+pub(crate) fn check_components(
+    host: ClusterHost<'_>,
     updates: &[ComponentUpdate],
-) -> Result<(), StepFailure> {
-    let host = &remote.name;
-    let machine = read_machine(remote).await?;
+) -> PlanResult<()> {
     let restarted = || updates.iter().filter(|update| update.restarts);
     let kinds: Vec<_> = restarted().map(|update| update.kind).collect();
-    refuse_obstacles(host, machine.obstacles(&kinds))?;
+    refuse_obstacles(host.name, host.machine()?.obstacles(&kinds))?;
 
-    for update in restarted() {
+    collect_all(restarted().map(|update| check_component(host, update)))?;
+    Ok(())
+}
+
+fn check_component(host: ClusterHost<'_>, update: &ComponentUpdate) -> PlanResult<()> {
+    let Some(component) = host.machine()?.component(update.kind) else {
         let program = update.kind.program();
-        let state = machine.component(update.kind);
-        let state = state.ok_or_else(|| StepFailure::new(format!("{host} has no {program}")))?;
-        if update.kind == ComponentKind::Etcd {
-            check_etcd_flags(remote, state, update).await?;
-        }
-        if update.kind == ComponentKind::Kubelet
-            && state.config.flag("config") != Some(KUBEADM_KUBELET_CONFIG)
-        {
-            return Err(StepFailure::new(format!(
-                "{host}: the kubelet doesn't read {KUBEADM_KUBELET_CONFIG}"
-            )));
-        }
+        return Err(StepFailure::new(format!("{} has no {program}", host.name)).into());
+    };
 
-        let mut changes = update.changes.iter();
-        if let Some(flag) = changes.find_map(|one| rules::find_overriding_flag(one, &state.config))
-        {
-            return Err(StepFailure::new(format!(
-                "{host}: the kubelet has the flag --{flag}, which wins over its configuration file"
-            ))
-            .hint(format!(
-                "remove the flag; to find its file, run on {host}: systemctl cat kubelet"
-            )));
-        }
+    match update.kind {
+        ComponentKind::Etcd => check_etcd_flags(host, update),
+        ComponentKind::Kubelet => Ok(check_kubelet_flags(host.name, &component.config, update)?),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a kubelet whose flags would keep the new configuration file from having an effect.
+fn check_kubelet_flags(
+    host: &str,
+    config: &ComponentConfig,
+    update: &ComponentUpdate,
+) -> Result<(), StepFailure> {
+    if config.flag("config") != Some(KUBEADM_KUBELET_CONFIG) {
+        return Err(StepFailure::new(format!(
+            "{host}: the kubelet doesn't read {KUBEADM_KUBELET_CONFIG}"
+        )));
+    }
+
+    let mut changes = update.changes.iter();
+    if let Some(flag) = changes.find_map(|one| rules::find_overriding_flag(one, config)) {
+        return Err(StepFailure::new(format!(
+            "{host}: the kubelet has the flag --{flag}, which wins over its configuration file"
+        ))
+        .hint(format!(
+            "remove the flag; to find its file, run on {host}: systemctl cat kubelet"
+        )));
     }
     Ok(())
 }
 
-/// Checks etcd's new flags with `--version`. A trial start doesn't cover etcd, but etcd parses its
-/// flags before it prints its version.
-async fn check_etcd_flags(
-    remote: &RemoteHost,
-    state: &ComponentState,
-    update: &ComponentUpdate,
-) -> Result<(), StepFailure> {
-    let Some(program) = state.program_on_host() else {
-        return Ok(());
-    };
-
+/// Refuses new flags that etcd can't parse. A trial start doesn't cover etcd.
+fn check_etcd_flags(host: ClusterHost<'_>, update: &ComponentUpdate) -> PlanResult<()> {
     let flags = update.changes.iter().filter_map(|change| {
         Some(format!(
             "--{}={}",
@@ -137,22 +138,13 @@ async fn check_etcd_flags(
             change.setting.to[0].as_str()?
         ))
     });
-    let words: Vec<_> = [program]
-        .into_iter()
-        .chain(flags)
-        .map(|word| quote(&word))
-        .collect();
-    let words = words.join(" ");
-    let answer = remote
-        .script(&format!("{words} --version 2>&1 | head -n 1"))
-        .await?;
+    let flags: Vec<_> = flags.collect();
 
-    if answer.starts_with("invalid ") || answer.starts_with("flag provided") {
-        return Err(StepFailure::new(format!(
-            "{}: etcd would not start: {}",
-            remote.name,
-            answer.trim()
-        )));
+    if let Some(answer) = host.etcd_answer_to_flags(&flags)?
+        && (answer.starts_with("invalid ") || answer.starts_with("flag provided"))
+    {
+        let why = format!("{}: etcd would not start: {}", host.name, answer.trim());
+        return Err(StepFailure::new(why).into());
     }
     Ok(())
 }
@@ -238,7 +230,7 @@ impl SettingsChange {
         let remote = cx.site.host(host).await?;
         let node = ChangedNode {
             cx,
-            kube: &rollout.kube,
+            kube: cx.kube().await?,
             remote: &remote,
             name: &target.name,
         };
@@ -464,7 +456,8 @@ impl SettingsChange {
         let wanted = settings
             .map(|setting| (setting.path.clone(), setting.to.clone()))
             .collect();
-        match running_kubelet::find_overridden(kube, name, &wanted).await {
+        let running = running_kubelet::read_running(kube, name).await;
+        match running.map(|running| running_kubelet::list_overridden(&running, &wanted)) {
             Some(settings) if settings.is_empty() => {}
             Some(settings) => {
                 return Err(watch

@@ -85,8 +85,8 @@ impl Reconfigure<'_> {
     /// etcd is unreachable.
     pub(crate) async fn find_obstacle(&self) -> Result<Option<String>, StepFailure> {
         let cx = self.cx.with_new_clients();
-        let reader = StateReader::new(&cx);
-        reader.decide(|state| self.find_obstacle_in(state)).await
+        let mut reader = StateReader::new(&cx);
+        Ok(reader.decide(|state| self.find_obstacle_in(state)).await?)
     }
 
     /// Does the check of [`Self::find_obstacle`] in an observed state.

@@ -11,20 +11,17 @@ use crate::engine::{RunContext, StepFailure};
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::events;
+use crate::facts::host::{RESTARTS_DUE, read_due_restarts};
 use crate::facts::machine::{read_machine, refuse_obstacles};
 use crate::facts::node;
 use crate::steps::{credentials, supervise};
 use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The file with the name of the change and the programs that are due for a restart. A reboot
-/// restarts them all, and also empties `/run`.
-const RESTARTS_DUE: &str = "/run/kopsrun-restarts";
 /// Each directory for CAs that are added to a system, with the program that rebuilds its bundle.
 const TRUST_STORES: [(&str, &str); 2] = [
     (
@@ -47,21 +44,6 @@ pub(crate) struct FileReplacement<'a> {
     pub(crate) node: Option<&'a str>,
     /// True if the cluster is down until all hosts are changed, so no restart is waited for.
     pub(crate) is_cluster_down: bool,
-}
-
-/// Returns the name of the change that has due restarts, followed by the programs to restart.
-/// Returns an empty list if no restart is due.
-pub(crate) async fn read_due_restarts(remote: &RemoteHost) -> Result<Vec<String>, StepFailure> {
-    let note = remote
-        .read(RESTARTS_DUE)
-        .await
-        .map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
-    let text = note.map(|note| String::from_utf8_lossy(note.expose()).into_owned());
-    Ok(text
-        .unwrap_or_default()
-        .split_whitespace()
-        .map(str::to_owned)
-        .collect())
 }
 
 /// Checks that kopsrun can restart the components `kinds`.

@@ -1,0 +1,220 @@
+//! Decides from the state of the cluster whether all nodes can move to the new endpoint. No I/O.
+
+use super::{EndpointContext, EndpointFindings, format_address};
+use crate::engine::report::OperationReport;
+use crate::engine::{RunContext, StepFailure};
+use crate::facts::address_mentions::mentions_any;
+use crate::facts::api_route::declared_endpoint::{ServerAddress, compare_endpoint, parse_endpoint};
+use crate::facts::certs::host_credentials::HostCredentials;
+use crate::facts::spec::ClusterSpec;
+use crate::facts::urls::{host_and_port, is_loopback};
+use crate::facts::{control_plane, node};
+use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult, collect_all};
+use crate::steps::create::local_balancer;
+use crate::steps::reconfigure::replace_files::check_restarts;
+use crate::wording::list_some;
+use kopsrun_cluster::machine::layout::KUBE_DIR;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+/// The ConfigMaps that this operation updates itself.
+const REWRITTEN: [&str; 3] = [
+    "kube-system/kubeadm-config",
+    "kube-system/kube-proxy",
+    "kube-public/cluster-info",
+];
+
+/// Returns everything that the steps need, or all reasons to refuse the new endpoint.
+pub(super) fn decide(cx: &RunContext, state: &ClusterState) -> PlanResult<EndpointFindings> {
+    let site = &cx.site;
+    let spec = ClusterSpec::read(site)?;
+    let Some(drift) = compare_endpoint(site, state.configured_endpoint()?, &spec)? else {
+        return Err(OperationReport::done("the cluster has the inventory's API endpoint").into());
+    };
+    let new = require_endpoint(&spec.endpoint.host_and_port())?;
+
+    let published = state.api_endpoint();
+    let nodes = state.nodes();
+    let mut former = drift.former;
+    former.extend(published?.and_then(host_and_port));
+    former.remove(&new);
+    let nodes = node::map_all_hosts(site, nodes?)?;
+
+    let control_plane = nodes.keys().filter(|host| spec.is_control_plane(host));
+    let servers = collect_all(control_plane.map(|host| require_api_server(state.host(host))))?;
+    let served: Vec<_> = servers.iter().filter_map(|one| one.certificate).collect();
+    let ports = servers.iter().map(|one| (one.host.to_owned(), one.port));
+
+    let context = EndpointContext {
+        cx: cx.clone(),
+        spec,
+        new,
+        former,
+        nodes: nodes.clone(),
+        control_plane_ports: ports.collect(),
+        proof: OnceLock::new(),
+    };
+    collect_all(
+        nodes
+            .keys()
+            .map(|host| context.check_node(state.host(host), &served)),
+    )?;
+
+    Ok(EndpointFindings {
+        notes: context.list_notes(state)?,
+        context: Arc::new(context),
+    })
+}
+
+fn require_endpoint(wanted: &str) -> Result<ServerAddress, StepFailure> {
+    let new = parse_endpoint(wanted).filter(|new| format_address(new) == wanted);
+    new.ok_or_else(|| {
+        StepFailure::new(format!(
+            "the inventory's API endpoint {wanted} must be a name or an address, with a port"
+        ))
+    })
+}
+
+/// The running API server of one host.
+struct ServingApiServer<'a> {
+    host: &'a str,
+    port: u16,
+    /// Its certificate in DER, or `None` if that can't be fetched.
+    certificate: Option<&'a [u8]>,
+}
+
+fn require_api_server(host: ClusterHost<'_>) -> PlanResult<ServingApiServer<'_>> {
+    let Some((address, port)) = control_plane::api_address(host.machine()?) else {
+        let why = StepFailure::new(format!("the API server on {} is not running", host.name));
+        return Err(why.hint("see what to do: kopsrun doctor").into());
+    };
+    Ok(ServingApiServer {
+        host: host.name,
+        port,
+        certificate: host.certificate_of_server(&address, port)?,
+    })
+}
+
+/// Refuses a kubelet's kubeconfig in which the server can't be replaced.
+fn require_server_line(name: &str, credentials: &HostCredentials) -> Result<(), StepFailure> {
+    let kubeconfig = credentials.machine.kubelet_kubeconfig();
+    let has_line = credentials
+        .find_named(&kubeconfig)
+        .is_some_and(|(_, file)| {
+            let text = String::from_utf8_lossy(file.found.bytes.expose());
+            node::kubeconfig::value(&text, "server").is_some()
+        });
+    if has_line {
+        return Ok(());
+    }
+    Err(StepFailure::new(format!(
+        "{name}: {kubeconfig} has no line that begins with `server:`"
+    )))
+}
+
+/// Returns the paths of the files of other software that have one of the addresses.
+fn list_mentioning_files<'a>(
+    credentials: &'a HostCredentials,
+    addresses: &[String],
+) -> Vec<&'a str> {
+    let mentions = credentials.foreign.iter().filter(|(path, file)| {
+        let text = String::from_utf8_lossy(file.found.bytes.expose());
+        // Static pod manifests contain their node's address for other reasons.
+        mentions_any(&text, addresses)
+            && (!path.starts_with(KUBE_DIR) || node::kubeconfig::value(&text, "server").is_some())
+    });
+    mentions.map(|(path, _)| path.as_str()).collect()
+}
+
+impl EndpointContext {
+    /// Refuses a host that can't move to the new endpoint. `served` are the certificates of the API
+    /// servers, in DER.
+    fn check_node(&self, host: ClusterHost<'_>, served: &[&[u8]]) -> PlanResult<()> {
+        let route = self.check_route(host, served);
+        let credentials = host.credentials()?;
+        let (_, readers) = self.list_updates(credentials);
+
+        PlanChecks::default()
+            .and(&check_restarts(host.name, &credentials.machine, &readers))
+            .and(&self.check_signing(host, credentials))
+            .and(&require_server_line(host.name, credentials))
+            .and(&route)
+            .finish()
+    }
+
+    /// Refuses if the API server's certificate lacks the endpoint's names, and can't get them.
+    fn check_signing(
+        &self,
+        host: ClusterHost<'_>,
+        credentials: &HostCredentials,
+    ) -> PlanResult<()> {
+        if let Some(path) = self.find_outdated_certificate(credentials) {
+            // This is a dry run: the step signs again.
+            host.certificate_with_names(path, &self.list_names())?;
+        }
+        Ok(())
+    }
+
+    /// Refuses unless the host reaches this cluster at the new endpoint, or can get a local load
+    /// balancer there.
+    fn check_route(&self, host: ClusterHost<'_>, served: &[&[u8]]) -> PlanResult<()> {
+        let name = host.name;
+        let new = format_address(&self.new);
+        let refusal = match host.certificate_of_server(&self.new.0, self.new.1)? {
+            Some(shown) if served.contains(&shown) => return Ok(()),
+            Some(_) => StepFailure::new(format!(
+                "{name} finds another certificate at {new} than those of this cluster's API servers"
+            ))
+            .hint("the load balancer must pass TCP through, and not end TLS"),
+            None if self.find_balancer_image(name).is_some() => {
+                self.list_backends()?;
+                return local_balancer::refuse_other_nginx(host);
+            }
+            None => StepFailure::new(format!("{name} reaches no API server at {new}"))
+                .hint("set up the load balancer, its name and the firewall first"),
+        };
+        Err(refusal.into())
+    }
+
+    /// Returns the notes about files and objects that keep the old address.
+    fn list_notes(&self, state: &ClusterState) -> PlanResult<Vec<String>> {
+        let addresses = self.former.iter().map(|(address, _)| address.clone());
+        let addresses: Vec<_> = addresses.filter(|address| !is_loopback(address)).collect();
+        let objects = state.objects_mentioning(&addresses)?;
+
+        let mut hosts_by_path = BTreeMap::<_, Vec<_>>::new();
+        for host in self.nodes.keys() {
+            for path in list_mentioning_files(state.host(host).credentials()?, &addresses) {
+                hosts_by_path.entry(path).or_default().push(host);
+            }
+        }
+
+        let files = hosts_by_path
+            .into_iter()
+            .map(|(path, hosts)| format!("{path} on {}", list_some(hosts)));
+        let objects = objects
+            .iter()
+            .filter(|object| object.kind != "ConfigMap" || !REWRITTEN.contains(&&*object.name))
+            .map(|object| format!("the {} {}", object.kind, object.name));
+        let mut notes: Vec<_> = files
+            .chain(objects)
+            .map(|what| format!("not changed, and has the old address: {what}"))
+            .collect();
+        notes.push(
+            "kubeconfigs outside the cluster and the service account issuer stay as they are"
+                .to_owned(),
+        );
+        Ok(notes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endpoint_must_be_an_address_with_a_port() {
+        assert!(require_endpoint("api.example.org:6443").is_ok());
+        assert!(require_endpoint("https://api.example.org:6443").is_err());
+    }
+}
