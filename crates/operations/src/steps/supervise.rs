@@ -3,22 +3,21 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure, WaitControl};
-use crate::facts::control_plane::{find_stopped, list_stopped, why_not_serving};
+use crate::facts::control_plane::{find_unstable, list_stopped, why_not_serving};
 use crate::facts::machine::read_machine;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel, ProcessSignal};
 use serde_json::json;
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The maximum time that a component may take to start. A kubelet backs off for up to five minutes
 /// before it restarts a pod.
 pub(crate) const START_LIMIT: Duration = Duration::from_secs(360);
 
+/// The time that components which have served may take to stay up.
+const STABLE_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
-/// The time after which a process is assumed to have read its flags and files.
-const MIN_UPTIME: Duration = Duration::from_secs(3);
 pub(crate) const LOG_HINT: &str = "check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet";
 
 /// Starts the stopped components that systemd runs. Static pods are left to the kubelet.
@@ -148,73 +147,21 @@ pub(crate) async fn wait_until_stable(
     .hint(LOG_HINT))
 }
 
-/// Waits until every control-plane component of the host has been running for some seconds, because
-/// one with a wrong flag runs for a moment after each start.
-///
-/// Returns `None` once that is true, or the reason why it isn't after `limit`. The limit is raised
-/// to at least twice [`MIN_UPTIME`].
-///
-/// # Errors
-/// The run was stopped.
-pub(crate) async fn find_unstable(
-    site: &ClusterSite,
-    host: &str,
-    limit: Duration,
-    wait: WaitControl<'_>,
-) -> Result<Option<String>, StepFailure> {
-    let mut wait = wait.begin(&format!("the control plane of {host}"));
-    let mut first_seen = BTreeMap::new();
-    loop {
-        let read = async {
-            let mut remote = site.host(host).await?;
-            // With a report's cache, every check would see the same process.
-            remote.model_cache = None;
-            read_machine(&remote).await
-        };
-
-        let why = read.await.map_or_else(
-            |why| Some(why.message),
-            |machine| {
-                let running = ComponentKind::CONTROL_PLANE.into_iter();
-                let running = running.filter_map(|kind| {
-                    Some((kind, machine.component(kind)?.process.as_ref()?.pid))
-                });
-                let young = running.filter(|key| {
-                    first_seen
-                        .entry(*key)
-                        .or_insert_with(Instant::now)
-                        .elapsed()
-                        < MIN_UPTIME
-                });
-                let young = young.fold(None, |first, (kind, _)| first.or(Some(kind)));
-                find_stopped(&machine).or(young.map(|kind| {
-                    let starts = first_seen.keys().filter(|(seen, _)| *seen == kind).count();
-                    // Of two processes, the first may be the one from before a planned restart.
-                    if starts > 2 {
-                        format!("{} keeps restarting", kind.program())
-                    } else {
-                        format!("{} has just started, and has to stay up", kind.program())
-                    }
-                }))
-            },
-        );
-
-        match why {
-            Some(why) if wait.duration() <= limit.max(MIN_UPTIME * 2) => {
-                wait.pause(PAUSE, &why).await?;
-            }
-            last => return Ok(last),
-        }
-    }
-}
-
-/// Starts the control-plane components of all hosts, and waits until they are serving.
+/// Starts the control-plane components of all hosts, and waits until they are serving and stay up.
 pub(crate) async fn start_control_planes(
-    remotes: &[RemoteHost],
+    site: &ClusterSite,
+    hosts: &[String],
     wait: WaitControl<'_>,
 ) -> Result<(), StepFailure> {
-    let serve = remotes
+    let serve = hosts
         .iter()
-        .map(|remote| start_and_wait(remote, START_LIMIT, wait));
-    join_all(serve).await.into_iter().collect()
+        .map(async |host| start_and_wait(&site.host(host).await?, START_LIMIT, wait).await);
+    let served: Result<(), StepFailure> = join_all(serve).await.into_iter().collect();
+    served?;
+
+    // A component that crashes at each start may have been seen running between two crashes.
+    let waits = hosts
+        .iter()
+        .map(|host| wait_until_stable(site, host, STABLE_LIMIT, wait));
+    try_join_all(waits).await.map(drop)
 }

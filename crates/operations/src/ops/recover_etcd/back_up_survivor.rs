@@ -1,9 +1,10 @@
 //! Creates a verified backup set from the data of a stopped etcd member.
 
 use super::RecoverEtcdOptions;
-use super::select_survivor::{SurvivingData, read_log};
+use super::select_survivor::SurvivingData;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::etcd_service::read_instances;
+use crate::facts::etcd::stored_data::read_log;
 use crate::tools::backup::{self, CreateBackupOptions, drill};
 use crate::wording::count_of;
 use kopsrun_backup::manifest::{HashKv, SnapshotManifest};
@@ -31,7 +32,8 @@ pub(super) async fn rescue(
     options: &RecoverEtcdOptions,
     survivor: &SurvivingData,
 ) -> Result<String, StepFailure> {
-    let name = &survivor.host.remote.name;
+    let name = &survivor.host.name;
+    let remote = &cx.site.host(name).await?;
     let version = survivor.host.version.ok_or_else(|| {
         StepFailure::new(format!("the etcd version of the data on {name} is unknown")).hint(
             "start etcd on that host, or reinstall the etcd binary, then run this command again",
@@ -45,14 +47,14 @@ pub(super) async fn rescue(
     };
     // Choose where the temporary etcd runs before the member is stopped: the binaries of a static
     // pod disappear with the pod.
-    let place = drill::place(&cx.site, version, &wanted, Some(&survivor.host.remote), cx).await?;
+    let place = drill::place(&cx.site, version, &wanted, Some(remote), cx).await?;
 
     run_playbook_tag(cx, survivor, "stop").await?;
     let mut wait = cx
         .wait()
         .uninterruptible()
         .begin(&format!("etcd on {name} to stop"));
-    while let instances = read_instances(&survivor.host.remote).await?
+    while let instances = read_instances(remote).await?
         && instances.may_run()
     {
         if wait.duration() > STOP_LIMIT {
@@ -62,8 +64,7 @@ pub(super) async fn rescue(
             ))
             .hint(survivor.host.service.advice()));
         }
-        crate::steps::supervise::stop_disabled_pods(&survivor.host.remote, &instances.machine)
-            .await?;
+        crate::steps::supervise::stop_disabled_pods(remote, &instances.machine).await?;
         wait.pause(PAUSE, "").await?;
     }
     drop(wait);
@@ -76,7 +77,8 @@ pub(super) async fn rescue(
             "use another host's data (--from HOST), or restore a backup: kopsrun restore etcd SET",
         )
     };
-    let ending = read_log(&survivor.host, wal::commit_all).await?;
+
+    let ending = read_log(remote, &survivor.host, wal::commit_all).await?;
     let (content, into) = PlainFile::create(&cx.site.backups)?;
     let mut directory = None;
     let mut etcd = match place {
@@ -141,7 +143,7 @@ pub(super) async fn start_again(
     cx: &RunContext,
     survivor: &SurvivingData,
 ) -> Result<String, StepFailure> {
-    let name = &survivor.host.remote.name;
+    let name = &survivor.host.name;
     run_playbook_tag(cx, survivor, "start").await?;
     run_playbook_tag(cx, survivor, "control-plane").await?;
     Ok(format!("etcd on {name} was started again"))
@@ -154,15 +156,13 @@ async fn run_playbook_tag(
 ) -> Result<(), StepFailure> {
     let parts = cx.step_file(STEP_FILE);
     let host = &survivor.host;
-    parts
-        .run(&host.remote.name, part, host.service.vars())
-        .await
+    parts.run(&host.name, part, host.service.vars()).await
 }
 
 /// Copies the member's data directory to `data` in a new work directory on the controller, which
 /// other users cannot read.
 async fn copy(cx: &RunContext, survivor: &SurvivingData) -> Result<EtcdWorkDirectory, StepFailure> {
-    let remote = &survivor.host.remote;
+    let remote = &cx.site.host(&survivor.host.name).await?;
     let io = |error: std::io::Error| {
         StepFailure::new(format!(
             "the etcd data on {} can't be copied: {error}",

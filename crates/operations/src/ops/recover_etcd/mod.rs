@@ -8,16 +8,19 @@
 mod back_up_survivor;
 pub(crate) mod select_survivor;
 
+use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::ETCD;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{
-    Operation, OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepFailure, StepsEnd,
+    OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepFailure, StepsEnd,
 };
+use crate::ops::Operation;
 use crate::ops::restore_etcd::{self, RestoreEtcdOptions, RestoreOverrides};
+use crate::state::{ClusterState, PlanResult};
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
-use select_survivor::read_log_ends;
+use select_survivor::list_log_ends;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -71,17 +74,25 @@ impl Operation for RecoverEtcdOptions {
         COMMAND
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let (survivor, mut notes) = select_survivor::select_survivor(&cx.site, self).await?;
+    /// Takes no cluster lock, because etcd has no quorum.
+    async fn prepare(&self, _: &RunContext) -> Result<(), OperationStop> {
+        Ok(())
+    }
+
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        let (survivor, mut notes) = select_survivor::select_survivor(&cx.site, self, state)?;
 
         // Check the restore now, so that nothing is stopped for a set that could not be restored.
         // The notes are needed too, because one confirmation covers both the rescue and the
         // restore.
         let restore = self.restore_options(String::new());
-        notes.extend(
-            restore_etcd::preview_restore(cx, &restore, survivor.host.version, survivor.size)
-                .await?,
-        );
+        notes.extend(restore_etcd::preview_restore(
+            &cx.site,
+            &restore,
+            survivor.host.version,
+            survivor.size,
+            state,
+        )?);
 
         let rescue = RecoverEtcdStep {
             cx: cx.clone(),
@@ -96,7 +107,7 @@ impl Operation for RecoverEtcdOptions {
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let RecoverEtcdFindings { rescue, notes } = facts;
-        let host = &rescue.survivor.host.remote.name;
+        let host = &rescue.survivor.host.name;
         Ok(OperationPlan::new(
             format!("Recover etcd from the data on {host}"),
             PlanPart::new(notes.clone(), vec![rescue.step()]),
@@ -109,7 +120,7 @@ impl Operation for RecoverEtcdOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        let host = &facts.rescue.survivor.host.remote.name;
+        let host = &facts.rescue.survivor.host.name;
         let done = OperationReport::done(format!("the data on {host} is in a verified backup set"));
         Ok(ended.into_report(cx, done, "no data was changed"))
     }
@@ -125,18 +136,22 @@ pub(super) fn read_set_name(cx: &RunContext, run_id: &str) -> Result<String, Ste
 
 /// Returns the name of the backup set that an earlier attempt created. Returns `None` if there is
 /// no such set, or if it no longer holds all surviving data.
-pub(super) async fn find_earlier_set(
-    cx: &RunContext,
+pub(super) fn find_earlier_set(
+    site: &ClusterSite,
     options: &RecoverEtcdOptions,
-) -> Result<Option<String>, StepFailure> {
-    let wanted = |made: &RescuedSet| options.from.as_ref().is_none_or(|from| *from == made.host);
-    let Some(rescued) = find_earlier_rescue(cx)?.filter(wanted) else {
+    state: &ClusterState,
+) -> PlanResult<Option<String>> {
+    let earlier = state.read_input(&["earlier_rescue"], |reader| {
+        find_earlier_rescue(reader.require_run()?)
+    })?;
+    let wanted = |made: &&RescuedSet| options.from.as_ref().is_none_or(|from| *from == made.host);
+    let Some(rescued) = earlier.as_ref().filter(wanted) else {
         return Ok(None);
     };
 
     // Without `--from`, the set is outdated if the log of any member has advanced beyond it.
     if options.from.is_none() {
-        for (host, end) in read_log_ends(&cx.site).await {
+        for (host, end) in list_log_ends(site, state)? {
             let end = end.map_err(|why| {
                 StepFailure::new(format!("{host} may have newer etcd data than the backup set {}, and they can't be read: {why}", rescued.set))
                     .hint(format!("try again, or restore the data of that set: kopsrun recover --from {}", rescued.host))
@@ -147,9 +162,8 @@ pub(super) async fn find_earlier_set(
         }
     }
 
-    Ok(select_survivor::is_all(cx, &rescued)
-        .await?
-        .then_some(rescued.set))
+    let has_all_data = select_survivor::has_all_data(site, rescued, state)?;
+    Ok(has_all_data.then(|| rescued.set.clone()))
 }
 
 /// The record of a rescue. It is written once the backup set is on disk and verified.
@@ -194,14 +208,14 @@ impl RecoverEtcdStep {
     fn to_rescued_set(&self, set: String) -> RescuedSet {
         RescuedSet {
             set,
-            host: self.survivor.host.remote.name.clone(),
+            host: self.survivor.host.name.clone(),
             cluster: self.survivor.identity.cluster,
             index: self.survivor.position.index,
         }
     }
 
     fn step(self: &Arc<Self>) -> SharedStep {
-        let host = &self.survivor.host.remote.name;
+        let host = &self.survivor.host.name;
         StepDefinition::new("rescue", Self::check, Self::run)
             .title(format!("Back up {host}, then restore all etcd members"))
             .sentence(format!(

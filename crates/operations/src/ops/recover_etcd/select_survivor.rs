@@ -1,23 +1,20 @@
 //! Selects the member with the most advanced log, and checks that a recovery from its data is
-//! appropriate. This module changes nothing.
+//! appropriate. No I/O.
 
 use super::{RecoverEtcdOptions, RescuedSet};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure};
-use crate::engine::{groups, host_files};
-use crate::facts::cluster_identity;
-use crate::facts::etcd::detect_quorum::majority;
-use crate::facts::etcd::member_host::{self, RestoreHost};
-use crate::facts::etcd::stored_data::{self, KnownMembers};
-use crate::facts::etcd::{self, status};
-use crate::facts::host::list_matching;
-use crate::ops::restore_etcd::collect_facts;
+use crate::engine::{StepFailure, groups};
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::facts::etcd::stored_data::KnownMembers;
+use crate::ops::restore_etcd::decide::{addresses, find_earlier_intent, is_at};
+use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use jiff::Timestamp;
 use kopsrun_backup::manifest::MemberThen;
+use kopsrun_backup::snapshot::StoredDatabase;
 use kopsrun_backup::{KnownCluster, KnownClusters, snapshot};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::quorum::quorum;
-use kopsrun_cluster::etcd::wal::{self, WalIdentity, WalPosition};
+use kopsrun_cluster::etcd::wal::{WalIdentity, WalPosition};
 use std::collections::BTreeMap;
 
 /// A host that still has etcd data of the cluster.
@@ -33,115 +30,207 @@ pub(super) struct SurvivingData {
     pub(super) hosts: Vec<String>,
 }
 
+/// The raft log on the disk of one host.
+#[derive(Debug, Clone, Copy)]
+struct MemberLog<'a> {
+    host: &'a str,
+    identity: WalIdentity,
+    position: WalPosition,
+}
+
 /// Selects the member to recover from, and returns it with the notes for the plan. Refuses if etcd
 /// has or can regain quorum, or if a member that is not fenced may still run unnoticed.
-pub(super) async fn select_survivor(
+pub(super) fn select_survivor(
     site: &ClusterSite,
     options: &RecoverEtcdOptions,
-) -> Result<(SurvivingData, Vec<String>), StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<(SurvivingData, Vec<String>)> {
     let group = groups::require_etcd_hosts(site)?;
-    let (remotes, unreachable) = etcd::connect_hosts(site, group.clone()).await;
+    let (reachable, unreachable) = state.split_reachable(group.clone())?;
     require_fenced(&unreachable, &options.fenced)?;
+    let listed = require_no_quorum(&reachable, state)?;
 
-    let census = majority(site, &remotes).await?;
-    if let Some(quorum) = census.quorum {
-        return Err(StepFailure::new(format!(
-            "etcd has quorum: {} of {} voters are healthy, so there is nothing to recover",
-            quorum.healthy, quorum.voters
+    let found = reachable.iter();
+    let found = collect_all(found.map(|name| find_log(site, state.host(name))))?;
+    let (mut hosts, mut logs): (Vec<_>, Vec<_>) = found.into_iter().flatten().unzip();
+    let mut notes: Vec<String> = logs.iter().map(describe_log).collect();
+
+    // The most advanced member has the newest member list, even if it is not chosen.
+    let from = options.from.as_deref();
+    let list_members_of = |log: MemberLog<'_>| -> PlanResult<_> {
+        let host = find_host(&hosts, log);
+        let database = find_database(host, state)?;
+        let known = KnownMembers::new(site, listed, Some(host).zip(database));
+        Ok((known, database))
+    };
+    let (known, _) = list_members_of(furthest(&logs, from)?)?;
+    let best = choose_voter(&mut logs, from, &mut notes, |log| {
+        let (own_list, database) = list_members_of(log)?;
+        Ok(find_unusable_role(
+            log.identity.member,
+            database,
+            [&known, &own_list],
         ))
-        .hint("to repair failed members instead: kopsrun recover"));
+    })?;
+    hosts.retain(|host| logs.iter().any(|log| log.host == host.name));
+
+    if from.is_none() {
+        require_too_few_disks(&known, &logs, best.host)?;
     }
+    let members = members(listed, &hosts);
+    require_hosts_for_members(site, &group, &members, &hosts, &options.fenced)?;
 
-    let mut found = Vec::new();
-    for remote in &remotes {
-        if let Some((host, identity)) = stored_data::member_with_data(remote).await? {
-            host.service.check_restart(&remote.name)?;
-            let position = position(&host).await?;
-            found.push((host, identity, position));
-        }
-    }
-    let mut notes: Vec<String> = found
-        .iter()
-        .map(|(host, _, at)| {
-            format!(
-                "{}: raft log ends at entry {} (term {}), known to be committed up to entry {}",
-                host.remote.name, at.index, at.term, at.commit
-            )
-        })
-        .collect();
-    let mut all: Vec<(String, WalIdentity, WalPosition)> = found
-        .iter()
-        .map(|(host, identity, at)| (host.remote.name.clone(), *identity, *at))
-        .collect();
+    let host = find_host(&hosts, best);
+    let seen = state.last_seen_cluster(site);
+    let size = state.host(best.host).database_size(host);
+    let are_empty = reachable.iter();
+    let are_empty = collect_all(are_empty.map(|name| state.host(name).is_empty_of_etcd()));
+    PlanChecks::default()
+        .and(&seen)
+        .and(&size)
+        .and(&are_empty)
+        .finish()?;
 
-    let mut index = furthest(&all, options.from.as_deref())?;
-    let best = &found[index].0;
-    // Ignore a database that can't be read: a copy of one that is in use may be inconsistent, and
-    // etcd itself may be able to start from a damaged one.
-    let mut stored = stored_data::database(site, best).await?.ok();
-    let known = KnownMembers::new(site, &census.members, Some(best).zip(stored.as_ref()));
-    let member = all[index].1.member;
-    let is_removed = stored
-        .as_ref()
-        .is_some_and(|stored| stored.removed.contains(&member));
-    if is_removed || known.is_learner(member) {
-        let (host, ..) = all.remove(index);
-        let kind = if is_removed {
-            "removed member"
-        } else {
-            "learner"
-        };
-        let why = format!("{host} is a {kind}, and etcd can't be recovered from a {kind}'s data");
-        if options.from.is_some() || all.is_empty() {
-            return Err(StepFailure::new(why)
-                .hint("recover from a voter's data or from a backup: kopsrun recover"));
-        }
-        notes.push(why);
-        found.remove(index);
-        index = furthest(&all, None)?;
-        stored = stored_data::database(site, &found[index].0).await?.ok();
-    }
-
-    let disks = all.iter().map(|(_, identity, _)| *identity);
-    if options.from.is_none() && known.count_voters(disks) >= quorum(known.voters()) {
-        let names: Vec<&str> = all.iter().map(|(host, ..)| host.as_str()).collect();
-        return Err(StepFailure::new(format!(
-            "enough members for quorum still have their data ({}): starting them together loses nothing",
-            names.join(", ")
-        ))
-        .hint("start them: kopsrun recover")
-        .hint(format!(
-            "if that fails, recover from the member with the newest log: --from {}",
-            all[index].0
-        )));
-    }
-
-    let members = members(&census.members, &found);
-    require_hosts_for_members(site, &group, &members, &found, &options.fenced)?;
-
-    let (host, identity, position) = found.swap_remove(index);
     notes.push(format!(
         "everything in the raft log of {} will be treated as committed. Writes that only other members had will be lost",
-        host.remote.name
+        best.host
     ));
-    let seen = cluster_identity::last_seen(site, &cluster_identity::on_disks(&remotes).await)?;
-    notes.extend(stored.map(|stored| describe_loss(stored.revision, seen.as_ref())));
-
-    let mut hosts = Vec::new();
-    for remote in remotes {
-        if !stored_data::is_empty(&remote).await {
-            hosts.push(remote.name);
-        }
+    if let Some(database) = find_database(host, state)? {
+        notes.push(describe_loss(database.revision, seen?, state.now()));
     }
+
+    let used = reachable.iter().zip(are_empty?);
+    let used = used.filter(|(_, is_empty)| !is_empty);
     let survivor = SurvivingData {
-        size: size(&host).await?,
-        host,
-        identity,
-        position,
+        host: host.clone(),
+        identity: best.identity,
+        position: best.position,
+        size: size?,
         members,
-        hosts,
+        hosts: used.map(|(name, _)| name.clone()).collect(),
     };
     Ok((survivor, notes))
+}
+
+/// Refuses if etcd has quorum. Returns the members as a running member lists them, if one does.
+fn require_no_quorum<'a>(
+    hosts: &[String],
+    state: &'a ClusterState,
+) -> PlanResult<&'a [ObservedMember]> {
+    let census = state.etcd_census(hosts)?;
+    let Some(quorum) = &census.quorum else {
+        return Ok(&census.members);
+    };
+    Err(StepFailure::new(format!(
+        "etcd has quorum: {} of {} voters are healthy, so there is nothing to recover",
+        quorum.healthy, quorum.voters
+    ))
+    .hint("to repair failed members instead: kopsrun recover")
+    .into())
+}
+
+/// Returns the member of the host and its log, or `None` if the host has no data. Refuses a member
+/// that can't be restarted safely.
+fn find_log<'a>(
+    site: &ClusterSite,
+    host: ClusterHost<'a>,
+) -> PlanResult<Option<(RestoreHost, MemberLog<'a>)>> {
+    let Some((member, identity)) = host.member_with_data(site.etcd_cluster)? else {
+        return Ok(None);
+    };
+    member.service.check_restart(host.name)?;
+
+    let log = MemberLog {
+        host: host.name,
+        identity,
+        position: host.log_position(&member)?,
+    };
+    Ok(Some((member, log)))
+}
+
+fn find_host<'a>(hosts: &'a [RestoreHost], log: MemberLog<'_>) -> &'a RestoreHost {
+    let host = hosts.iter().find(|host| host.name == log.host);
+    host.expect("each log was read from one of the hosts")
+}
+
+/// Returns `None` if the database is damaged. That is no reason to refuse: a copy of one that is in
+/// use may be inconsistent, and etcd itself may be able to start from a damaged one.
+fn find_database<'a>(
+    host: &'a RestoreHost,
+    state: &'a ClusterState,
+) -> PlanResult<Option<&'a StoredDatabase>> {
+    let database = state.host(&host.name).stored_database(host)?;
+    Ok(database.as_ref().ok())
+}
+
+fn describe_log(log: &MemberLog<'_>) -> String {
+    let at = log.position;
+    format!(
+        "{}: raft log ends at entry {} (term {}), known to be committed up to entry {}",
+        log.host, at.index, at.term, at.commit
+    )
+}
+
+/// Returns the role of a member from whose data etcd can't start a new cluster, or `None` for a
+/// voter. `database` is the member's own.
+fn find_unusable_role(
+    member: u64,
+    database: Option<&StoredDatabase>,
+    member_lists: [&KnownMembers; 2],
+) -> Option<&'static str> {
+    if database.is_some_and(|database| database.removed.contains(&member)) {
+        Some("removed member")
+    } else if member_lists.iter().any(|list| list.is_learner(member)) {
+        Some("learner")
+    } else {
+        None
+    }
+}
+
+/// Returns the log of the host `from`, or else the most advanced log of a voter. Each log that
+/// `unusable_role` rules out is removed from `logs`, and gets a note.
+fn choose_voter<'a>(
+    logs: &mut Vec<MemberLog<'a>>,
+    from: Option<&str>,
+    notes: &mut Vec<String>,
+    unusable_role: impl Fn(MemberLog<'a>) -> PlanResult<Option<&'static str>>,
+) -> PlanResult<MemberLog<'a>> {
+    loop {
+        let best = furthest(logs, from)?;
+        let Some(role) = unusable_role(best)? else {
+            return Ok(best);
+        };
+
+        let host = best.host;
+        logs.retain(|log| log.host != host);
+        let why = format!("{host} is a {role}, and etcd can't be recovered from a {role}'s data");
+        if from.is_some() || logs.is_empty() {
+            let hint = "recover from a voter's data or from a backup: kopsrun recover";
+            return Err(StepFailure::new(why).hint(hint).into());
+        }
+        notes.push(why);
+    }
+}
+
+/// Refuses if the members that still have their data can form a quorum.
+fn require_too_few_disks(
+    known: &KnownMembers,
+    logs: &[MemberLog<'_>],
+    best_host: &str,
+) -> Result<(), StepFailure> {
+    if known.count_voters(logs.iter().map(|log| log.identity)) < quorum(known.voters()) {
+        return Ok(());
+    }
+
+    let names: Vec<&str> = logs.iter().map(|log| log.host).collect();
+    Err(StepFailure::new(format!(
+        "enough members for quorum still have their data ({}): starting them together loses nothing",
+        names.join(", ")
+    ))
+    .hint("start them: kopsrun recover")
+    .hint(format!(
+        "if that fails, recover from the member with the newest log: --from {best_host}"
+    )))
 }
 
 /// Refuses if a host is unreachable and not fenced.
@@ -166,20 +255,19 @@ fn require_hosts_for_members(
     site: &ClusterSite,
     group: &[String],
     members: &[MemberThen],
-    hosts_with_data: &[(RestoreHost, WalIdentity, WalPosition)],
+    hosts_with_data: &[RestoreHost],
     fenced: &[String],
 ) -> Result<(), StepFailure> {
     let group_addresses: Vec<String> = group
         .iter()
-        .flat_map(|host| collect_facts::addresses(site, host))
+        .flat_map(|host| addresses(site, host))
         .collect();
     let peer_urls: Vec<String> = hosts_with_data
         .iter()
-        .flat_map(|(host, ..)| host.settings.peer_urls())
+        .flat_map(|host| host.settings.peer_urls())
         .collect();
     let unknown_member = members.iter().find(|member| {
-        let is_in_group =
-            |url: &String| peer_urls.contains(url) || collect_facts::is_at(url, &group_addresses);
+        let is_in_group = |url: &String| peer_urls.contains(url) || is_at(url, &group_addresses);
         !member.peer_urls.iter().any(is_in_group) && !fenced.contains(&member.name)
     });
     let Some(member) = unknown_member else {
@@ -188,11 +276,8 @@ fn require_hosts_for_members(
 
     // Search the whole inventory: `replace-node --with` accepts a host that is in no group yet.
     let has_member = |host: &str| {
-        let addresses = collect_facts::addresses(site, host);
-        member
-            .peer_urls
-            .iter()
-            .any(|url| collect_facts::is_at(url, &addresses))
+        let addresses = addresses(site, host);
+        member.peer_urls.iter().any(|url| is_at(url, &addresses))
     };
     let host = site
         .inventory
@@ -213,13 +298,13 @@ fn require_hosts_for_members(
 
 /// Describes how many changes are lost, compared with the last revision that the controller saw.
 /// The text says "up to", because the log may hold slightly more than the database.
-fn describe_loss(revision: i64, seen: Option<&KnownCluster>) -> String {
+fn describe_loss(revision: i64, seen: Option<&KnownCluster>, now: Timestamp) -> String {
     let Some(seen) = seen else {
         return format!(
             "the surviving data is at revision {revision}; this controller doesn't know the cluster's last revision"
         );
     };
-    let minutes = Timestamp::now().duration_since(seen.at).as_mins();
+    let minutes = now.duration_since(seen.at).as_mins();
     match seen.revision - revision {
         lost @ 1.. => format!(
             "LOST: up to {}, and any later ones: the surviving data is at revision {revision}, but this controller saw revision {} {minutes} min ago",
@@ -243,161 +328,113 @@ pub(crate) struct LogEnd {
 
 /// Returns the end of the log of each etcd host that is reachable and has data. An error means that
 /// the host's data is unknown, and so may be newer than any other.
-pub(crate) async fn read_log_ends(
+pub(crate) fn list_log_ends(
     site: &ClusterSite,
-) -> BTreeMap<String, Result<LogEnd, StepFailure>> {
-    let read_end = async |remote| {
-        let Some((host, identity)) = stored_data::member_with_data(remote).await? else {
+    state: &ClusterState,
+) -> PlanResult<BTreeMap<String, Result<LogEnd, StepFailure>>> {
+    let find_end = |host: ClusterHost<'_>| -> PlanResult<Option<LogEnd>> {
+        let Some((member, identity)) = host.member_with_data(site.etcd_cluster)? else {
             return Ok(None);
         };
         Ok(Some(LogEnd {
             cluster: identity.cluster,
-            index: position(&host).await?.index,
+            index: host.log_position(&member)?.index,
         }))
     };
-    let remotes = status::remotes(site).await;
-    let ends = futures::future::join_all(remotes.iter().map(read_end)).await;
-    remotes
-        .iter()
-        .zip(ends)
-        .filter_map(|(remote, end)| Some((remote.name.clone(), end.transpose()?)))
-        .collect()
+
+    let (hosts, _) = state.split_reachable(groups::require_etcd_hosts(site)?)?;
+    let ends = collect_all(
+        hosts
+            .iter()
+            .map(|name| find_end(state.host(name)).attempt()),
+    )?;
+    let ends = hosts.into_iter().zip(ends);
+    Ok(ends
+        .filter_map(|(name, end)| Some((name, end.transpose()?)))
+        .collect())
 }
 
 /// Returns true if the rescued set still holds all surviving data. The log on its host must not
 /// have advanced since, as it would if the cluster had been recovered by other means.
-pub(super) async fn is_all(cx: &RunContext, rescued: &RescuedSet) -> Result<bool, StepFailure> {
-    let remote = cx.site.host(&rescued.host).await?;
-    Ok(match stored_data::member_with_data(&remote).await? {
-        Some((host, identity)) if identity.cluster == rescued.cluster => {
-            position(&host).await?.index <= rescued.index
+pub(super) fn has_all_data(
+    site: &ClusterSite,
+    rescued: &RescuedSet,
+    state: &ClusterState,
+) -> PlanResult<bool> {
+    let host = state.host(&rescued.host);
+    match host.member_with_data(site.etcd_cluster)? {
+        Some((member, identity)) if identity.cluster == rescued.cluster => {
+            Ok(host.log_position(&member)?.index <= rescued.index)
         }
         // The data belongs to the cluster that was restored from the set. Once the controller has
         // verified that cluster, clients may have written to it. While it has quorum, the restore
         // is only finished. If it has lost quorum too, its own data counts instead of the set.
         Some((_, identity)) => {
             let id = format!("{:x}", identity.cluster);
-            let mut known = KnownClusters::read(&cx.site.backups)?.0.into_values();
-            known.all(|seen| seen.fingerprint.etcd_cluster_id != id)
-                || majority(&cx.site, &status::remotes(&cx.site).await)
-                    .await?
-                    .quorum
-                    .is_some()
+            let known = state.read_input(&["known_clusters"], |reader| {
+                Ok(KnownClusters::read(&reader.site.backups)?)
+            })?;
+            if known
+                .0
+                .values()
+                .all(|seen| seen.fingerprint.etcd_cluster_id != id)
+            {
+                return Ok(true);
+            }
+
+            let (hosts, _) = state.split_reachable(groups::require_etcd_hosts(site)?)?;
+            Ok(state.etcd_census(&hosts)?.quorum.is_some())
         }
         // No data is acceptable only if the restore of that set moved it aside. If the disk was
         // lost instead, it is unknown what the other members have written since.
         None => {
-            match collect_facts::find_earlier_intent(cx)?.filter(|begun| begun.set == rescued.set) {
-                Some(begun) => {
-                    let mut asides = member_host::list_old_data(&remote).await?.into_iter();
-                    asides.any(|(path, _)| path.ends_with(&begun.old_data_name()))
-                }
-                None => false,
-            }
+            let begun = find_earlier_intent(state)?;
+            let Some(begun) = begun.filter(|begun| begun.set == rescued.set) else {
+                return Ok(false);
+            };
+            let mut asides = host.old_etcd_data()?.iter();
+            Ok(asides.any(|(path, _)| path.ends_with(&begun.old_data_name())))
         }
-    })
+    }
 }
 
-/// Returns the index of the host `named`, or else of the host with the most advanced log. Without
-/// a name, refuses if the hosts have data of different clusters.
-fn furthest(
-    all: &[(String, WalIdentity, WalPosition)],
-    named: Option<&str>,
-) -> Result<usize, StepFailure> {
+/// Returns the log of the host `named`, or else the most advanced log. Without a name, refuses if
+/// the hosts have data of different clusters.
+fn furthest<'a>(logs: &[MemberLog<'a>], named: Option<&str>) -> Result<MemberLog<'a>, StepFailure> {
     if let Some(named) = named {
-        return all
-            .iter()
-            .position(|(host, ..)| host == named)
-            .ok_or_else(|| StepFailure::new(format!("{named} has no readable etcd data")));
+        let log = logs.iter().find(|log| log.host == named).copied();
+        return log.ok_or_else(|| StepFailure::new(format!("{named} has no readable etcd data")));
     }
 
-    let best = all.iter().enumerate().max_by_key(|(_, (.., at))| *at);
-    let Some((index, (first, identity, _))) = best else {
+    let Some(best) = logs.iter().max_by_key(|log| log.position) else {
         return Err(StepFailure::new("no host has readable etcd data")
             .hint("restore the newest verified backup: kopsrun recover"));
     };
 
-    let other = all
-        .iter()
-        .find(|(_, other, _)| other.cluster != identity.cluster);
-    match other {
-        Some((host, other, _)) => Err(StepFailure::new(format!(
-            "{first} has data of etcd cluster {:x}, but {host} has data of cluster {:x}",
-            identity.cluster, other.cluster
+    let cluster = best.identity.cluster;
+    match logs.iter().find(|log| log.identity.cluster != cluster) {
+        Some(other) => Err(StepFailure::new(format!(
+            "{} has data of etcd cluster {cluster:x}, but {} has data of cluster {:x}",
+            best.host, other.host, other.identity.cluster
         ))
         .hint(format!(
-            "choose the host whose data to keep: --from {first}"
+            "choose the host whose data to keep: --from {}",
+            best.host
         ))),
-        None => Ok(index),
+        None => Ok(*best),
     }
-}
-
-async fn size(host: &RestoreHost) -> Result<u64, StepFailure> {
-    let database = format!("{}/member/snap/db", host.data_dir);
-    Ok(host
-        .remote
-        .stat(&database)
-        .await?
-        .map_or(0, |file| file.size))
-}
-
-/// Returns the end of a host's raft log. Reads its last two files, because a crash may have
-/// truncated the log at any byte.
-pub(crate) async fn position(host: &RestoreHost) -> Result<WalPosition, StepFailure> {
-    read_log(host, wal::position).await
-}
-
-/// Fetches the last two files of the host's write-ahead log, and applies `read` to them.
-pub(super) async fn read_log<T>(
-    host: &RestoreHost,
-    read: fn(&[&[u8]]) -> T,
-) -> Result<T, StepFailure> {
-    let names = list_matching(&host.remote, &host.service.wal_dir(), "*.wal").await?;
-    let names: Vec<_> = names
-        .iter()
-        .skip(names.len().saturating_sub(2))
-        .map(String::as_str)
-        .collect();
-
-    // etcd preallocates each file with 64 MB, mostly zeros, so they are read in place, not copied.
-    let fetched = host_files::fetch(&host.remote, &names).await?;
-    let tar = fetched.expose();
-    let unreadable = |error: std::io::Error| {
-        StepFailure::new(format!(
-            "the write-ahead log on {} can't be read: {error}",
-            host.remote.name
-        ))
-    };
-
-    let mut files = Vec::new();
-    let mut archive = tar::Archive::new(std::io::Cursor::new(tar));
-    for entry in archive.entries_with_seek().map_err(unreadable)? {
-        let entry = entry.map_err(unreadable)?;
-        // Skip sparse entries: one of a few bytes can expand to any size.
-        if !entry.header().entry_type().is_file() {
-            continue;
-        }
-        let at = entry.raw_file_position() as usize;
-        let size = entry.size() as usize;
-        let bytes = tar.get(at..).and_then(|rest| rest.get(..size));
-        files.push(bytes.ok_or_else(|| unreadable(std::io::ErrorKind::UnexpectedEof.into()))?);
-    }
-    Ok(read(&files))
 }
 
 /// Returns all members as a running member lists them. If none runs, merges the initial cluster
 /// settings of all hosts, because kubeadm lists in each only the members that existed at that time.
-fn members(
-    listed: &[ObservedMember],
-    hosts: &[(RestoreHost, WalIdentity, WalPosition)],
-) -> Vec<MemberThen> {
+fn members(listed: &[ObservedMember], hosts: &[RestoreHost]) -> Vec<MemberThen> {
     if !listed.is_empty() {
         return listed.iter().map(snapshot::member_entry).collect();
     }
 
     let configured = hosts
         .iter()
-        .flat_map(|(host, ..)| host.settings.initial_cluster());
+        .flat_map(|host| host.settings.initial_cluster());
     let configured: BTreeMap<String, String> = configured.map(|(name, url)| (url, name)).collect();
     let configured = configured.into_iter();
     configured
@@ -416,32 +453,69 @@ fn members(
 mod tests {
     use super::*;
 
-    fn host(name: &str, cluster: u64, term: u64, index: u64) -> (String, WalIdentity, WalPosition) {
-        let position = WalPosition {
-            term,
-            index,
-            commit: 0,
-        };
-        (
-            name.to_owned(),
-            WalIdentity { member: 1, cluster },
-            position,
-        )
+    fn log(host: &str, cluster: u64, term: u64, index: u64) -> MemberLog<'_> {
+        MemberLog {
+            host,
+            identity: WalIdentity {
+                member: index,
+                cluster,
+            },
+            position: WalPosition {
+                term,
+                index,
+                commit: 0,
+            },
+        }
     }
 
     #[test]
     fn the_log_of_the_highest_term_goes_furthest() {
-        let all = [
-            host("a", 1, 3, 900),
-            host("b", 1, 4, 100),
-            host("c", 1, 4, 99),
-        ];
-        assert_eq!(furthest(&all, None).ok(), Some(1));
-        assert_eq!(furthest(&all, Some("c")).ok(), Some(2));
+        let all = [log("a", 1, 3, 900), log("b", 1, 4, 100), log("c", 1, 4, 99)];
+        assert_eq!(furthest(&all, None).expect("a log").host, "b");
+        assert_eq!(furthest(&all, Some("c")).expect("a log").host, "c");
+
         let none = furthest(&[], None).expect_err("nobody");
         assert!(none.hints[0].contains("kopsrun recover"));
-        let two = [host("a", 1, 3, 900), host("b", 2, 4, 100)];
+        let two = [log("a", 1, 3, 900), log("b", 2, 4, 100)];
         let why = furthest(&two, None).expect_err("two clusters");
         assert!(why.message.contains("of etcd cluster 2") && why.hints[0].contains("--from b"));
+    }
+
+    #[test]
+    fn every_learner_and_removed_member_is_skipped() {
+        // The helper `log` makes the last index the member's ID.
+        let all = [log("a", 1, 1, 30), log("b", 1, 1, 20), log("c", 1, 1, 10)];
+        let known = KnownMembers::Ids {
+            voters: vec![10],
+            learners: vec![20],
+        };
+        let database = StoredDatabase {
+            revision: 1,
+            applied: None,
+            voters: Vec::new(),
+            learners: Vec::new(),
+            removed: vec![30],
+        };
+        let choose = |logs: &[MemberLog<'static>], from: Option<&str>| {
+            let mut notes = Vec::new();
+            let lists = [&known, &KnownMembers::Count(3)];
+            let best = choose_voter(&mut logs.to_vec(), from, &mut notes, |log| {
+                Ok(find_unusable_role(
+                    log.identity.member,
+                    Some(&database),
+                    lists,
+                ))
+            });
+            best.map(|log| (log.host, notes)).map_err(StepFailure::from)
+        };
+
+        let (host, notes) = choose(&all, None).expect("a voter");
+        assert_eq!(host, "c");
+        assert!(notes[0].starts_with("a is a removed member"), "{notes:?}");
+        assert!(notes[1].starts_with("b is a learner"), "{notes:?}");
+
+        let no_voter = choose(&all[..2], None).expect_err("no voter");
+        assert!(no_voter.message.starts_with("b is a learner"), "{no_voter}");
+        assert!(choose(&all, Some("b")).is_err());
     }
 }

@@ -4,22 +4,24 @@ use super::{RecoverOptions, RecoveryAction, RecoveryPlan, assess, certificates};
 use crate::OperationRequest;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{RunContext, StepFailure, WaitControl, groups};
 use crate::facts::workloads::WorkloadSet;
-use crate::facts::{controllers, node};
+use crate::facts::{addresses, controllers, node};
 use crate::ops::child_run::{self, ChildRun};
-use crate::ops::recover_etcd::select_survivor::{LogEnd, read_log_ends};
+use crate::ops::recover_etcd::select_survivor::{LogEnd, list_log_ends};
 use crate::ops::recover_etcd::{self, RecoverEtcdOptions};
 use crate::ops::renew_certs;
 use crate::ops::replace_node::ReplaceOptions;
-use crate::ops::restore_etcd::collect_facts::find_earlier_intent;
+use crate::ops::restore_etcd::decide::find_earlier_intent;
 use crate::ops::start_etcd::StartEtcdOptions;
 use crate::ops::update_etcd_servers::EtcdServersOptions;
+use crate::state::{ClusterState, StateReader};
 use crate::steps::members::MemberChange;
 use crate::steps::{drain, outcome, supervise};
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::common_cause::shorten_list;
-use kopsrun_journal::{EventSink, RunEnd, RunEvent, RunState};
+use kopsrun_cluster::kube::is_ready;
+use kopsrun_journal::{EventSink, NullSink, RunEnd, RunEvent, RunState};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -28,6 +30,8 @@ use std::time::Duration;
 const LOG_ENDS: &str = "log-ends.json";
 /// The time that Kubernetes controllers and pods get to recover after the last operation.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
+/// The time limit for a kubelet to report Ready to an API server that has come back.
+const READY_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The actions of a recovery that this process has finished.
@@ -43,10 +47,50 @@ impl RecoverOptions {
         &self,
         cx: &RunContext,
     ) -> Result<OperationReport, OperationStop> {
+        if cx.site.recording.is_some() {
+            return self.show_recorded_plan(cx).await;
+        }
+
         let mut done = RecoveryProgress::default();
         let ended = self.clone().repeat_actions(cx, &mut done).await;
         let report = ended.or_else(OperationStop::into_report)?;
         Ok(child_run::report_failure(cx, report, !done.actions.is_empty()).hints(done.hints))
+    }
+
+    /// Shows how the recovery of a recorded cluster would begin. No child run is started.
+    async fn show_recorded_plan(&self, cx: &RunContext) -> Result<OperationReport, OperationStop> {
+        let mut reader = StateReader::new(cx);
+        let plan = reader.decide(|state| self.plan_start(cx, state)).await?;
+        show_assessment(cx, &plan)?;
+        Ok(if plan.actions.is_empty() {
+            describe_end(plan.problems, Vec::new(), false)
+        } else {
+            OperationReport::done("plan only; nothing was changed")
+        })
+    }
+
+    /// Reads the cluster as it is now, and plans its recovery. Nodes that are not Ready get some time.
+    pub(crate) async fn assess_cluster(
+        &self,
+        cx: &RunContext,
+    ) -> Result<RecoveryPlan, OperationStop> {
+        // The last action may have changed the members and the API servers.
+        let cx = &cx.with_new_clients();
+        let site = &cx.site;
+        addresses::observe(site, None).await;
+
+        let mut reader = StateReader::new(cx);
+        let plan = reader
+            .decide(|state| assess(site, &self.fenced, &[], state))
+            .await?;
+        if plan.unready_nodes.is_empty() {
+            return Ok(plan);
+        }
+
+        // The reader has all facts already, so the second assessment reads nothing.
+        let late = wait_for_nodes(cx, &plan.unready_nodes).await?;
+        let plan = reader.decide(|state| assess(site, &self.fenced, &late, state));
+        Ok(plan.await?)
     }
 
     async fn repeat_actions(
@@ -56,8 +100,13 @@ impl RecoverOptions {
     ) -> Result<OperationReport, OperationStop> {
         let mut has_begun = has_finished_action(cx)?;
         cx.progress("reading the certificates".to_owned());
-        let search = async { Ok(Box::pin(self.find_expired_hosts(cx)).await?) };
-        let mut expired = cx.read_before_steps(search).await?;
+        let search = async {
+            let mut reader = StateReader::new(&cx.with_new_clients());
+            Ok(reader
+                .decide(|state| self.find_expired_hosts(cx, state))
+                .await?)
+        };
+        let mut expired = cx.read_before_steps(Box::pin(search)).await?;
 
         loop {
             let action = if !expired.is_empty() {
@@ -68,7 +117,7 @@ impl RecoverOptions {
                 RecoveryAction::FromSurvivor(self.from.clone())
             } else {
                 cx.progress("reading the etcd hosts".to_owned());
-                let assessment = async { Ok(Box::pin(assess(&cx.site, &self.fenced)).await?) };
+                let assessment = Box::pin(self.assess_cluster(cx));
                 let plan = cx.read_before_steps(assessment).await?;
                 show_assessment(cx, &plan)?;
                 match plan.actions.first() {
@@ -155,7 +204,9 @@ impl RecoverOptions {
         cx: &RunContext,
         rescue: RecoverEtcdOptions,
     ) -> Result<OperationReport, OperationStop> {
-        let earlier = recover_etcd::find_earlier_set(cx, &rescue).await?;
+        let find_set =
+            |state: &ClusterState| recover_etcd::find_earlier_set(&cx.site, &rescue, state);
+        let earlier = StateReader::new(cx).decide(find_set).await?;
         let is_new = earlier.is_none();
         self.require_no_new_writes(cx, earlier.as_deref().unwrap_or_default())
             .await?;
@@ -189,9 +240,13 @@ impl RecoverOptions {
             return Ok(());
         }
 
+        let mut reader = StateReader::new(cx);
         let mut now = BTreeMap::new();
         let mut unread = BTreeMap::new();
-        for (host, end) in read_log_ends(&cx.site).await {
+        for (host, end) in reader
+            .decide(|state| list_log_ends(&cx.site, state))
+            .await?
+        {
             match end {
                 Ok(end) => {
                     now.insert(host, end);
@@ -221,7 +276,8 @@ impl RecoverOptions {
         }
 
         // Ignore the data that an interrupted restore of this set has written itself.
-        let begun = find_earlier_intent(cx)?.filter(|begun| begun.set == set);
+        let begun = reader.decide(|state| Ok(find_earlier_intent(state)?.cloned()));
+        let begun = begun.await?.filter(|begun| begun.set == set);
         let restored = begun.map(|begun| begun.cluster_id());
         now.retain(|host, end| Some(end.cluster) != restored && Some(host) != self.from.as_ref());
         let has_grown = |(host, end): &(&String, &LogEnd)| {
@@ -284,6 +340,23 @@ fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> 
     })
 }
 
+/// Waits until the nodes are Ready, for at most [`READY_LIMIT`]. Returns those that are Ready then.
+async fn wait_for_nodes(cx: &RunContext, names: &[String]) -> Result<Vec<String>, StepFailure> {
+    let kube = cx.kube().await?;
+    let wait = WaitControl {
+        sink: &NullSink,
+        stop: Some(&cx.stop),
+    };
+
+    let waits = names.iter().map(async |name| {
+        let probe = async || Ok(kube.node(name).await?.filter(is_ready).ok_or(String::new()));
+        let what = format!("{name} to be Ready");
+        let waited = wait.until(&what, PAUSE, READY_LIMIT, probe, StepFailure::new);
+        waited.await.is_ok().then(|| name.clone())
+    });
+    Ok(join_all(waits).await.into_iter().flatten().collect())
+}
+
 /// Checks the control plane, and returns the workloads that still lack pods. If the recovery
 /// changed something, also checks that a test pod is scheduled, and gives the workloads time to
 /// recover.
@@ -297,10 +370,10 @@ async fn check_workloads(
     cx.progress("checking the control plane and the workloads".to_owned());
 
     // These components were already started, so no hint may suggest `recover` again.
-    let planes = groups::control_plane_hosts(&cx.site);
-    let planes = planes.iter().filter(|host| !fenced.contains(host));
+    let hosts = groups::control_plane_hosts(&cx.site);
+    let hosts = hosts.iter().filter(|host| !fenced.contains(host));
     try_join_all(
-        planes.map(|host| supervise::wait_until_stable(&cx.site, host, RECOVERY_LIMIT, cx.wait())),
+        hosts.map(|host| supervise::wait_until_stable(&cx.site, host, RECOVERY_LIMIT, cx.wait())),
     )
     .await?;
     if let Some(program) = controllers::find_stalled(&kube, RECOVERY_LIMIT, cx.wait())
@@ -348,7 +421,11 @@ async fn report_end(
             Err(why) => problems.extend([why.message].into_iter().chain(why.hints)),
         }
     }
+    describe_end(problems, short, has_changed)
+}
 
+/// Returns the last lines of a recovery. `short` describes the workloads that still lack pods.
+fn describe_end(problems: Vec<String>, short: Vec<String>, has_changed: bool) -> OperationReport {
     let unchanged = if has_changed {
         ""
     } else {

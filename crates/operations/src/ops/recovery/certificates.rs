@@ -2,11 +2,10 @@
 //! queried, and none that is started works.
 
 use super::RecoverOptions;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{RunContext, groups};
 use crate::ops::renew_certs::{self, RenewOptions};
 use crate::ops::rotate_certs;
-use futures::future::join_all;
-use kopsrun_journal::EventSink;
+use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use std::time::Duration;
 
 /// The time limit for connecting to a host. A powered-off host delays the recovery by this much. It
@@ -28,37 +27,31 @@ impl RecoverOptions {
     ///
     /// # Errors
     /// A CA has expired, so a restored cluster would not work.
-    pub(super) async fn find_expired_hosts(
+    pub(super) fn find_expired_hosts(
         &self,
         cx: &RunContext,
-    ) -> Result<Vec<String>, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<Vec<String>> {
         let mut hosts = groups::control_planes_and_workers(&cx.site);
         hosts.extend(groups::etcd_hosts(&cx.site));
-        let connections =
-            hosts
-                .iter()
-                .filter(|host| !self.fenced.contains(host))
-                .map(async |host| {
-                    cx.site
-                        .host_within(host, CONNECT_LIMIT)
-                        .await?
-                        .ok()
-                        .map(|_| host.clone())
-                });
-        let options = renew_options(join_all(connections).await.into_iter().flatten().collect());
+        hosts.retain(|host| !self.fenced.contains(host));
+        let reachable = collect_all(hosts.iter().map(|host| {
+            let is_reachable = state.host(host).is_reachable_within(CONNECT_LIMIT)?;
+            Ok(is_reachable.then(|| host.clone()))
+        }))?;
+        let options = renew_options(reachable.into_iter().flatten().collect());
 
-        rotate_certs::refuse_expired_authority(&cx.site, &options.hosts).await?;
-        Ok(
-            match renew_certs::find_due_certificates(&cx.site, &options, Some(cx)).await {
-                Ok(due) if due.hosts.is_empty() => Vec::new(),
-                // Return all hosts, so that a later attempt has the same options and finishes an
-                // interrupted renewal.
-                Ok(_) => options.hosts,
-                Err(why) => {
-                    cx.warn(None, format!("no certificate is renewed: {why}"));
-                    Vec::new()
-                }
-            },
-        )
+        rotate_certs::refuse_expired_authority(&cx.site, &options.hosts, state)?;
+        let due = renew_certs::find_due_certificates(&cx.site, &options, Some(cx), state);
+        Ok(match due.attempt()? {
+            Ok(due) if due.hosts.is_empty() => Vec::new(),
+            // Return all hosts, so that a later attempt has the same options and finishes an
+            // interrupted renewal.
+            Ok(_) => options.hosts,
+            Err(why) => {
+                state.warn(None, format!("no certificate is renewed: {why}"));
+                Vec::new()
+            }
+        })
     }
 }

@@ -9,21 +9,16 @@ mod nodes;
 mod with_quorum;
 mod without_quorum;
 
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups;
-use crate::engine::intents::read_intent;
-use crate::engine::run_identity::RunIdentity;
-use crate::facts::addresses;
-use crate::facts::cluster_identity;
-use crate::facts::etcd::detect_quorum;
-use crate::facts::etcd::member_host::{self, RestoreHost};
-use crate::facts::etcd::{self, stored_data};
+use crate::engine::{RunContext, StepFailure, groups};
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::facts::fence;
 use crate::ops::replace_node;
-use crate::ops::restore_etcd::{self, INTENT, facts::RestoreIntent};
-use jiff::{SignedDuration, Timestamp};
+use crate::ops::restore_etcd::decide::find_intent_of_run;
+use crate::ops::restore_etcd::{self, facts::RestoreIntent};
+use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use jiff::SignedDuration;
 use kopsrun_backup::KnownCluster;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::wal::WalIdentity;
 use kopsrun_journal::{RunEnd, RunState, RunSummary};
 use serde::{Deserialize, Serialize};
@@ -96,75 +91,117 @@ pub(crate) struct RecoveryPlan {
     pub problems: Vec<String>,
     /// The name of any node, to own the test pod. `None` if no node was read from Kubernetes.
     pub any_node: Option<String>,
+    /// The nodes that are not Ready, although they run on their own machines.
+    pub unready_nodes: Vec<String>,
 }
 
+impl RecoverOptions {
+    /// Returns the plan with which a new recovery would begin.
+    pub(crate) fn plan_start(
+        &self,
+        cx: &RunContext,
+        state: &ClusterState,
+    ) -> PlanResult<RecoveryPlan> {
+        let only = |action| RecoveryPlan {
+            actions: vec![action],
+            ..RecoveryPlan::default()
+        };
+        let expired = self.find_expired_hosts(cx, state);
+        let plan = if self.from.is_some() {
+            Ok(only(RecoveryAction::FromSurvivor(self.from.clone())))
+        } else {
+            assess(&cx.site, &self.fenced, &[], state)
+        };
+
+        let expired = expired?;
+        if expired.is_empty() {
+            plan
+        } else {
+            Ok(only(RecoveryAction::RenewCerts(expired)))
+        }
+    }
+}
+
+/// The input that all parts of one assessment share.
 struct DisasterFacts<'a> {
     site: &'a ClusterSite,
+    state: &'a ClusterState,
     fenced: &'a [String],
-    remotes: Vec<RemoteHost>,
+    /// The nodes that have become Ready since `state` listed them.
+    late_nodes: &'a [String],
+    /// The reachable hosts of the etcd group.
+    hosts: &'a [String],
     data: Vec<(RestoreHost, WalIdentity)>,
-    known: Option<KnownCluster>,
-    identity: RunIdentity,
+    known: Option<&'a KnownCluster>,
+    /// The runs on this cluster, the oldest first.
+    runs: &'a [RunSummary],
 }
 
-/// Examines the cluster and plans its recovery. `fenced` are the hosts that are confirmed to be
-/// powered off.
+/// Plans the recovery of the cluster, without I/O. `fenced` are the hosts that are confirmed to be
+/// powered off. `late_nodes` count as Ready, whatever `state` says.
 ///
 /// # Errors
 /// Nothing is left to recover from, or the operator must choose whose data to keep.
-pub(crate) async fn assess(
+fn assess(
     site: &ClusterSite,
     fenced: &[String],
-) -> Result<RecoveryPlan, StepFailure> {
-    addresses::observe(site, None).await;
-    let (remotes, mut closed) = etcd::connect_hosts(site, groups::require_etcd_hosts(site)?).await;
+    late_nodes: &[String],
+    state: &ClusterState,
+) -> PlanResult<RecoveryPlan> {
+    let runs = state.cluster_runs();
+    let (hosts, mut closed) = state.split_reachable(groups::require_etcd_hosts(site)?)?;
     let mut plan = RecoveryPlan::default();
     plan.problems
         .extend(closed.iter().map(|(host, _)| describe_unreached(host)));
     closed.retain(|(host, _)| !fenced.contains(host));
 
-    let mut data = Vec::new();
-    for remote in &remotes {
-        data.extend(stored_data::member_with_data(remote).await?);
-    }
-    let census = detect_quorum::majority(site, &remotes).await?;
-    let known = cluster_identity::last_seen(site, &cluster_identity::on_disks(&remotes).await)?;
+    let data = hosts.iter();
+    let data = collect_all(data.map(|host| state.host(host).member_with_data(site.etcd_cluster)));
+    let census = state.etcd_census(&hosts);
+    let known = state.last_seen_cluster(site);
+    PlanChecks::default()
+        .and(&data)
+        .and(&census)
+        .and(&known)
+        .finish()?;
+    let census = census?;
     let facts = DisasterFacts {
         site,
+        state,
         fenced,
-        remotes,
-        data,
-        known,
-        identity: RunIdentity::read_from_hosts(site).await,
+        late_nodes,
+        hosts: &hosts,
+        data: data?.into_iter().flatten().collect(),
+        known: known?,
+        runs: runs?,
     };
 
     let serving = census.quorum.as_ref();
     let serving = serving.map(|majority| (majority.cluster_id, majority.voters));
-    if let Some(action) = facts.find_interrupted_restore(serving).await? {
+    if let Some(action) = facts.find_interrupted_restore(serving)? {
         plan.notes
             .push("a restore was interrupted and will be finished first".to_owned());
         plan.actions.push(action);
     } else if census.quorum.is_some() {
-        facts.with_quorum(&mut plan).await?;
+        facts.with_quorum(&mut plan)?;
     } else {
-        let action = facts.without_quorum(&census.members, &mut plan.notes).await;
+        let empty_hosts = facts.list_empty_hosts();
+        let action = facts.without_quorum(&census.members, &mut plan.notes);
+        let action = action.attempt()?;
         // Hosts with a fence device are powered off before the action, so they need no `--fenced`.
-        if action.is_ok() && !facts.remotes.is_empty() {
-            closed.retain(|(host, _)| !crate::facts::fence::has_device(site, host));
+        if action.is_ok() && !hosts.is_empty() {
+            closed.retain(|(host, _)| !fence::has_device(site, host));
         }
+        // An unreachable host may have better data than all others, so nothing else is refused.
         if action != Ok(RecoveryAction::StartEtcd)
             && let Some(why) = refuse_unreachable(closed)
         {
-            return Err(why);
+            return Err(why.into());
         }
 
         plan.actions.push(action?);
-        for remote in &facts.remotes {
-            if stored_data::is_empty(remote).await {
-                plan.actions
-                    .push(RecoveryAction::ReplaceNode(remote.name.clone()));
-            }
-        }
+        plan.actions
+            .extend(empty_hosts?.into_iter().map(RecoveryAction::ReplaceNode));
     }
     Ok(plan)
 }
@@ -197,69 +234,74 @@ fn describe_unreached(host: &str) -> String {
 }
 
 impl DisasterFacts<'_> {
-    /// Returns the newest run that `is_meant` accepts, if it was killed or got stuck within the
-    /// last day. Refused runs and runs that only planned are skipped.
-    fn find_unfinished_run(&self, is_meant: impl Fn(&RunSummary) -> bool) -> Option<RunSummary> {
-        let mut runs = cluster_identity::cluster_runs(self.site, None, &self.identity)
-            .into_iter()
-            .rev();
-        let newest = runs.find(|run| {
-            is_meant(run) && !run.meta.only_plans() && run.state != RunState::Ended(RunEnd::Refused)
-        })?;
-        let is_recent =
-            Timestamp::now().duration_since(newest.last) < SignedDuration::from_hours(24);
-        (is_recent
-            && matches!(
-                newest.state,
-                RunState::Killed | RunState::Ended(RunEnd::Stuck)
-            ))
-        .then_some(newest)
+    fn list_empty_hosts(&self) -> PlanResult<Vec<String>> {
+        let hosts = self.hosts.iter().map(|name| {
+            let is_empty = self.state.host(name).is_empty_of_etcd()?;
+            Ok(is_empty.then(|| name.clone()))
+        });
+        Ok(collect_all(hosts)?.into_iter().flatten().collect())
+    }
+
+    /// Returns the runs of `command`, the newest first. Refused runs and runs that only planned are
+    /// skipped.
+    fn list_runs(&self, command: &'static str) -> impl Iterator<Item = &RunSummary> {
+        self.runs.iter().rev().filter(move |run| {
+            run.meta.command == command
+                && !run.meta.only_plans()
+                && run.state != RunState::Ended(RunEnd::Refused)
+        })
+    }
+
+    /// Returns true if the run was killed or got stuck within the last day.
+    fn is_interrupted(&self, run: &RunSummary) -> bool {
+        self.state.now().duration_since(run.last) < SignedDuration::from_hours(24)
+            && matches!(run.state, RunState::Killed | RunState::Ended(RunEnd::Stuck))
     }
 
     fn is_being_replaced(&self, host: &str) -> bool {
-        let run = self.find_unfinished_run(|run| {
-            run.meta.command == replace_node::COMMAND
-                && run.meta.options["node"] == host
-                && run.meta.options["with"].is_null()
-        });
-        run.is_some()
+        let newest = self
+            .list_runs(replace_node::COMMAND)
+            .find(|run| run.meta.options["node"] == host && run.meta.options["with"].is_null());
+        newest.is_some_and(|run| self.is_interrupted(run))
+    }
+
+    /// Returns the decisions of the newest restore that has recorded any, if it was interrupted.
+    fn find_interrupted_intent(&self) -> PlanResult<Option<&RestoreIntent>> {
+        for run in self.list_runs(restore_etcd::COMMAND) {
+            // A record that can't be read matters only if its run was interrupted.
+            match find_intent_of_run(&run.meta.id, self.state).attempt()? {
+                Ok(None) => {}
+                intent if self.is_interrupted(run) => return Ok(intent?),
+                _ => break,
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the action that finishes a restore which has already moved data. The disks then hold
     /// neither the old cluster nor the new one.
     ///
     /// `serving` is the cluster ID and number of voters of the running etcd, if it has quorum.
-    async fn find_interrupted_restore(
+    fn find_interrupted_restore(
         &self,
         serving: Option<(u64, usize)>,
-    ) -> Result<Option<RecoveryAction>, StepFailure> {
-        let intent = |run: &RunSummary| {
-            read_intent::<RestoreIntent>(self.site, &run.meta.id, INTENT).transpose()
-        };
-        let run = self.find_unfinished_run(|run| {
-            run.meta.command == restore_etcd::COMMAND && intent(run).is_some()
-        });
-        let Some(intent) = run.as_ref().and_then(intent).transpose()? else {
+    ) -> PlanResult<Option<RecoveryAction>> {
+        let Some(intent) = self.find_interrupted_intent()? else {
             return Ok(None);
         };
 
         let id = intent.cluster_id();
-        let mut has_begun = self.data.iter().any(|(_, identity)| identity.cluster == id);
-        for remote in &self.remotes {
-            has_begun |= member_host::list_old_data(remote)
-                .await?
-                .iter()
-                .any(|(path, _)| path.ends_with(&intent.old_data_name()));
-        }
+        let old_data = self.hosts.iter();
+        let old_data = collect_all(old_data.map(|host| self.state.host(host).old_etcd_data()))?;
+        let mut old_data = old_data.into_iter().flatten();
+        let has_begun = self.data.iter().any(|(_, identity)| identity.cluster == id)
+            || old_data.any(|(path, _)| path.ends_with(&intent.old_data_name()));
 
         // Once the restored cluster has served, its data is newer than the set.
-        let has_served = self
-            .known
-            .as_ref()
-            .is_some_and(|seen| seen.had_cluster_id(id));
+        let has_served = self.known.is_some_and(|seen| seen.had_cluster_id(id));
         let goes_on = serving.map_or(has_begun && !has_served, |now| {
             now == (id, intent.members.len())
         });
-        Ok(goes_on.then_some(RecoveryAction::Restore(intent.set)))
+        Ok(goes_on.then(|| RecoveryAction::Restore(intent.set.clone())))
     }
 }

@@ -2,35 +2,24 @@
 
 use super::{DisasterFacts, RecoveryAction, RecoveryPlan, describe_unreached};
 use crate::engine::groups;
-use crate::engine::{StepFailure, WaitControl};
-use crate::facts::addresses;
 use crate::facts::etcd::separate_control_planes;
-use crate::facts::{control_plane, kubelet, node};
-use futures::future::join_all;
-use kopsrun_cluster::kube::is_ready;
-use std::time::Duration;
-
-const PAUSE: Duration = Duration::from_secs(1);
-/// The time limit for a kubelet to report Ready to an API server that has come back.
-const READY_LIMIT: Duration = Duration::from_secs(60);
+use crate::facts::node;
+use crate::state::{PlanOutcome, PlanResult, collect_all};
+use kopsrun_cluster::kube::{Node, is_ready};
 
 impl DisasterFacts<'_> {
     /// Plans to start stopped components and to replace nodes that have a new machine, and checks
     /// that the other nodes are Ready. Runs last, so that no broken node delays the repair of etcd.
-    pub(super) async fn check_nodes(&self, plan: &mut RecoveryPlan) -> Result<(), StepFailure> {
-        let mut stopped = !kubelet::find_stopped(self.site).await.is_empty();
-        for remote in separate_control_planes::connect(self.site).await.0 {
-            stopped |= control_plane::why_not_serving(&remote).await?.is_some();
-        }
-        if stopped {
+    pub(super) fn check_nodes(&self, plan: &mut RecoveryPlan) -> PlanResult<()> {
+        if self.has_stopped_components()? {
             plan.actions.push(RecoveryAction::StartEtcd);
             return Ok(());
         }
-
-        let Some(kube) = node::open_if_there(self.site).await? else {
+        if !self.state.has_kubernetes()? {
             return Ok(());
-        };
-        let nodes = addresses::list_nodes(self.site, &kube).await?;
+        }
+
+        let nodes = self.state.nodes()?;
         let mut hosts = groups::control_planes_and_workers(self.site);
         hosts.retain(|host| !self.fenced.contains(host));
 
@@ -40,74 +29,68 @@ impl DisasterFacts<'_> {
             return Ok(());
         }
 
-        let hosts_without_node = hosts
-            .iter()
-            .filter(|host| node::find(self.site, &nodes, host).is_none());
         let workers = groups::workers(self.site);
-        plan.problems.extend(
-            hosts_without_node
-                .filter(|host| workers.contains(host))
-                .map(|host| {
-                    format!("{host} is not a Kubernetes node; to add it: kopsrun add-node {host}")
-                }),
-        );
-
-        let known = hosts
-            .iter()
-            .filter_map(|host| Some((host, node::find(self.site, &nodes, host)?)));
-        let kube = &kube;
-        let probes = known.map(|(host, found)| async move {
-            let remote = self
-                .site
-                .host(host)
-                .await
-                .map_err(|_| describe_unreached(host))?;
-            if !node::runs_on_machine(found, &remote)
-                .await
-                .map_err(|why| why.message)?
-            {
-                return Ok(Some(host.clone()));
+        let mut known = Vec::new();
+        for host in &hosts {
+            match node::find(self.site, nodes, host) {
+                Some(found) => known.push((host, found)),
+                None if workers.contains(host) => plan.problems.push(format!(
+                    "{host} is not a Kubernetes node; to add it: kopsrun add-node {host}"
+                )),
+                None => {}
             }
+        }
 
-            let read_ready_node = async || {
-                Ok(kube
-                    .node(node::name(found))
-                    .await?
-                    .filter(is_ready)
-                    .ok_or(String::new()))
-            };
-            let on_timeout =
-                |_| StepFailure::new(format!("{host} is not Ready; see why: kopsrun doctor"));
-            WaitControl {
-                sink: &kopsrun_journal::NullSink,
-                stop: Some(&self.site.request.cancel),
-            }
-            .until(
-                &format!("{host} to be Ready"),
-                PAUSE,
-                READY_LIMIT,
-                read_ready_node,
-                on_timeout,
-            )
-            .await
-            .map_err(|why| why.message)?;
-            Ok::<_, String>(None)
-        });
-
-        plan.any_node = nodes.first().map(|first| node::name(first).to_owned());
+        let machines = known.iter();
+        let machines =
+            collect_all(machines.map(|(host, found)| self.has_own_machine(host, found)))?;
         let mut ready = 0;
-        for result in join_all(probes).await {
-            match result {
-                Ok(Some(host)) => plan.actions.push(RecoveryAction::ReplaceNode(host)),
-                Ok(None) => ready += 1,
+        for ((host, found), has_own_machine) in known.into_iter().zip(machines) {
+            let name = node::name(found).to_owned();
+            match has_own_machine {
+                Ok(false) => plan.actions.push(RecoveryAction::ReplaceNode(host.clone())),
+                Ok(true) if is_ready(found) || self.late_nodes.contains(&name) => ready += 1,
+                Ok(true) => {
+                    plan.problems
+                        .push(format!("{host} is not Ready; see why: kopsrun doctor"));
+                    plan.unready_nodes.push(name);
+                }
                 Err(problem) if plan.problems.contains(&problem) => {}
                 Err(problem) => plan.problems.push(problem),
             }
         }
+
+        plan.any_node = nodes.first().map(|first| node::name(first).to_owned());
         plan.notes.push(format!(
             "Kubernetes is available: {ready} of {} nodes are Ready",
             nodes.len()
         ));
         Ok(())
+    }
+
+    /// Returns true if a kubelet is stopped, or if a control-plane node without an etcd member is
+    /// not serving.
+    fn has_stopped_components(&self) -> PlanResult<bool> {
+        // A node that can't be read is reported later, as a problem of that node.
+        let hosts = groups::control_planes_and_workers(self.site);
+        let kubelets = hosts.iter();
+        let kubelets = kubelets.map(|host| self.state.host(host).has_stopped_kubelet().attempt());
+        let kubelets = collect_all(kubelets);
+
+        let separate = separate_control_planes::list(self.site);
+        let (separate, _) = self.state.split_reachable(separate)?;
+        let faults = separate.iter();
+        let faults = collect_all(faults.map(|host| self.state.host(host).control_plane_fault()))?;
+        Ok(kubelets?.contains(&Ok(true)) || faults.iter().any(Option::is_some))
+    }
+
+    /// Returns whether the node runs on the host's machine, or the problem if that can't be read.
+    fn has_own_machine(&self, name: &str, node: &Node) -> PlanResult<Result<bool, String>> {
+        let host = self.state.host(name);
+        let runs_node = host.runs_node(node).attempt();
+        if host.why_unreachable()?.is_some() {
+            return Ok(Err(describe_unreached(name)));
+        }
+        Ok(runs_node?.map_err(|why| why.message))
     }
 }

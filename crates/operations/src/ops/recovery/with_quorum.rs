@@ -3,41 +3,58 @@
 
 use super::{DisasterFacts, RecoveryAction, RecoveryPlan};
 use crate::engine::{StepFailure, groups};
-use crate::facts::control_plane;
-use crate::facts::etcd::detect_quorum;
-use crate::facts::etcd::host_members;
-use crate::facts::etcd::{corruption, status, stored_data};
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::facts::etcd::{host_members, status};
+use crate::state::{PlanOutcome, PlanResult, collect_all};
 use crate::steps::update_apiservers;
 use kopsrun_cluster::ClusterView;
+use kopsrun_cluster::etcd::wal::WalIdentity;
+
+/// The repair that a reachable host of the etcd group needs.
+enum MemberRepair {
+    None,
+    /// The member or a control-plane component is stopped.
+    Start,
+    /// The host has a member, but its replacement is not complete.
+    FinishReplacement,
+    /// The host has no member of the running cluster. `is_lost` is true if its old member can't run.
+    Replace {
+        is_lost: bool,
+    },
+}
 
 impl DisasterFacts<'_> {
-    /// Checks the data of members that are not serving. Refuses if it is damaged, so that it is not
+    /// Checks the data of a member that is not serving. Refuses if it is damaged, so that it is not
     /// started, or if it is ahead of the running etcd, so that it is not discarded.
-    async fn check_idle_disks(&self, view: &ClusterView, revision: i64) -> Result<(), StepFailure> {
-        for (host, identity) in &self.data {
-            let name = &host.remote.name;
-            let listed = view.by_id(identity.member);
-            if listed.is_some_and(|seen| seen.status.is_some() || seen.member.learner) {
-                continue;
-            }
-
-            let failure = match stored_data::database(self.site, host).await? {
-                Ok(stored) if listed.is_some() || stored.revision <= revision => continue,
-                Ok(stored) if stored.removed.contains(&identity.member) => continue,
-                Ok(stored) => StepFailure::new(format!(
-                    "{name} has data up to revision {}, but the running etcd is only at revision {revision}",
-                    stored.revision
-                ))
-                .hint("if its member was removed because its data differed, that revision is wrong: discard the data")
-                .hint(format!(
-                    "to keep the newer data, stop the running etcd, then: kopsrun recover --from {name}"
-                )),
-                Err(why) => StepFailure::new(format!("the etcd data on {name} is damaged: {why}")),
-            };
-            let way = self.advise_discarding(view, name);
-            return Err(failure.hint(format!("to discard the data on {name}{way}")));
+    fn check_idle_disk(
+        &self,
+        host: &RestoreHost,
+        identity: WalIdentity,
+        view: &ClusterView,
+        revision: i64,
+    ) -> PlanResult<()> {
+        let name = &host.name;
+        let listed = view.by_id(identity.member);
+        if listed.is_some_and(|seen| seen.status.is_some() || seen.member.learner) {
+            return Ok(());
         }
-        Ok(())
+
+        let failure = match self.state.host(name).stored_database(host)? {
+            Ok(stored) if listed.is_some() || stored.revision <= revision => return Ok(()),
+            Ok(stored) if stored.removed.contains(&identity.member) => return Ok(()),
+            Ok(stored) => StepFailure::new(format!(
+                "{name} has data up to revision {}, but the running etcd is only at revision {revision}",
+                stored.revision
+            ))
+            .hint("if its member was removed because its data differed, that revision is wrong: discard the data")
+            .hint(format!(
+                "to keep the newer data, stop the running etcd, then: kopsrun recover --from {name}"
+            )),
+            Err(why) => StepFailure::new(format!("the etcd data on {name} is damaged: {why}")),
+        };
+        let way = self.advise_discarding(view, name);
+        let hint = format!("to discard the data on {name}{way}");
+        Err(failure.hint(hint).into())
     }
 
     /// Returns the end of a hint on how to discard the data of `host`. During a NOSPACE alarm it
@@ -59,7 +76,7 @@ impl DisasterFacts<'_> {
     fn check_running_cluster(&self, view: &ClusterView, revision: i64) -> Result<(), StepFailure> {
         // With an empty disk, kubeadm's first member starts a new cluster of its own. No other
         // member may join that cluster.
-        if let Some(seen) = self.known.as_ref().filter(|seen| seen.revision > revision) {
+        if let Some(seen) = self.known.filter(|seen| seen.revision > revision) {
             return Err(StepFailure::new(format!(
                 "the running etcd has restarted empty or from older data: it is at revision {revision}, but the cluster had reached {}",
                 seen.revision
@@ -72,7 +89,7 @@ impl DisasterFacts<'_> {
             .iter()
             .find(|(_, identity)| identity.cluster != view.cluster_id)
         {
-            let host = &host.remote.name;
+            let host = &host.name;
             return Err(StepFailure::new(format!(
                 "{host} has data of a different etcd cluster than the running one"
             ))
@@ -89,12 +106,8 @@ impl DisasterFacts<'_> {
 
     /// Plans to remove and replace the members whose data differs from the others. Returns false if
     /// all members have the same data and there is no CORRUPT alarm.
-    async fn plan_for_outliers(
-        &self,
-        view: &ClusterView,
-        plan: &mut RecoveryPlan,
-    ) -> Result<bool, StepFailure> {
-        let ids = corruption::outliers(&status::open_through(&self.remotes).await?, view).await?;
+    fn plan_for_outliers(&self, view: &ClusterView, plan: &mut RecoveryPlan) -> PlanResult<bool> {
+        let ids = self.state.etcd_outliers()?;
         let has_alarm = view.has_alarm("CORRUPT");
         if ids.is_empty() && !has_alarm {
             return Ok(false);
@@ -109,15 +122,14 @@ impl DisasterFacts<'_> {
             .iter()
             .filter(|(_, identity)| ids.contains(&identity.member));
         plan.actions
-            .extend(hosts.map(|(host, _)| RecoveryAction::ReplaceNode(host.remote.name.clone())));
+            .extend(hosts.map(|(host, _)| RecoveryAction::ReplaceNode(host.name.clone())));
         Ok(true)
     }
 
-    pub(super) async fn with_quorum(&self, plan: &mut RecoveryPlan) -> Result<(), StepFailure> {
-        let status::EtcdStatus { view, split, .. } = status::etcd(self.site).await?;
-        if let Some(split) = split {
-            return Err(StepFailure::new(split).hint(status::SPLIT_ADVICE));
-        }
+    pub(super) fn with_quorum(&self, plan: &mut RecoveryPlan) -> PlanResult<()> {
+        let etcd = self.state.etcd_status()?;
+        status::refuse_split(etcd.split.as_deref())?;
+        let view = &etcd.view;
 
         let revision = view
             .members
@@ -125,71 +137,21 @@ impl DisasterFacts<'_> {
             .filter_map(|seen| Some(seen.status.as_ref()?.revision))
             .max()
             .unwrap_or_default();
-        self.check_running_cluster(&view, revision)?;
-        if self.plan_for_outliers(&view, plan).await? {
+        self.check_running_cluster(view, revision)?;
+        if self.plan_for_outliers(view, plan)? {
             return Ok(());
         }
-        self.check_idle_disks(&view, revision).await?;
+        let disks = self.data.iter();
+        collect_all(
+            disks.map(|(host, identity)| self.check_idle_disk(host, *identity, view, revision)),
+        )?;
+
         let voters = view.voters();
         plan.notes.push(format!(
             "etcd is available: {} of {} voters are healthy",
             voters.healthy, voters.total
         ));
-
-        let mut stopped = false;
-        let mut missing = Vec::new();
-        let mut lost = self.fenced.to_vec();
-        for remote in &self.remotes {
-            let name = &remote.name;
-            lost.retain(|host| host != name);
-            let disk = self.data.iter().find(|(host, _)| host.remote.name == *name);
-            let has_moved = match disk {
-                Some((host, _)) => stored_data::has_moved(self.site, remote, &host.settings).await,
-                None => false,
-            };
-            let member = match disk {
-                Some((_, identity)) if !has_moved => view.by_id(identity.member),
-                _ => None,
-            };
-            match member {
-                Some(seen)
-                    if !seen.member.learner
-                        && !self.is_being_replaced(name)
-                        && !crate::facts::node::lacks_node(self.site, name).await =>
-                {
-                    stopped |=
-                        !seen.healthy() || control_plane::why_not_serving(remote).await?.is_some();
-                }
-                // Finish a partial replacement first, because etcd allows only one learner.
-                Some(_) => missing.insert(0, name.clone()),
-                None => {
-                    missing.push(name.clone());
-                    if has_moved || !detect_quorum::may_run_etcd(remote).await {
-                        lost.push(name.clone());
-                    }
-                }
-            }
-        }
-
-        if stopped {
-            plan.actions.push(RecoveryAction::StartEtcd);
-        }
-        let is_full = view.has_alarm("NOSPACE");
-        // A replacement removes its own dead member. But it needs an etcd without alarms and with
-        // no other member down, so those are removed first.
-        let next = if is_full { None } else { missing.first() };
-        let in_the_way =
-            self.members_in_the_way(&view, &lost, next, is_full || !missing.is_empty());
-        plan.actions
-            .extend(in_the_way.map(|id| RecoveryAction::RemoveMember(format!("{id:x}"))));
-        if is_full && plan.actions.is_empty() {
-            check_can_reclaim(&view)?;
-        }
-        if is_full {
-            plan.actions.push(RecoveryAction::Reclaim);
-        }
-        plan.actions
-            .extend(missing.into_iter().map(RecoveryAction::ReplaceNode));
+        self.plan_for_members(view, plan)?;
 
         let unhealthy = view.members.iter().filter(|seen| !seen.healthy());
         plan.problems.extend(unhealthy.map(|seen| {
@@ -205,16 +167,106 @@ impl DisasterFacts<'_> {
         );
 
         if plan.actions.is_empty() {
-            self.check_nodes(plan).await?;
+            self.check_nodes(plan)?;
         }
 
         // Update the API servers only if all else is healthy: the member of a host that is down may
         // come back, and each restart takes one more API server out of service.
         if plan.actions.is_empty() && plan.problems.is_empty() {
-            let hosts = groups::control_plane_hosts(self.site);
-            let outdated = update_apiservers::find_outdated_hosts(self.site, &view, &hosts).await;
-            if !outdated.is_empty() {
-                plan.actions.push(RecoveryAction::UpdateEtcdServers);
+            self.plan_for_api_servers(view, plan)?;
+        }
+        Ok(())
+    }
+
+    /// Plans to start, remove and replace members, and to clear a NOSPACE alarm.
+    fn plan_for_members(&self, view: &ClusterView, plan: &mut RecoveryPlan) -> PlanResult<()> {
+        let repairs = collect_all(self.hosts.iter().map(|name| self.find_repair(view, name)))?;
+
+        let mut stopped = false;
+        let mut missing = Vec::new();
+        let mut lost = self.fenced.to_vec();
+        lost.retain(|host| !self.hosts.contains(host));
+        for (name, repair) in self.hosts.iter().zip(repairs) {
+            match repair {
+                MemberRepair::None => {}
+                MemberRepair::Start => stopped = true,
+                // Finish a partial replacement first, because etcd allows only one learner.
+                MemberRepair::FinishReplacement => missing.insert(0, name.clone()),
+                MemberRepair::Replace { is_lost } => {
+                    missing.push(name.clone());
+                    if is_lost {
+                        lost.push(name.clone());
+                    }
+                }
+            }
+        }
+
+        if stopped {
+            plan.actions.push(RecoveryAction::StartEtcd);
+        }
+        let is_full = view.has_alarm("NOSPACE");
+        // A replacement removes its own dead member. But it needs an etcd without alarms and with
+        // no other member down, so those are removed first.
+        let next = if is_full { None } else { missing.first() };
+        let in_the_way = self.members_in_the_way(view, &lost, next, is_full || !missing.is_empty());
+        plan.actions
+            .extend(in_the_way.map(|id| RecoveryAction::RemoveMember(format!("{id:x}"))));
+
+        if is_full && plan.actions.is_empty() {
+            check_can_reclaim(view)?;
+        }
+        if is_full {
+            plan.actions.push(RecoveryAction::Reclaim);
+        }
+        plan.actions
+            .extend(missing.into_iter().map(RecoveryAction::ReplaceNode));
+        Ok(())
+    }
+
+    fn find_repair(&self, view: &ClusterView, name: &str) -> PlanResult<MemberRepair> {
+        let host = self.state.host(name);
+        let mut member = None;
+        if let Some((found, identity)) = self.data.iter().find(|(found, _)| found.name == name) {
+            if host.has_moved(&found.settings)? {
+                return Ok(MemberRepair::Replace { is_lost: true });
+            }
+            member = view.by_id(identity.member);
+        }
+        let Some(seen) = member else {
+            let is_lost = !host.may_run_etcd()?;
+            return Ok(MemberRepair::Replace { is_lost });
+        };
+
+        if seen.member.learner
+            || self.is_being_replaced(name)
+            || self.state.lacks_node(self.site, name)?
+        {
+            Ok(MemberRepair::FinishReplacement)
+        } else if !seen.healthy() || host.control_plane_fault()?.is_some() {
+            Ok(MemberRepair::Start)
+        } else {
+            Ok(MemberRepair::None)
+        }
+    }
+
+    /// Plans to update the API servers if one of them runs with other etcd members than `view` has.
+    fn plan_for_api_servers(&self, view: &ClusterView, plan: &mut RecoveryPlan) -> PlanResult<()> {
+        let hosts = groups::control_plane_hosts(self.site);
+        // A host that can't be read must not keep the recovery from ending.
+        let answers = collect_all(hosts.iter().map(|name| {
+            update_apiservers::is_outdated(self.site, view, self.state.host(name)).attempt()
+        }))?;
+
+        if answers.contains(&Ok(true)) {
+            plan.actions.push(RecoveryAction::UpdateEtcdServers);
+        }
+        for (name, answer) in hosts.iter().zip(answers) {
+            if let Err(why) = answer
+                && !self.fenced.contains(name)
+            {
+                plan.notes.push(format!(
+                    "--etcd-servers of the API server on {name} was not checked: {why}"
+                ));
             }
         }
         Ok(())

@@ -1,21 +1,16 @@
-//! Chooses the hosts that get a restored member, and finds their etcd settings and binaries. This
-//! module changes nothing on the hosts.
+//! Chooses the hosts that get a restored member, and finds their etcd settings and binaries. No I/O.
 
 use super::RestoreEtcdOptions;
-use crate::engine::RunContext;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::facts::copy_binary::{self, EtcdPrograms};
-use crate::facts::etcd::etcd_service::EtcdService;
-use crate::facts::etcd::events;
-use crate::facts::etcd::member_host::{self, RestoreHost};
-use crate::facts::etcd::stored_data;
-use futures::future::join_all;
-use kopsrun_backup::{ArchivedHost, BackupSet};
+use crate::facts::control_plane;
+use crate::facts::copy_binary::EtcdPrograms;
+use crate::facts::etcd::member_host::RestoreHost;
+use crate::facts::etcd::{events, separate_control_planes, stored_data};
+use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use kopsrun_backup::BackupSet;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
-use kopsrun_journal::RecordedRun;
 use std::path::PathBuf;
 
 pub(super) struct ChosenHosts {
@@ -27,59 +22,56 @@ pub(super) struct ChosenHosts {
     pub(super) notes: Vec<String>,
 }
 
-/// Chooses the hosts for data that the etcd version `data_version` wrote. `set` is `None` if the
-/// data is not in a backup set yet.
-pub(super) async fn choose_hosts(
-    cx: &RunContext,
+/// The part that a reachable host of the etcd group has in the restore.
+enum HostChoice {
+    Member(Box<RestoreHost>),
+    /// The machine is empty, and can't become a member for this reason.
+    Empty(StepFailure),
+}
+
+/// Chooses among the `reachable` hosts, for data that the etcd version `data_version` wrote. `set`
+/// is `None` if the data is not in a backup set yet.
+pub(super) fn choose_hosts(
+    site: &ClusterSite,
     options: &RestoreEtcdOptions,
     set: Option<&BackupSet>,
     data_version: Option<ReleaseVersion>,
-    remotes: &[RemoteHost],
-) -> Result<ChosenHosts, StepFailure> {
+    reachable: &[String],
+    state: &ClusterState,
+) -> PlanResult<ChosenHosts> {
+    let choices = reachable.iter();
+    let choices = collect_all(choices.map(|name| choose_host(site, set, name, state)))?;
+
     let mut hosts = Vec::new();
     let mut empty = Vec::new();
     let mut first_lack = None;
-    for remote in remotes {
-        let name = &remote.name;
-        let in_set = set.is_some_and(|set| set.manifest.member_archive(name).is_some());
-        let lack = match read_host(&cx.site, set, remote).await {
-            Ok(host) if !host.machine.can_run => host.service.refuse_missing_runtime(name),
-            Ok(host) if stored_data::lacks_listen_address(remote, &host.settings).await => {
-                stored_data::refuse_moved_host(name)
+    for (name, choice) in reachable.iter().zip(choices) {
+        match choice {
+            HostChoice::Member(host) => hosts.push(*host),
+            HostChoice::Empty(lack) => {
+                first_lack.get_or_insert(lack);
+                empty.push(name.clone());
             }
-            Err(why) if !in_set => why,
-            host => {
-                let host = host?;
-                host.service.check_restart(name)?;
-                crate::facts::control_plane::check_stop(remote).await?;
-                hosts.push(host);
-                continue;
-            }
-        };
-
-        if !stored_data::is_empty(remote).await {
-            return Err(lack);
         }
-        first_lack.get_or_insert(lack);
-        empty.push(name.clone());
     }
 
     // A host that answers is not powered off, whatever `--fenced` says. Empty hosts are exempt:
     // their name refers to the old machine that they replace.
-    let mut names = hosts.iter().map(|host| &host.remote.name);
+    let mut names = hosts.iter().map(|host| &host.name);
     if let Some(name) = names.find(|name| options.overrides.fenced.contains(name)) {
         return Err(StepFailure::new(format!(
             "{name} is given as --fenced, but it is reachable, so it is not powered off"
         ))
-        .hint("omit --fenced for this host: its etcd is then stopped and its data moved aside, as on the other hosts"));
+        .hint("omit --fenced for this host: its etcd is then stopped and its data moved aside, as on the other hosts")
+        .into());
     }
     if hosts.is_empty()
         && let Some(why) = first_lack
     {
-        return Err(why);
+        return Err(why.into());
     }
 
-    collect_binaries(options, &cx.run, data_version, &mut hosts).await?;
+    add_binaries(options, data_version, &mut hosts, state)?;
 
     let mut notes = Vec::new();
     for host in &hosts {
@@ -88,7 +80,7 @@ pub(super) async fn choose_hosts(
         {
             notes.push(format!(
                 "{} gets etcd {new} instead of {own}, because the snapshot requires it",
-                host.remote.name
+                host.name
             ));
         }
     }
@@ -106,6 +98,56 @@ pub(super) async fn choose_hosts(
     })
 }
 
+fn choose_host(
+    site: &ClusterSite,
+    set: Option<&BackupSet>,
+    name: &str,
+    state: &ClusterState,
+) -> PlanResult<HostChoice> {
+    let host = state.host(name);
+    let in_set = set.is_some_and(|set| set.manifest.member_archive(name).is_some());
+    // A host without etcd settings is no reason to refuse if it turns out to be empty.
+    let lack = match find_member_host(site, set, name, state).attempt()? {
+        Ok(found) if !found.machine.can_run => found.service.refuse_missing_runtime(name),
+        Ok(found) if host.lacks_listen_address(&found.settings)? => {
+            stored_data::refuse_moved_host(name)
+        }
+        Err(why) if !in_set => why,
+        found => {
+            let found = found?;
+            PlanChecks::default()
+                .and(&found.service.check_restart(name))
+                .and(&control_plane::check_stop(name, host.machine()?))
+                .finish()?;
+            return Ok(HostChoice::Member(Box::new(found)));
+        }
+    };
+
+    if host.is_empty_of_etcd()? {
+        Ok(HostChoice::Empty(lack))
+    } else {
+        Err(lack.into())
+    }
+}
+
+/// Returns the reachable control-plane nodes that have no etcd member, and a warning for each
+/// unreachable one. Refuses if the components of a node can't be stopped.
+pub(super) fn choose_control_plane_hosts(
+    site: &ClusterSite,
+    state: &ClusterState,
+) -> PlanResult<(Vec<String>, Vec<String>)> {
+    let (hosts, unreachable) = state.split_reachable(separate_control_planes::list(site))?;
+    collect_all(hosts.iter().map(|name| {
+        let machine = state.host(name).machine()?;
+        Ok(control_plane::check_stop(name, machine)?)
+    }))?;
+
+    let warnings = unreachable.iter().map(|(name, _)| {
+        format!("control-plane node {name} is unreachable: if it is running, power it off now, and power it on after the restore")
+    });
+    Ok((hosts, warnings.collect()))
+}
+
 /// Returns a note about the separate etcd cluster for events, whose data is in no backup set.
 /// Returns `None` if no host has a member of such a cluster.
 fn describe_events(hosts: &[RestoreHost]) -> Option<String> {
@@ -116,7 +158,7 @@ fn describe_events(hosts: &[RestoreHost]) -> Option<String> {
     };
     let with_member: Vec<_> = hosts.iter().filter(has_member).collect();
     let lost = with_member.iter().filter(|host| host.bare);
-    let lost: Vec<_> = lost.map(|host| host.remote.name.as_str()).collect();
+    let lost: Vec<_> = lost.map(|host| host.name.as_str()).collect();
 
     let fate = match lost.len() {
         _ if with_member.is_empty() => return None,
@@ -130,53 +172,42 @@ fn describe_events(hosts: &[RestoreHost]) -> Option<String> {
     Some(format!("{} is not restored: {fate}", events::NAME))
 }
 
-/// Reads the etcd settings, binaries and data of one host. If the host has no settings, they are
+/// Returns the etcd settings, binaries and data of one host. If the host has no settings, they are
 /// taken from its archive in the set.
-async fn read_host(
+fn find_member_host(
     site: &ClusterSite,
     set: Option<&BackupSet>,
-    remote: &RemoteHost,
-) -> Result<RestoreHost, StepFailure> {
-    let mut service = EtcdService::read(remote).await?;
-    let archived = match (&service, set) {
-        (None, Some(set)) => open_node_archive(site, set, &remote.name)?,
-        _ => None,
-    };
-    if let Some(archived) = &archived {
-        service = EtcdService::read(archived).await?;
+    name: &str,
+    state: &ClusterState,
+) -> PlanResult<RestoreHost> {
+    let host = state.host(name);
+    if let Some(found) = host.member_host(site.etcd_cluster)? {
+        return Ok(found);
+    }
+    if let Some(set) = set
+        && let Some(service) = state.archived_etcd_service(set, name)?
+    {
+        return host.member_host_as(service.clone(), true);
     }
 
-    let service = service.ok_or_else(|| {
-        let set = set.map_or("a backup of the surviving member", |set| set.manifest.set.as_str());
-        StepFailure::new(format!(
-            "{} has no etcd settings, and {set} has none for it",
-            remote.name
-        ))
-        .hint("remove it from the group 'etcd' and restore on the other hosts, then: kopsrun replace-node OLD --with NEW")
-    })?;
-    member_host::read_member_host(remote, service, archived.is_some()).await
+    let set = set.map_or("a backup of the surviving member", |set| {
+        set.manifest.set.as_str()
+    });
+    Err(StepFailure::new(format!(
+        "{name} has no etcd settings, and {set} has none for it"
+    ))
+    .hint("remove it from the group 'etcd' and restore on the other hosts, then: kopsrun replace-node OLD --with NEW")
+    .into())
 }
 
-/// Opens the archive of an etcd member's node. Returns `None` if the set has no such archive.
-pub(super) fn open_node_archive(
-    site: &ClusterSite,
-    set: &BackupSet,
-    node: &str,
-) -> Result<Option<ArchivedHost>, StepFailure> {
-    if set.manifest.member_archive(node).is_none() {
-        return Ok(None);
-    }
-    Ok(Some(ArchivedHost::open(set, node, &site.backup_keys)?))
-}
-
-/// Finds etcd binaries for the hosts that lack them. Uses the directory of `--programs` if it is
-/// given, and otherwise the run's cache, another host, or PATH.
-async fn collect_binaries(
+/// Plans the upload of etcd binaries to the hosts that lack them. Uses the directory of `--programs`
+/// if it is given, and otherwise the run's cache, another host, or PATH.
+fn add_binaries(
     options: &RestoreEtcdOptions,
-    run: &RecordedRun,
     data_version: Option<ReleaseVersion>,
     hosts: &mut [RestoreHost],
-) -> Result<(), StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<()> {
     let fits =
         |version: ReleaseVersion| data_version.is_none_or(|data| version.can_start_from(data));
     let some_fit = hosts.iter().any(|host| host.version.is_some_and(fits));
@@ -189,42 +220,26 @@ async fn collect_binaries(
         // An upgrade was half done, and the data comes from a member that was already upgraded.
         Some(own) => some_fit && data_version.is_some_and(|data| own.minor < data.minor),
     };
-    if !hosts.iter().any(lacks) {
+    let takers: Vec<_> = hosts.iter().filter(|host| lacks(host)).collect();
+    if takers.is_empty() {
         return Ok(());
     }
 
     let mut found = None;
-    let named = options.programs.iter();
-    let dirs: Vec<&PathBuf> = match &options.programs {
-        Some(_) => named.collect(),
-        None => {
-            let dir = copy_binary::binary_cache_dir(run);
-            std::fs::create_dir_all(&dir)
-                .map_err(|e| StepFailure::new(format!("{}: {e}", dir.display())))?;
-            // An earlier step of this run may already have fetched the binaries.
-            found = EtcdPrograms::from_cache(&dir).filter(|brought| fits(brought.programs.version));
-            for release in data_version
-                .map(ReleaseVersion::fitting_releases)
-                .unwrap_or_default()
-            {
-                for host in hosts.iter() {
-                    let takers = hosts.iter().filter(|taker| lacks(taker));
-                    let checks = takers.map(|taker| {
-                        copy_binary::check_same_architecture(&host.remote, &taker.remote)
-                    });
-                    if found.is_none() && join_all(checks).await.iter().all(Result::is_ok) {
-                        found = EtcdPrograms::copy_from_host(&host.remote, &release, &dir).await?;
-                    }
-                }
-            }
-            options.path.iter().collect()
-        }
-    };
-    for dir in dirs {
+    let directories: &[PathBuf] = if options.programs.is_some() {
+        options.programs.as_slice()
+    } else {
+        let cached = state.cached_restore_programs()?;
+        found = cached.filter(|cached| fits(cached.programs.version));
         if found.is_none() {
-            found = EtcdPrograms::from_directory(dir)
-                .await
-                .filter(|candidate| fits(candidate.programs.version));
+            found = find_on_hosts(hosts, &takers, data_version, state)?;
+        }
+        &options.path
+    };
+    for directory in directories {
+        if found.is_none() {
+            let candidate = state.restore_programs_in(directory)?;
+            found = candidate.filter(|candidate| fits(candidate.programs.version));
         }
     }
 
@@ -233,9 +248,40 @@ async fn collect_binaries(
         return Ok(());
     };
     for host in hosts.iter_mut().filter(|host| lacks(host)) {
-        host.take(&programs, data_version);
+        host.take(programs, data_version);
     }
     Ok(())
+}
+
+/// Returns the binaries of the first host that has a fitting release, and that has the CPU
+/// architecture of all `takers`. Returns `None` if there is no such host.
+fn find_on_hosts<'a>(
+    hosts: &[RestoreHost],
+    takers: &[&RestoreHost],
+    data_version: Option<ReleaseVersion>,
+    state: &'a ClusterState,
+) -> PlanResult<Option<&'a EtcdPrograms>> {
+    // Without a known architecture nothing is copied, and the controller's binaries are used.
+    let architecture_of = |host: &RestoreHost| {
+        let architecture = state.host(&host.name).architecture();
+        architecture.map(str::to_owned).attempt()
+    };
+    let needed = collect_all(takers.iter().map(|taker| architecture_of(taker)));
+    let offered = collect_all(hosts.iter().map(architecture_of))?;
+    let needed = needed?;
+
+    let releases = data_version.map(ReleaseVersion::fitting_releases);
+    for release in releases.unwrap_or_default() {
+        for (host, architecture) in hosts.iter().zip(&offered) {
+            if architecture.is_ok()
+                && needed.iter().all(|needed| needed == architecture)
+                && let Some(programs) = state.restore_programs_on(&host.name, &release)?
+            {
+                return Ok(Some(programs));
+            }
+        }
+    }
+    Ok(None)
 }
 
 impl RestoreHost {
@@ -245,6 +291,7 @@ impl RestoreHost {
         &mut self,
         EtcdPrograms {
             programs,
+            client,
             can_bump_revision,
         }: &EtcdPrograms,
         data_version: Option<ReleaseVersion>,
@@ -260,10 +307,9 @@ impl RestoreHost {
             });
         if !keeps_own {
             // Upload etcdctl too: without it, no later restore drill can run on this host.
-            let client = programs.etcd.with_file_name("etcdctl");
-            if client != programs.restorer && client.is_file() {
+            if let Some(client) = client {
                 self.bring
-                    .push((client, format!("{}/etcdctl", self.tools_dir)));
+                    .push((client.clone(), format!("{}/etcdctl", self.tools_dir)));
             }
             self.bring
                 .push((programs.etcd.clone(), self.program.clone()));

@@ -5,7 +5,7 @@
 //! progress, whichever run made it. The old data is moved aside.
 
 mod choose_hosts;
-pub(crate) mod collect_facts;
+pub(crate) mod decide;
 pub(crate) mod facts;
 mod plan;
 mod restore_context;
@@ -16,19 +16,16 @@ pub use facts::RestoreOverrides;
 pub(crate) use plan::raised_revision;
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::ETCD;
-use crate::engine::intents::read_intent;
+use crate::engine::groups::{self, ETCD};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::run_identity::lock_machines;
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
-use crate::facts::control_plane;
-use crate::facts::etcd::member_host;
-use crate::facts::etcd::{separate_control_planes, status};
-use crate::tools::backup::drill;
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::etcd::{member_host, status};
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanResult, StateReader};
 use crate::wording::count_of;
-use futures::future::{join_all, try_join_all};
+use futures::future::join_all;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_journal::LockHolder;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -71,74 +68,24 @@ impl Operation for RestoreEtcdOptions {
         COMMAND
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let observed = collect_facts::gather(cx, self).await?;
-        let plan = plan::plan(
-            &observed.facts,
-            &self.overrides,
-            &format!("kopsrun-{}", cx.run.id()),
-        )?;
-
-        // A resumed run must do exactly what was confirmed when it began.
-        if let Some(begun) = read_intent::<facts::RestoreIntent>(&cx.site, cx.run.id(), INTENT)?
-            && begun.set == plan.intent.set
-            && begun != plan.intent
-        {
-            return Err(StepFailure::new(format!(
-                "this run can't be resumed: etcd has had a quorum since, or the hosts have changed. Restoring {} \
-                 needs a new run",
-                begun.set
-            ))
-            .hint("look for a newer backup (`kopsrun backup list`) or for a member's surviving data: kopsrun recover --plan")
-            .hint(format!(
-                "otherwise, see what a new restore would lose: kopsrun restore etcd {} --plan",
-                begun.set
-            ))
-            .into());
+    /// Checks before a rollback that no other run is active. The cluster lock is released at once,
+    /// because the restore would erase it.
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        if !self.overrides.rollback || cx.mode.plan_only {
+            return Ok(());
         }
 
-        let mut taint_step = None;
-        if observed.facts.quorum.is_some() && !plan.running {
-            taint_step = Box::pin(steps::fenced_nodes::plan_step(cx)).await;
-            // The restore would erase the cluster lock, so it is taken only to check that no other
-            // run is active.
+        let is_live =
+            |state: &ClusterState| decide::replaces_live_cluster(&cx.site, &self.set, state);
+        if StateReader::new(cx).decide(is_live).await? {
             crate::steps::lock_cluster(cx).await?;
             cx.unlock_cluster().await;
         }
+        Ok(())
+    }
 
-        let (control_plane_hosts, unreached) = connect_control_planes(&cx.site).await?;
-        let remotes = member_host::all_remotes(&observed.hosts, &control_plane_hosts);
-        let (keys, key_notes) =
-            steps::keys::find_additions(&cx.site, &observed.set, observed.snapshot.path(), remotes)
-                .await;
-
-        let restore = Arc::new(restore_context::RestoreContext {
-            keys,
-            cx: cx.clone(),
-            set: observed.set,
-            snapshot: observed.snapshot,
-            hosts: observed.hosts,
-            control_plane_hosts,
-            intent: plan.intent,
-            running: plan.running,
-            is_rollback: self.overrides.rollback,
-            left: plan.left,
-            known: observed.known,
-            programs: drill::DrillPrograms {
-                image: None,
-                release: None,
-                configured: self.programs.clone(),
-                path: self.path.clone(),
-            },
-            verified: std::sync::OnceLock::new(),
-        });
-        restore.check_step_file()?;
-        Ok(RestoreFindings {
-            context: restore,
-            notes: [plan.notes, observed.notes, unreached, key_notes].concat(),
-            empty_hosts: observed.empty,
-            taint_step,
-        })
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        decide::decide(cx, self, state)
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
@@ -174,29 +121,18 @@ impl Operation for RestoreEtcdOptions {
     }
 }
 
-/// Connects to the control-plane nodes that have no etcd member. Returns the reachable ones, and a
-/// warning for each of the others.
-async fn connect_control_planes(
-    site: &ClusterSite,
-) -> Result<(Vec<RemoteHost>, Vec<String>), StepFailure> {
-    let (control_plane_hosts, unreached) = separate_control_planes::connect(site).await;
-    try_join_all(control_plane_hosts.iter().map(control_plane::check_stop)).await?;
-    let warnings = unreached.iter().map(|name| {
-        format!("control-plane node {name} is unreachable: if it is running, power it off now, and power it on after the restore")
-    });
-    Ok((control_plane_hosts, warnings.collect()))
-}
-
 /// Checks a restore of data with this etcd version and size, before a backup set of it exists.
 /// Returns the notes that the restore would show, or its refusal.
-pub(crate) async fn preview_restore(
-    cx: &RunContext,
+pub(crate) fn preview_restore(
+    site: &ClusterSite,
     options: &RestoreEtcdOptions,
     version: Option<ReleaseVersion>,
     size: u64,
-) -> Result<Vec<String>, StepFailure> {
-    let remotes = status::remotes(&cx.site).await;
-    let chosen = choose_hosts::choose_hosts(cx, options, None, version, &remotes).await?;
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
+    let (reachable, _) = state.split_reachable(groups::require_etcd_hosts(site)?)?;
+    let control_plane_hosts = choose_hosts::choose_control_plane_hosts(site, state);
+    let chosen = choose_hosts::choose_hosts(site, options, None, version, &reachable, state)?;
     let machines: Vec<_> = chosen.hosts.into_iter().map(|host| host.machine).collect();
     plan::machines(&machines, version, size)?;
 
@@ -209,7 +145,7 @@ pub(crate) async fn preview_restore(
     }
     notes.extend(plan::describe_members(machines.len(), &options.overrides));
     notes.extend(chosen.notes);
-    notes.extend(connect_control_planes(&cx.site).await?.1);
+    notes.extend(control_plane_hosts?.1);
     Ok(notes)
 }
 
@@ -273,6 +209,7 @@ pub async fn commit(
 mod tests {
     use super::*;
     use crate::test_cluster::{TestCluster, assert_plan};
+    use crate::tools::backup::drill;
     use kopsrun_backup::BackupSet;
 
     fn draw_restore(is_running: bool) -> String {
@@ -297,7 +234,7 @@ mod tests {
             is_rollback: false,
             cx: cluster.cx.clone(),
             // Any file will do, because planning does not read the snapshot.
-            snapshot: set.open("meta.json", &site.backup_keys).expect("a file"),
+            snapshot: Arc::new(set.open("meta.json", &site.backup_keys).expect("a file")),
             set,
             hosts: Vec::new(),
             control_plane_hosts: Vec::new(),

@@ -4,6 +4,7 @@ use super::facts::{RestoreFacts, RestoreIntent, RestoreOverrides};
 use crate::engine::StepFailure;
 use crate::facts::etcd::etcd_service::no_kubelet;
 use crate::facts::etcd::member_host::RestoreMachine;
+use crate::state::PlanChecks;
 use crate::wording::count_of;
 use constcat::concat;
 use kopsrun_cluster::ReleaseVersion;
@@ -180,9 +181,16 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
         });
     }
 
-    check_cluster_identity(facts, overrides)?;
-    who_may_run(facts, overrides)?;
-    machines(&facts.machines, facts.set_version, facts.set_size)
+    Ok(PlanChecks::default()
+        .and(&check_cluster_identity(facts, overrides))
+        .and(&check_verification(facts, overrides))
+        .and(&who_may_run(facts, overrides))
+        .and(&machines(
+            &facts.machines,
+            facts.set_version,
+            facts.set_size,
+        ))
+        .finish()?)
 }
 
 fn check_cluster_identity(
@@ -198,7 +206,13 @@ fn check_cluster_identity(
             ),
         );
     }
+    Ok(())
+}
 
+fn check_verification(
+    facts: &RestoreFacts,
+    overrides: &RestoreOverrides,
+) -> Result<(), StepFailure> {
     if !facts.verified && !overrides.unverified {
         return Err(StepFailure::new(format!(
             "{} is not verified: etcd may fail to start from it",

@@ -6,7 +6,8 @@ use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::{self, RestoreHost};
-use crate::facts::etcd::separate_control_planes;
+use crate::facts::etcd::{connect_all, separate_control_planes};
+use crate::state::{ClusterState, PlanResult};
 use crate::tools::backup::drill;
 use futures::future::{join_all, try_join_all};
 use indexmap::IndexMap;
@@ -15,7 +16,7 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_journal::{EventSink, MessageLevel, RunEvent};
 use kopsrun_language::value::Value;
 use serde_json::{Value as Json, json};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The name of the step file.
@@ -26,10 +27,11 @@ pub(super) const PAUSE: Duration = Duration::from_secs(1);
 pub(super) struct RestoreContext {
     pub(super) cx: RunContext,
     pub(super) set: BackupSet,
-    pub(super) snapshot: PlainFile,
+    /// The decrypted snapshot, verified against the manifest.
+    pub(super) snapshot: Arc<PlainFile>,
     pub(super) hosts: Vec<RestoreHost>,
     /// The control-plane nodes that run no etcd member.
-    pub(super) control_plane_hosts: Vec<RemoteHost>,
+    pub(super) control_plane_hosts: Vec<String>,
     pub(super) keys: Vec<super::steps::keys::KeyAddition>,
     pub(super) intent: RestoreIntent,
     /// True if the restored cluster was already serving when this run began.
@@ -45,7 +47,7 @@ pub(super) struct RestoreContext {
 }
 
 impl RestoreContext {
-    pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
+    pub(super) fn check_step_file(&self, state: &ClusterState) -> PlanResult<()> {
         let Some(host) = self.hosts.first() else {
             return Ok(());
         };
@@ -53,18 +55,15 @@ impl RestoreContext {
             self.vars(host)?;
         }
 
-        for part in [
+        let tags = [
             "stop",
             "prepare",
             "aside",
             "restore",
             "start",
             "control-plane",
-        ] {
-            self.parts()
-                .check(&host.remote.name, part, self.vars(host)?)?;
-        }
-        Ok(())
+        ];
+        state.check_step_file(STEP_FILE, &host.name, &tags)
     }
 
     pub(super) fn parts(&self) -> StepFileRun<'_> {
@@ -76,9 +75,7 @@ impl RestoreContext {
         host: &RestoreHost,
         part: &str,
     ) -> Result<(), StepFailure> {
-        self.parts()
-            .run(&host.remote.name, part, self.vars(host)?)
-            .await
+        self.parts().run(&host.name, part, self.vars(host)?).await
     }
 
     /// Runs one part of the step file on these hosts in parallel.
@@ -105,8 +102,19 @@ impl RestoreContext {
         members.and(control_plane_hosts)
     }
 
-    pub(super) fn all_remotes(&self) -> Vec<RemoteHost> {
-        member_host::all_remotes(&self.hosts, &self.control_plane_hosts)
+    /// Returns the hosts of the members, followed by the other control-plane nodes.
+    pub(super) fn all_hosts(&self) -> Vec<String> {
+        member_host::all_hosts(&self.hosts, &self.control_plane_hosts)
+    }
+
+    /// Connects to the hosts of [`Self::all_hosts`].
+    pub(super) async fn connect_all(&self) -> Result<Vec<RemoteHost>, StepFailure> {
+        connect_all(&self.cx.site, &self.all_hosts()).await
+    }
+
+    /// Reads the state of every member's data directory, in the order of the hosts.
+    pub(super) async fn read_data(&self) -> Result<Vec<DataDirState>, StepFailure> {
+        try_join_all(self.hosts.iter().map(|host| host.data_now(&self.cx.site))).await
     }
 
     /// Returns the variables of the step file. Text that comes from hosts is passed as data and is
@@ -142,9 +150,7 @@ impl RestoreContext {
         let environment = self.environment();
         let before = host.service.files();
         let pairs = environment.iter().filter_map(|line| line.split_once('='));
-        let files = host
-            .service
-            .edit_files(&host.remote.name, before.clone(), pairs)?;
+        let files = host.service.edit_files(&host.name, before.clone(), pairs)?;
         let manifest = match files.first() {
             Some((_, text)) if host.service.pod => text.as_str(),
             _ => "",
@@ -195,7 +201,7 @@ impl RestoreContext {
     pub(super) fn members(&self) -> Vec<&RestoreHost> {
         let hosts = self.hosts.iter();
         hosts
-            .filter(|host| !self.left.contains(&host.remote.name))
+            .filter(|host| !self.left.contains(&host.name))
             .collect()
     }
 
@@ -204,7 +210,7 @@ impl RestoreContext {
     pub(super) async fn unrestored_hosts(
         &self,
     ) -> Result<Vec<(&RestoreHost, DataDirState)>, StepFailure> {
-        let data = try_join_all(self.hosts.iter().map(RestoreHost::data_now)).await?;
+        let data = self.read_data().await?;
         let all = self.hosts.iter().zip(data);
         Ok(all
             .filter(|(host, data)| !self.intent.is_restored_member(host.future_member(), *data))
@@ -214,7 +220,7 @@ impl RestoreContext {
     /// Describes an etcd or control-plane component that still runs, or an etcd port that is still
     /// open. Returns `None` if everything has stopped.
     pub(super) async fn still_running(&self) -> Result<Option<String>, StepFailure> {
-        let remotes = self.all_remotes();
+        let remotes = self.connect_all().await?;
         let found = try_join_all(remotes.iter().map(|remote| read_instances(remote))).await?;
         for (index, (remote, instances)) in remotes.iter().zip(found).enumerate() {
             if let Some(what) = member_host::describe_running(&instances, index < self.hosts.len())
@@ -223,7 +229,8 @@ impl RestoreContext {
             }
         }
 
-        let ports = join_all(self.hosts.iter().map(RestoreHost::open_ports)).await;
+        let ports = self.hosts.iter().map(|host| host.open_ports(&self.cx.site));
+        let ports = try_join_all(ports).await?;
         Ok(ports
             .into_iter()
             .flatten()

@@ -2,13 +2,13 @@
 
 use super::restore_context::RestoreContext;
 use crate::engine::StepFailure;
-use crate::facts::etcd::member_host;
-use crate::facts::etcd::status;
+use crate::facts::etcd::{connect_all, member_host, status};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 
 impl RestoreContext {
     pub(super) async fn etcd(&self) -> Result<EtcdCluster, StepFailure> {
-        Ok(status::open_through(&member_host::all_remotes(&self.hosts, &[])).await?)
+        let hosts = member_host::all_hosts(&self.hosts, &[]);
+        Ok(status::open_through(&connect_all(&self.cx.site, &hosts).await?).await?)
     }
 
     /// Returns a client and a view of the cluster, or the reason why it has not formed yet.
@@ -31,7 +31,7 @@ impl RestoreContext {
         for host in self.members() {
             let id = self.intent.member_id(host.future_member());
             if !view.by_id(id).is_some_and(ObservedMember::healthy) {
-                return Some(format!("{} is not healthy yet", host.remote.name));
+                return Some(format!("{} is not healthy yet", host.name));
             }
         }
         match (view.stale, view.leader) {

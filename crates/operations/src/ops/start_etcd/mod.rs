@@ -1,16 +1,17 @@
 //! Starts the members of a stopped etcd cluster together. No member serves before there is a
 //! quorum, so starting them one after the other would wait forever.
 
-mod collect_facts;
+mod decide;
 mod steps;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::tagged_playbook::StepFileRun;
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
-use crate::facts::etcd::member_host::RestoreHost;
-use crate::facts::etcd::{separate_control_planes, status};
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::facts::etcd::member_host::{self, RestoreHost};
+use crate::facts::etcd::status;
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanResult};
 use futures::future::join_all;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_journal::EventSink;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -32,25 +33,13 @@ impl Operation for StartEtcdOptions {
         COMMAND
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let (hosts, mut notes) = collect_facts::hosts_with_data(&cx.site).await?;
-        let (control_plane_hosts, unreached) = separate_control_planes::connect(&cx.site).await;
-        notes.extend(
-            unreached
-                .iter()
-                .map(|name| format!("control-plane node {name} is unreachable and is left out")),
-        );
-        let names: Vec<String> = hosts.iter().map(|host| host.remote.name.clone()).collect();
-        notes.insert(
-            0,
-            format!("hosts with this cluster's etcd data: {}", names.join(", ")),
-        );
-        Ok(Arc::new(StartEtcdContext {
-            cx: cx.clone(),
-            hosts,
-            control_plane_hosts,
-            notes,
-        }))
+    /// Takes no cluster lock, because etcd may have no quorum.
+    async fn prepare(&self, _: &RunContext) -> Result<(), OperationStop> {
+        Ok(())
+    }
+
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        decide::decide(cx, state).map(Arc::new)
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
@@ -79,7 +68,7 @@ pub(crate) struct StartEtcdContext {
     cx: RunContext,
     hosts: Vec<RestoreHost>,
     /// The control-plane nodes that run no etcd member.
-    control_plane_hosts: Vec<RemoteHost>,
+    control_plane_hosts: Vec<String>,
 }
 
 impl StartEtcdContext {
@@ -87,11 +76,16 @@ impl StartEtcdContext {
         self.cx.step_file(STEP_FILE)
     }
 
+    /// Returns the hosts with etcd data, followed by the other control-plane nodes.
+    fn all_hosts(&self) -> Vec<String> {
+        member_host::all_hosts(&self.hosts, &self.control_plane_hosts)
+    }
+
     /// Runs one part of the step file on all hosts with etcd data in parallel.
     async fn parts(&self, part: &str) -> Result<(), StepFailure> {
         let parts = self.step_file();
         let all = self.hosts.iter();
-        let all = all.map(|host| parts.run(&host.remote.name, part, host.service.vars()));
+        let all = all.map(|host| parts.run(&host.name, part, host.service.vars()));
         join_all(all).await.into_iter().collect()
     }
 

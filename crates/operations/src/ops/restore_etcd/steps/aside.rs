@@ -49,11 +49,11 @@ async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
 /// Moves the old data back on one host. A host that had no data doesn't keep the restored data in
 /// place either, because that would be mistaken for the newest data of the cluster.
 async fn put_back(restore: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
-    let data = host.data_now().await?;
+    let data = host.data_now(&restore.cx.site).await?;
     let is_restored = restore
         .intent
         .is_restored_member(host.future_member(), data);
     let mut all = restore.vars(host)?;
     all.extend(vars([("etcd_is_restored", is_restored.into())]));
-    restore.parts().run(&host.remote.name, "back", all).await
+    restore.parts().run(&host.name, "back", all).await
 }

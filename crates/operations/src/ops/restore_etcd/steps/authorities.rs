@@ -17,20 +17,19 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 
 async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
     let site = &restore.cx.site;
-    let remotes = restore.all_remotes();
+    let mut hosts = restore.all_hosts();
+    hosts.retain(|name| groups::control_plane_hosts(site).contains(name));
 
     let mut retired = Vec::new();
     let mut has_kubernetes = false;
-    for remote in remotes
-        .iter()
-        .filter(|remote| groups::control_plane_hosts(site).contains(&remote.name))
-    {
-        let host = Box::pin(HostCredentials::read(site, &remote.name)).await?;
+    for name in &hosts {
+        let remote = site.host(name).await?;
+        let host = Box::pin(HostCredentials::read(site, name)).await?;
         for (path, bundle) in ["client-ca-file", "requestheader-client-ca-file"]
             .iter()
             .filter_map(|flag| host.find_by_flag(ApiServer, flag))
         {
-            let files = host_files::files(remote, &[&history_path(path)]).await?;
+            let files = host_files::files(&remote, &[&history_path(path)]).await?;
             let history = files
                 .values()
                 .flat_map(|file| parse_history(file.bytes.expose()));

@@ -35,11 +35,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     let seal = sets::safety_set::choose_encryption(&restore.cx.site, &restore.cx)?;
     let create = sets::CreateBackupOptions {
-        hosts: restore
-            .hosts
-            .iter()
-            .map(|host| host.remote.name.clone())
-            .collect(),
+        hosts: restore.hosts.iter().map(|host| host.name.clone()).collect(),
         more: Vec::new(),
         seal,
     };

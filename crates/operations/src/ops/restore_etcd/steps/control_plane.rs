@@ -15,10 +15,11 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    member_host::check_control_plane(&restore.all_remotes()).await
+    member_host::check_control_plane(&restore.cx.site, &restore.all_hosts()).await
 }
 
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     restore.run_part_everywhere("control-plane").await?;
-    supervise::start_control_planes(&restore.all_remotes(), restore.cx.wait()).await
+    let cx = &restore.cx;
+    supervise::start_control_planes(&cx.site, &restore.all_hosts(), cx.wait()).await
 }

@@ -5,6 +5,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{RunContext, SharedStep, StepFailure};
 use crate::facts::fence::is_out_of_service;
 use crate::facts::node;
+use crate::state::{ClusterState, PlanOutcome, PlanResult};
 use crate::steps::fence::release_pods::set_out_of_service;
 use crate::wording::list_some;
 use std::sync::Arc;
@@ -17,20 +18,21 @@ struct TaintContext {
 
 /// Returns `None` if no node has the taint now, or if Kubernetes is down, which may be the reason
 /// for the rollback.
-pub(crate) async fn plan_step(cx: &RunContext) -> Option<SharedStep> {
-    let nodes = node::open_if_there(&cx.site)
-        .await
-        .ok()??
-        .nodes()
-        .await
-        .ok()?;
+pub(crate) fn plan_step(cx: &RunContext, state: &ClusterState) -> PlanResult<Option<SharedStep>> {
+    if state.has_kubernetes().attempt()? != Ok(true) {
+        return Ok(None);
+    }
+    let Ok(nodes) = state.nodes().attempt()? else {
+        return Ok(None);
+    };
+
     let names: Vec<_> = nodes
         .iter()
         .filter(|object| is_out_of_service(object))
         .map(|object| node::name(object).to_owned())
         .collect();
     if names.is_empty() {
-        return None;
+        return Ok(None);
     }
 
     let step = StepDefinition::once("out-of-service", run)
@@ -40,7 +42,9 @@ pub(crate) async fn plan_step(cx: &RunContext) -> Option<SharedStep> {
             list_some(&names)
         ));
     let cx = cx.clone();
-    Some(step.bind_context(&Arc::new(TaintContext { cx, names })))
+    Ok(Some(
+        step.bind_context(&Arc::new(TaintContext { cx, names })),
+    ))
 }
 
 async fn run(TaintContext { cx, names }: &TaintContext) -> Result<String, StepFailure> {

@@ -4,20 +4,14 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure, groups};
-use crate::facts::encryption::{
-    EncryptionFile, EncryptionKey, NodeEncryption, SECRETS, describe_key,
-};
+use crate::facts::encryption::{EncryptionFile, EncryptionKey, SECRETS, describe_key};
 use crate::ops::restore_etcd::restore_context::RestoreContext;
-use crate::tools::backup::read_set_encryption;
-use futures::future::join_all;
+use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_backup::BackupSet;
-use kopsrun_backup::snapshot::objects::count_encrypted;
-use kopsrun_cluster::RemoteHost;
-use std::path::Path;
 
 /// The encryption configuration of one node, with the keys that it lacks.
 pub(in crate::ops::restore_etcd) struct KeyAddition {
-    remote: RemoteHost,
+    host: String,
     path: String,
     /// The mode, owner and group of the file.
     rights: [String; 3],
@@ -26,20 +20,24 @@ pub(in crate::ops::restore_etcd) struct KeyAddition {
 
 /// Returns the encryption configurations that need more keys, and notes for the plan. A node that
 /// can't be read is named in a note and left out, because nothing here may prevent a restore.
-pub(in crate::ops::restore_etcd) async fn find_additions(
+pub(in crate::ops::restore_etcd) fn find_additions(
     site: &ClusterSite,
     set: &BackupSet,
-    snapshot: &Path,
-    remotes: Vec<RemoteHost>,
-) -> (Vec<KeyAddition>, Vec<String>) {
-    let planes = groups::control_plane_hosts(site);
-    let reads = remotes
-        .into_iter()
-        .filter(|remote| planes.contains(&remote.name))
-        .map(async |remote| (remote.name.clone(), NodeEncryption::read(remote).await));
+    hosts: &[String],
+    state: &ClusterState,
+) -> PlanResult<(Vec<KeyAddition>, Vec<String>)> {
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    let hosts = hosts.iter();
+    let hosts = hosts.filter(|host| control_plane_hosts.contains(host));
+    let reads = collect_all(
+        hosts
+            .clone()
+            .map(|host| state.host(host).encryption().attempt()),
+    )?;
+
     let mut nodes = Vec::new();
     let mut notes = Vec::new();
-    for (host, result) in join_all(reads).await {
+    for (host, result) in hosts.zip(reads) {
         match result {
             Ok(node) if node.file.is_some() => nodes.push(node),
             Ok(_) => {}
@@ -49,21 +47,19 @@ pub(in crate::ops::restore_etcd) async fn find_additions(
         }
     }
     if nodes.is_empty() {
-        return (Vec::new(), notes);
+        return Ok((Vec::new(), notes));
     }
 
-    let Ok(used) = count_encrypted(snapshot) else {
-        return (Vec::new(), notes);
+    let of_set = state.archived_encryption(set).attempt();
+    let Ok(used) = state.snapshot_keys(set).attempt()? else {
+        return Ok((Vec::new(), notes));
     };
-    let of_set = read_set_encryption(site, set).await.ok().flatten();
-    let of_set = of_set
-        .and_then(|text| EncryptionFile::parse(text.expose()))
-        .filter(|file| !file.has_kms());
+    let of_set = of_set?.unwrap_or(None).filter(|file| !file.has_kms());
     let installed = nodes
         .iter()
         .flat_map(|node| node.file.iter().chain(&node.retired));
     let known = of_set
-        .iter()
+        .into_iter()
         .chain(installed.map(|file| &file.content))
         .flat_map(EncryptionFile::keys);
     let mut needed: Vec<_> = known
@@ -89,13 +85,13 @@ pub(in crate::ops::restore_etcd) async fn find_additions(
     }
 
     let mut additions = Vec::new();
-    for NodeEncryption { remote, file, .. } in nodes {
-        let Some(file) = file else { continue };
+    for node in nodes {
+        let Some(file) = &node.file else { continue };
         let content = file.content.with_readers(needed.iter());
         if content != file.content && !content.has_kms() {
             additions.push(KeyAddition {
-                remote,
-                path: file.path,
+                host: node.host.clone(),
+                path: file.path.clone(),
                 rights: file.found.rights(),
                 content,
             });
@@ -104,7 +100,7 @@ pub(in crate::ops::restore_etcd) async fn find_additions(
     if !additions.is_empty() {
         notes.push("the API servers get the older encryption keys of this set; to remove them afterwards: kopsrun secrets rotate".to_owned());
     }
-    (additions, notes)
+    Ok((additions, notes))
 }
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
@@ -118,12 +114,13 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 async fn write_files(restore: &RestoreContext, is_check: bool) -> Result<bool, StepFailure> {
     let mut is_changed = false;
     for KeyAddition {
-        remote,
+        host,
         path,
         rights: [mode, owner, group],
         content,
     } in &restore.keys
     {
+        let remote = restore.cx.site.host(host).await?;
         is_changed |= remote
             .write(path, &content.to_bytes(), [mode, owner, group], is_check)
             .await?;

@@ -31,7 +31,7 @@ pub(super) fn step(restore: &RestoreContext) -> StepDefinition<RestoreContext> {
 /// that it is gone. Without a restart, all nodes would be Ready, but new pods would wait forever.
 async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
     let mut names = groups::control_planes_and_workers(&restore.cx.site);
-    names.extend(restore.hosts.iter().map(|host| host.remote.name.clone()));
+    names.extend(restore.hosts.iter().map(|host| host.name.clone()));
 
     let restart = names.iter().map(async |name| {
         let remote = restore

@@ -3,12 +3,14 @@
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::certs::etcd_files::named_paths;
+use crate::facts::etcd::inspect_member_machine;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::host::read_checksums;
 use crate::ops::restore_etcd::restore_context::RestoreContext;
 use crate::wording::count_of;
 use kopsrun_backup::RestoreOptions;
 use kopsrun_backup::archive::digest;
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_journal::{MessageLevel, NullSink};
 use std::collections::BTreeMap;
@@ -28,11 +30,8 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
         ));
     }
     for host in hosts {
-        if let Some(what) = missing_prerequisite(host).await? {
-            restore.note(
-                MessageLevel::Info,
-                format!("{} lacks {what}", host.remote.name),
-            );
+        if let Some(what) = missing_prerequisite(restore, host).await? {
+            restore.note(MessageLevel::Info, format!("{} lacks {what}", host.name));
             return Ok(StepCheck::Needed);
         }
     }
@@ -45,14 +44,15 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     let mut lacking = Vec::new();
     for host in hosts_to_prepare(restore).await? {
-        if missing_prerequisite(host).await?.is_some() {
+        if missing_prerequisite(restore, host).await?.is_some() {
             lacking.push(host);
         }
     }
     for host in &lacking {
         // Certificates that exist are kept: they may be newer than those of the backup set.
-        if host.bare || lacks_certificates(host).await? {
-            files_of_set(restore, host).await?;
+        let remote = restore.cx.site.host(&host.name).await?;
+        if host.bare || lacks_certificates(&remote, host).await? {
+            files_of_set(restore, &remote, host).await?;
         }
     }
     restore.parts_on(lacking, "prepare").await
@@ -66,9 +66,12 @@ async fn hosts_to_prepare(restore: &RestoreContext) -> Result<Vec<&RestoreHost>,
 }
 
 /// Names the first thing that the host lacks for the restore. Returns `None` if it lacks nothing.
-async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>, StepFailure> {
-    use crate::facts::etcd::inspect_member_machine;
-    let machine = inspect_member_machine::inspect_machine(&host.remote, &host.service).await?;
+async fn missing_prerequisite(
+    restore: &RestoreContext,
+    host: &RestoreHost,
+) -> Result<Option<&'static str>, StepFailure> {
+    let remote = &restore.cx.site.host(&host.name).await?;
+    let machine = inspect_member_machine::inspect_machine(remote, &host.service).await?;
     if !machine.directory {
         return Ok(Some("the data directory"));
     }
@@ -81,23 +84,25 @@ async fn missing_prerequisite(host: &RestoreHost) -> Result<Option<&'static str>
         return Ok(Some("the etcd service"));
     }
 
-    let tool = host.remote.stat(&host.restorer).await?;
+    let tool = remote.stat(&host.restorer).await?;
     if !tool.is_some_and(|tool| tool.executable) {
         return Ok(Some("the restore tool (etcdutl or etcdctl)"));
     }
     for (from, to) in &host.bring {
         let (sum, _) = digest(from)
             .map_err(|error| StepFailure::new(format!("{}: {error}", from.display())))?;
-        if read_checksums(&host.remote, &[to]).await?.get(to) != Some(&sum) {
+        if read_checksums(remote, &[to]).await?.get(to) != Some(&sum) {
             return Ok(Some("etcd binaries that match the snapshot version"));
         }
     }
-    Ok(lacks_certificates(host).await?.then_some("certificates"))
+    Ok(lacks_certificates(remote, host)
+        .await?
+        .then_some("certificates"))
 }
 
-async fn lacks_certificates(host: &RestoreHost) -> Result<bool, StepFailure> {
+async fn lacks_certificates(remote: &RemoteHost, host: &RestoreHost) -> Result<bool, StepFailure> {
     for path in named_paths(&host.settings) {
-        let content = host.remote.read(&path).await;
+        let content = remote.read(&path).await;
         if content
             .map_err(|e| StepFailure::new(e.to_string()))?
             .is_none()
@@ -110,8 +115,12 @@ async fn lacks_certificates(host: &RestoreHost) -> Result<bool, StepFailure> {
 
 /// Restores the certificates from the backup set, and on a bare host also the settings and the
 /// service. Creates the users first, because the archive identifies file owners by name.
-async fn files_of_set(restore: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
-    let name = &host.remote.name;
+async fn files_of_set(
+    restore: &RestoreContext,
+    remote: &RemoteHost,
+    host: &RestoreHost,
+) -> Result<(), StepFailure> {
+    let name = &host.name;
     let Some(archive) = restore.set.manifest.member_archive(name) else {
         return Err(StepFailure::new(format!(
             "{name} lacks certificates, and backup set {} has no archive of it",
@@ -146,15 +155,10 @@ async fn files_of_set(restore: &RestoreContext, host: &RestoreHost) -> Result<()
         force_ca: true,
         keys: restore.cx.site.backup_keys.clone(),
     };
-    let written = kopsrun_backup::restore(
-        &restore.set,
-        &host.remote,
-        &BTreeMap::new(),
-        &options,
-        &NullSink,
-    )
-    .await
-    .map_err(|halfway| StepFailure::from(halfway.error))?;
+    let written =
+        kopsrun_backup::restore(&restore.set, remote, &BTreeMap::new(), &options, &NullSink)
+            .await
+            .map_err(|halfway| StepFailure::from(halfway.error))?;
     restore.note(
         MessageLevel::Info,
         format!(

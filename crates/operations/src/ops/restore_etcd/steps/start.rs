@@ -2,7 +2,6 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::facts::etcd::member_host::RestoreHost;
 use crate::ops::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use crate::wording::count_of;
 use futures::future::try_join_all;
@@ -24,7 +23,9 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 
 async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     let members = restore.members();
-    let running = members.iter().copied().map(RestoreHost::may_run_etcd);
+    let running = members
+        .iter()
+        .map(|host| host.may_run_etcd(&restore.cx.site));
     let running = try_join_all(running).await?;
     if running.contains(&false) {
         return Ok(StepCheck::Needed);

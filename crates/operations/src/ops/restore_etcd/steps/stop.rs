@@ -38,7 +38,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     restore.run_part_everywhere("stop").await?;
 
-    let remotes = restore.all_remotes();
+    let remotes = restore.connect_all().await?;
     let probe = async || {
         try_join_all(remotes.iter().map(|remote| async move {
             supervise::stop_disabled_pods(remote, &read_machine(remote).await?).await
@@ -69,7 +69,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
 
 /// Starts etcd again on the hosts that have their old data in place, then the control plane.
 async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
-    let data = try_join_all(restore.hosts.iter().map(RestoreHost::data_now)).await?;
+    let data = restore.read_data().await?;
     let old: Vec<&RestoreHost> = restore
         .hosts
         .iter()
@@ -82,7 +82,7 @@ async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
         })
         .map(|(host, _)| host)
         .collect();
-    let names: Vec<&str> = old.iter().map(|h| h.remote.name.as_str()).collect();
+    let names: Vec<&str> = old.iter().map(|h| h.name.as_str()).collect();
     let warning = format!("etcd started again on: {}", names.join(", "));
     restore.parts_on(old, "start").await?;
     restore.run_part_everywhere("control-plane").await?;

@@ -6,11 +6,6 @@ use crate::facts::etcd::member_host;
 use crate::facts::etcd::separate_control_planes;
 use crate::ops::start_etcd::StartEtcdContext;
 use crate::steps::supervise;
-use futures::future::try_join_all;
-use std::time::Duration;
-
-/// The time that components which have served may take to stay up.
-const STABLE_LIMIT: Duration = Duration::from_secs(60);
 
 pub(super) fn step() -> StepDefinition<StartEtcdContext> {
     StepDefinition::new("control-plane", check, run)
@@ -19,11 +14,7 @@ pub(super) fn step() -> StepDefinition<StartEtcdContext> {
 }
 
 async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
-    member_host::check_control_plane(&member_host::all_remotes(
-        &startup.hosts,
-        &startup.control_plane_hosts,
-    ))
-    .await
+    member_host::check_control_plane(&startup.cx.site, &startup.all_hosts()).await
 }
 
 async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
@@ -34,13 +25,6 @@ async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
         "control-plane",
     )
     .await?;
-    let remotes = member_host::all_remotes(&startup.hosts, &startup.control_plane_hosts);
     let cx = &startup.cx;
-    supervise::start_control_planes(&remotes, cx.wait()).await?;
-
-    // A component that crashes at each start may have been seen running between two crashes.
-    let waits = remotes.iter().map(|remote| {
-        supervise::wait_until_stable(&cx.site, &remote.name, STABLE_LIMIT, cx.wait())
-    });
-    try_join_all(waits).await.map(drop)
+    supervise::start_control_planes(&cx.site, &startup.all_hosts(), cx.wait()).await
 }

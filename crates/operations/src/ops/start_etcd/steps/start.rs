@@ -2,7 +2,6 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
-use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::status;
 use crate::ops::start_etcd::StartEtcdContext;
 use crate::wording::count_of;
@@ -49,11 +48,12 @@ async fn why_not_formed(startup: &StartEtcdContext) -> Option<String> {
         .hosts
         .iter()
         .find(|host| !started(host.settings.peer_urls()))?;
-    Some(format!("{} is not healthy yet", late.remote.name))
+    Some(format!("{} is not healthy yet", late.name))
 }
 
 async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
-    let running = try_join_all(startup.hosts.iter().map(RestoreHost::may_run_etcd)).await?;
+    let hosts = startup.hosts.iter();
+    let running = try_join_all(hosts.map(|host| host.may_run_etcd(&startup.cx.site))).await?;
     if running.contains(&false) {
         return Ok(StepCheck::Needed);
     }
