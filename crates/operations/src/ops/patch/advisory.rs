@@ -1,8 +1,9 @@
 //! Compares the findings of a vulnerability scanner with the packages installed on a host.
 
 use super::oval;
-use super::packages::{HostPackages, is_plain};
+use super::packages::is_plain;
 use crate::engine::StepFailure;
+use crate::facts::system_packages::HostPackages;
 use kopsrun_cluster::quote;
 use serde::Deserialize;
 use serde::Serialize;
@@ -14,7 +15,7 @@ use std::path::Path;
 /// The maximum number of packages in one script, because an argument is limited to 128 KiB.
 const AT_ONCE: usize = 400;
 
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ScannerFinding {
     pub(super) id: String,
     /// The package and the version that has the fix, which is empty if there is no fix. `None` if

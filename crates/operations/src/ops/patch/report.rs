@@ -2,9 +2,9 @@
 //! the run that continues the work, and kept for auditors.
 
 use super::advisory::FixState;
-use super::packages::PackageUpdate;
 use crate::engine::intents::read_intent;
 use crate::engine::{RunContext, StepFailure};
+use crate::facts::system_packages::PackageUpdate;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_journal::{RunEnd, RunState};
 use serde::{Deserialize, Serialize};

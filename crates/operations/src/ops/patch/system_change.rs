@@ -2,14 +2,14 @@
 //! services.
 
 use super::advisory::{self, ScannerFinding};
-use super::packages::{HostPackages, SystemState};
 use super::report::{self, PatchedHost};
 use super::{PatchOptions, RebootPolicy};
-use crate::engine::StepFailure;
 use crate::engine::fan_out::join_hosts;
 use crate::engine::groups::FEW_WORKERS;
+use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
+use crate::facts::system_packages::{HostPackages, SystemState};
 use crate::steps::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
 use jiff::Timestamp;
 use kopsrun_cluster::ObservedMember;
@@ -17,7 +17,7 @@ use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::kube::system_info;
 use kopsrun_journal::{EventSink, RecordedRun};
 use kopsrun_safe_types::foreign::JoinName;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,8 +28,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 
 pub(super) struct SystemChange {
     pub(super) options: PatchOptions,
-    /// The package manager of each host, and the host's state when the plan was made.
-    pub(super) hosts: BTreeMap<String, (HostPackages, SystemState)>,
+    /// The state of each host when the plan was made.
+    pub(super) hosts: BTreeMap<String, SystemState>,
     pub(super) report: Mutex<BTreeMap<String, PatchedHost>>,
     /// True once the whole report has been saved. After that, a change writes only its host's file.
     pub(super) is_report_saved: AtomicBool,
@@ -38,6 +38,39 @@ pub(super) struct SystemChange {
 impl SystemChange {
     pub(super) fn report(&self) -> MutexGuard<'_, BTreeMap<String, PatchedHost>> {
         self.report.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn open_packages(
+        &self,
+        cx: &RunContext,
+        host: &str,
+    ) -> Result<HostPackages, StepFailure> {
+        HostPackages::open(&cx.site, host, &self.options.to_selection()).await
+    }
+
+    /// Returns a note that names the packages with an update.
+    pub(super) fn describe_updates(&self) -> String {
+        let updates = self.hosts.values().flat_map(|state| &state.updates);
+        let names: BTreeSet<&str> = updates.map(|update| update.name.as_str()).collect();
+        match names.len() {
+            0 => "no package has an update".to_owned(),
+            count => format!(
+                "packages to update ({count}): {}",
+                names.into_iter().collect::<Vec<_>>().join(" ")
+            ),
+        }
+    }
+
+    /// Returns a note about the packages whose update is held back, or `None` if there are none.
+    pub(super) fn describe_held_back(&self) -> Option<String> {
+        let kept = self.hosts.values().flat_map(|state| &state.kept);
+        let names: BTreeSet<&str> = kept.map(String::as_str).collect();
+        (!names.is_empty()).then(|| {
+            format!(
+                "held back: {} (to include one, name it in --packages; for Kubernetes use kopsrun upgrade)",
+                names.into_iter().collect::<Vec<_>>().join(" ")
+            )
+        })
     }
 
     fn record(
@@ -77,7 +110,7 @@ impl SystemChange {
         target: &RollingTarget,
     ) -> Result<(), StepFailure> {
         let host = &target.host;
-        let (packages, _) = &self.hosts[host];
+        let packages = &self.open_packages(&rollout.cx, host).await?;
         let is_member = crate::engine::groups::is_member(&rollout.cx.site, host);
 
         let updates = packages.state("updates").await?.updates;
@@ -112,7 +145,7 @@ impl SystemChange {
             }
             // Until the kubelet reports the new boot ID, the Ready condition is from before the
             // reboot.
-            let node = rollout.kube.node(&target.name).await?;
+            let node = rollout.cx.kube().await?.node(&target.name).await?;
             let seen = node
                 .as_ref()
                 .and_then(|node| system_info(node).take_for_own_node());
@@ -131,13 +164,15 @@ impl SystemChange {
     /// intended one.
     pub(super) async fn finish_report(
         &self,
-        run: &RecordedRun,
+        cx: &RunContext,
         findings: &[ScannerFinding],
     ) -> Result<(), StepFailure> {
+        let run = &cx.run;
         let reads: Vec<_> = self
             .hosts
-            .values()
-            .map(async |(packages, _)| {
+            .keys()
+            .map(async |host| {
+                let packages = &self.open_packages(cx, host).await?;
                 Ok::<_, StepFailure>((
                     packages.state("updates").await?,
                     advisory::check(packages, findings).await?,
@@ -237,21 +272,26 @@ async fn wait<F: Future<Output = Result<(), StepFailure>>>(
 
 impl NodeChange for SystemChange {
     fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()> {
-        let downloads: Vec<_> = self
-            .hosts
-            .values()
-            .map(|(packages, state)| packages.download(&rollout.cx, &state.updates))
-            .collect();
-        Box::pin(async { join_hosts(downloads).await.into_iter().collect() })
+        Box::pin(async {
+            let hosts = self.hosts.iter();
+            let outdated = hosts.filter(|(_, state)| !state.updates.is_empty());
+            let downloads = outdated.map(async |(host, state)| {
+                let packages = self.open_packages(&rollout.cx, host).await?;
+                packages
+                    .run_tag(&rollout.cx, "download", &state.updates)
+                    .await
+            });
+            join_hosts(downloads.collect()).await.into_iter().collect()
+        })
     }
 
     fn is_applied<'a>(
         &'a self,
-        _: &'a RollingContext,
+        rollout: &'a RollingContext,
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, bool> {
         Box::pin(async {
-            let (packages, _) = &self.hosts[&target.host];
+            let packages = self.open_packages(&rollout.cx, &target.host).await?;
             Ok(self.is_done(&target.host, &packages.state("updates").await?))
         })
     }

@@ -1,130 +1,158 @@
 //! Checks that the machines meet the requirements of a Kubernetes version, before the first node is
-//! drained. The rules are in `machine_rules`.
+//! drained. The rules are in `machine_rules`. No I/O.
 
 use super::kubernetes_change::UpgradeTarget;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::fan_out::try_join_hosts;
-use crate::engine::groups;
-use crate::engine::variables;
-use crate::facts::certs::host_credentials::HostCredentials;
-use crate::facts::certs::rotation;
-use crate::facts::machine::{check_node_layout, read_machine};
-use crate::facts::{node, settings};
-use crate::steps::machine_rules::{self, KubeletMachine, READ_CGROUPS};
+use crate::engine::{StepFailure, variables};
+use crate::facts::configuration::documents::DocumentKind;
+use crate::facts::kubelet_setup::KubeletSetup;
+use crate::facts::machine::check_node_layout;
+use crate::facts::node;
+use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use crate::steps::machine_rules::{self, KubeletMachine};
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::{KubeClient, Node, system_info};
-use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
-use kopsrun_cluster::{RemoteHost, quote};
-use kopsrun_safe_types::foreign::HostPath;
+use kopsrun_cluster::kube::system_info;
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A shell script that prints one line for each finding. `$settings` holds the paths of the
-/// kubelet's configuration. It lists the flags that kubeadm has written, and the other flags that
-/// the next kubelet gets, without their values, which may be secret.
-const READ: &str = r#"grep -qsrE '^[^#]*failCgroupV1"?: *false' ${settings:-/var/lib/kubelet/config.yaml} && echo cgroup-v1-allowed
-[ ! -e /sys/fs/selinux/enforce ] || echo selinux
-names() { grep -v '^ *#' | grep -oE -e '--[a-z0-9_-]+' | tr _ - | sed "s/^--/$1 /"; }
-kubeadm=/var/lib/kubelet/kubeadm-flags.env
-cat $kubeadm 2>/dev/null | names kubeadm
-{ systemctl cat kubelet; systemctl show kubelet -p EnvironmentFiles --value | sed 's/ (.*//' | grep -vx $kubeadm | xargs -r cat; } 2>/dev/null | names configured
-kubeadm version -o short 2>/dev/null | sed 's/^/kubeadm-version /'
-! grep -qsE '^(name *= *"|[0-9]+:)?kube(adm|let|ctl)("|-[0-9])' /etc/dnf/plugins/versionlock.list /etc/dnf/versionlock.toml || echo version-lock
-toml=/etc/containerd/config.toml
-! grep -qs '^ *\[plugins' $toml || grep -qE '^ *version *= *[2-9]' $toml || echo containerd-format-1
-! grep -qsE '^ *(systemd_cgroup|disable_cgroup) *= *true|^ *runtime_type *=.*io.containerd.(runc.v1|runtime.v1.linux)|^ *snapshotter *=.*aufs' $toml || echo containerd-removed
-exit 0"#;
 
 /// Checks the machines of all targets, and returns notes for the plan. `route` holds the versions
 /// that the cluster goes through, with the final one last.
 ///
 /// # Errors
 /// A kubelet wouldn't start.
-pub(super) async fn check(
+pub(super) fn check(
     site: &ClusterSite,
-    kube: &KubeClient,
-    nodes: &[Node],
     targets: &BTreeMap<String, UpgradeTarget>,
     route: &[ReleaseVersion],
-) -> Result<Vec<String>, StepFailure> {
-    // `kubeadm upgrade` rewrites the kubelet's settings from this ConfigMap.
-    let shared = kube.config_map("kube-system", "kubelet-config").await?;
-    let shared = shared
-        .and_then(|map| map.data?.remove("kubelet"))
-        .unwrap_or_default();
-    let shared = &shared;
-    let control_plane_hosts = &groups::control_plane_hosts(site);
-
-    let read = targets.values().map(|target| async move {
-        let host = target.node.host.as_str();
-        let info = node::find(site, nodes, host)
-            .and_then(|node| system_info(node).take_for_own_node().cloned())
-            .unwrap_or_default();
-        let remote = site.host(host).await?;
-        let machine = read_machine(&remote).await?;
-        // Other playbooks may use other names than the layout check expects.
-        if !matches!(
-            target.provisioner,
-            NodeProvisioner::Kubespray(_) | NodeProvisioner::Own(_)
-        ) {
-            check_node_layout(host, &machine, control_plane_hosts.contains(&remote.name))?;
-        }
-
-        let findings = read_findings(&remote, &machine).await?;
-        let has = |finding: &str| findings.lines().any(|line| line == finding);
-        let allows_cgroup_v1 = match target.provisioner {
-            NodeProvisioner::Kubeadm => {
-                let ignored = site.variable(host, variables::KUBEADM_IGNORE_PREFLIGHT_ERRORS)?;
-                machine_rules::allows_cgroup_v1(
-                    shared,
-                    Some(&ignored.unwrap_or_default().to_string()),
-                )
-            }
-            // kubespray writes the setting only during the upgrade to 1.35.
-            NodeProvisioner::Kubespray(_) => site
-                .variable(host, variables::KUBELET_FAIL_CGROUP_V1)?
-                .map_or(has("cgroup-v1-allowed"), |fails| !fails),
-            _ => has("cgroup-v1-allowed"),
-        };
-
-        let kubeadm = findings
-            .lines()
-            .find_map(|line| ReleaseVersion::parse(line.strip_prefix("kubeadm-version ")?));
-        let containerd = info.container_runtime_version.strip_prefix("containerd://");
-        Ok::<_, StepFailure>(KubeletMachine {
-            host: host.to_owned(),
-            kubelet: target.before,
-            kernel: ReleaseVersion::parse(&info.kernel_version),
-            containerd: containerd.and_then(ReleaseVersion::parse),
-            flags: next_flags(&findings, &target.provisioner, route),
-            refuses_cgroups: has("cgroup-v1") && !allows_cgroup_v1,
-            skips_kubeadm: target.provisioner == NodeProvisioner::Kubeadm
-                && kubeadm
-                    .zip(route.first())
-                    .is_some_and(|(installed, first)| {
-                        installed.minor < first.minor.saturating_sub(1)
-                    }),
-            has_version_lock: has("version-lock") && target.provisioner == NodeProvisioner::Kubeadm,
-            has_selinux: has("selinux"),
-            has_containerd_format_1: has("containerd-format-1"),
-            has_removed_containerd_settings: has("containerd-removed"),
-        })
-    });
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
+    // A ConfigMap that can't be read is no reason to refuse an upgrade.
+    let proxy_mode = state
+        .kubeadm_setting(DocumentKind::Proxy, "/mode")
+        .attempt();
+    let machines = targets
+        .values()
+        .map(|target| describe_machine(site, target, route, state));
 
     let goal = route.last().copied().unwrap_or_default();
-    let mut notes = machine_rules::apply(&try_join_hosts(read.collect()).await?, goal)?;
-    // A ConfigMap that can't be read is no reason to refuse an upgrade.
-    let (name, key) = settings::PROXY_CONFIGURATION;
-    let proxy = settings::read_config_map(kube, name, key).await;
-    notes.extend(
-        proxy
-            .ok()
-            .flatten()
-            .as_ref()
-            .and_then(machine_rules::warn_of_ipvs),
-    );
+    let mut notes = machine_rules::apply(&collect_all(machines)?, goal)?;
+    if let Ok(mode) = proxy_mode? {
+        notes.extend(machine_rules::warn_of_ipvs(&json!({ "mode": mode })));
+    }
     Ok(notes)
+}
+
+/// Returns the machine as the new kubelet will find it. Refuses a layout that the step files don't
+/// know.
+fn describe_machine(
+    site: &ClusterSite,
+    target: &UpgradeTarget,
+    route: &[ReleaseVersion],
+    state: &ClusterState,
+) -> PlanResult<KubeletMachine> {
+    let host = state.host(&target.node.host);
+    let setup = host.kubelet_setup();
+    let allows_cgroup_v1 = will_allow_cgroup_v1(site, target, state);
+    PlanChecks::default()
+        .and(&check_layout(target, state))
+        .and(&setup)
+        .and(&allows_cgroup_v1)
+        .finish()?;
+
+    let setup = setup?;
+    let node = node::find(site, state.nodes()?, host.name);
+    let info = node.and_then(|node| system_info(node).take_for_own_node());
+    let runtime = info.map(|info| info.container_runtime_version.as_str());
+    let containerd = runtime.and_then(|runtime| runtime.strip_prefix("containerd://"));
+    let by_kubeadm = target.provisioner == NodeProvisioner::Kubeadm;
+    let skips_minor = setup
+        .kubeadm
+        .zip(route.first())
+        .is_some_and(|(installed, first)| installed.minor < first.minor.saturating_sub(1));
+
+    Ok(KubeletMachine {
+        host: host.name.to_owned(),
+        kubelet: target.before,
+        kernel: info.and_then(|info| ReleaseVersion::parse(&info.kernel_version)),
+        containerd: containerd.and_then(ReleaseVersion::parse),
+        flags: list_next_flags(setup, &target.provisioner, route),
+        refuses_cgroups: setup.has_cgroup_v1 && !allows_cgroup_v1?,
+        skips_kubeadm: by_kubeadm && skips_minor,
+        has_version_lock: by_kubeadm && setup.has_version_lock,
+        has_selinux: setup.has_selinux,
+        has_containerd_format_1: setup.has_containerd_format_1,
+        has_removed_containerd_settings: setup.has_removed_containerd_settings,
+    })
+}
+
+fn check_layout(target: &UpgradeTarget, state: &ClusterState) -> PlanResult<()> {
+    // Other playbooks may use other names than the layout check expects.
+    if matches!(
+        target.provisioner,
+        NodeProvisioner::Kubespray(_) | NodeProvisioner::Own(_)
+    ) {
+        return Ok(());
+    }
+
+    let host = &target.node.host;
+    let machine = state.host(host).machine()?;
+    Ok(check_node_layout(
+        host,
+        machine,
+        target.node.is_control_plane,
+    )?)
+}
+
+/// Returns true if the settings that the node will have after its upgrade accept cgroup v1.
+fn will_allow_cgroup_v1(
+    site: &ClusterSite,
+    target: &UpgradeTarget,
+    state: &ClusterState,
+) -> PlanResult<bool> {
+    let host = &target.node.host;
+    match target.provisioner {
+        // `kubeadm upgrade` rewrites the kubelet's settings from its ConfigMap.
+        NodeProvisioner::Kubeadm => {
+            let fails = state.kubeadm_setting(DocumentKind::Kubelet, "/failCgroupV1")?;
+            let ignored = site.variable(host, variables::KUBEADM_IGNORE_PREFLIGHT_ERRORS)?;
+            let ignored = ignored.unwrap_or_default().to_string();
+            return Ok(*fails == false && machine_rules::ignores_cgroup_check(&ignored));
+        }
+        // kubespray writes the setting only during the upgrade to 1.35.
+        NodeProvisioner::Kubespray(_) => {
+            if let Some(fails) = site.variable(host, variables::KUBELET_FAIL_CGROUP_V1)? {
+                return Ok(!fails);
+            }
+        }
+        NodeProvisioner::Binaries | NodeProvisioner::Own(_) => {}
+    }
+    Ok(state.host(host).kubelet_setup()?.allows_cgroup_v1)
+}
+
+/// Returns the flags with which the new kubelet will be started. Installers remove the flag
+/// `pod-infra-container-image` that they have written, but kubeadm does so only in version 1.35.
+fn list_next_flags(
+    setup: &KubeletSetup,
+    provisioner: &NodeProvisioner,
+    route: &[ReleaseVersion],
+) -> BTreeSet<String> {
+    const POD_INFRA: &str = "pod-infra-container-image";
+
+    if *provisioner == NodeProvisioner::Kubeadm {
+        let mut flags = setup.kubeadm_flags.clone();
+        if route.iter().any(|version| version.minor == 35) {
+            flags.remove(POD_INFRA);
+        }
+        flags.extend(setup.configured_flags.iter().cloned());
+        return flags;
+    }
+
+    let mut flags = setup.running_flags.clone();
+    if matches!(provisioner, NodeProvisioner::Kubespray(_)) {
+        flags.remove(POD_INFRA);
+    }
+    flags
 }
 
 pub(super) const CHAIN_NOTE: &str = "pods from before a CA rotation need the API servers' cross-certificate, so kubeadm renews no certificate; \
@@ -135,11 +163,10 @@ pub(super) const CHAIN_NOTE: &str = "pods from before a CA rotation need the API
 ///
 /// # Errors
 /// Pods need the cross-certificate, and kubespray would run kubeadm.
-pub(super) async fn needs_cross_certificate(
-    site: &ClusterSite,
-    kube: &KubeClient,
+pub(super) fn needs_cross_certificate(
     targets: &BTreeMap<String, UpgradeTarget>,
-) -> Result<bool, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<bool> {
     let runs_kubeadm = |target: &&UpgradeTarget| {
         matches!(
             target.provisioner,
@@ -148,83 +175,26 @@ pub(super) async fn needs_cross_certificate(
     };
     let Some(target) = targets
         .values()
-        .filter(|target| target.node.plane)
+        .filter(|target| target.node.is_control_plane)
         .find(runs_kubeadm)
     else {
         return Ok(false);
     };
 
-    let host = Box::pin(HostCredentials::read(site, &target.node.host)).await?;
-    let served = host.find_by_flag(ComponentKind::ApiServer, "tls-cert-file");
-    if served.is_none_or(|(_, file)| {
-        file.blocks()
-            .filter(|block| block.certificate.is_some())
-            .count()
-            < 2
-    }) {
+    let certificates = state.host(&target.node.host).certificates()?;
+    let served = certificates.find_api_certificate();
+    if served.is_none_or(|file| file.certificates.len() < 2) {
         return Ok(false);
     }
 
-    let change = rotation::read_root_change(kube).await?;
-    let mut older = 0;
-    kube.for_each_pod(None, |pod| {
-        older += usize::from(rotation::is_older_pod(&pod.take_to_hold_up(), change));
-    })
-    .await?;
+    let older = state.count_older_pods()?;
     if older > 0 && target.provisioner != NodeProvisioner::Kubeadm {
+        let change = state.root_ca_change()?;
         return Err(StepFailure::new(format!("kubespray would drop the cross-certificate by which {older} pods from before a CA rotation trust the API servers"))
-            .hint(format!("first restart all pods that were created before {change}")));
+            .hint(format!("first restart all pods that were created before {change}"))
+            .into());
     }
     Ok(older > 0)
-}
-
-/// Returns the output of [`READ`], followed by lines for the flags of the running kubelet.
-async fn read_findings(remote: &RemoteHost, machine: &MachineModel) -> Result<String, StepFailure> {
-    let kubelet = machine.component(ComponentKind::Kubelet);
-    let kubelet = kubelet
-        .map(ComponentState::current_config)
-        .unwrap_or_default();
-    let paths = ["config", "config-dir"].map(|name| kubelet.flag(name));
-    let paths = paths
-        .into_iter()
-        .flatten()
-        .filter(|path| HostPath::new(path).is_some());
-    let settings = quote(&paths.collect::<Vec<_>>().join(" "));
-
-    let mut lines = vec![
-        remote
-            .script(&format!("settings={settings}; {READ_CGROUPS}\n{READ}"))
-            .await?,
-    ];
-    lines.extend(
-        kubelet
-            .flags
-            .iter()
-            .map(|(name, _)| format!("running {name}")),
-    );
-    if kubelet.flag("fail-cgroupv1") == Some("false") {
-        lines.push("cgroup-v1-allowed".to_owned());
-    }
-    Ok(lines.join("\n"))
-}
-
-/// Returns the flags with which the new kubelet will be started. Installers remove the flag
-/// `pod-infra-container-image` that they have written, but kubeadm does so only in version 1.35.
-fn next_flags(
-    findings: &str,
-    provisioner: &NodeProvisioner,
-    route: &[ReleaseVersion],
-) -> BTreeSet<String> {
-    const POD_INFRA: &str = "pod-infra-container-image";
-    let is_tidied = route.iter().any(|version| version.minor == 35);
-    let stays = |(origin, flag): &(&str, &str)| match (provisioner, *origin) {
-        (NodeProvisioner::Kubeadm, "kubeadm") => !is_tidied || *flag != POD_INFRA,
-        (NodeProvisioner::Kubeadm, _) => *origin == "configured",
-        (NodeProvisioner::Kubespray(_), _) => *origin == "running" && *flag != POD_INFRA,
-        _ => *origin == "running",
-    };
-    let all = findings.lines().filter_map(|line| line.split_once(' '));
-    all.filter(stays).map(|(_, flag)| flag.to_owned()).collect()
 }
 
 #[cfg(test)]
@@ -233,20 +203,25 @@ mod tests {
 
     #[test]
     fn only_kubeadm_1_35_takes_its_flag_away() {
-        let found = "running pod-infra-container-image\nkubeadm pod-infra-container-image\nconfigured config\n";
-        let count = |found: &str, versions: &str| {
+        let pod_infra = BTreeSet::from(["pod-infra-container-image".to_owned()]);
+        let mut setup = KubeletSetup {
+            running_flags: pod_infra.clone(),
+            kubeadm_flags: pod_infra,
+            configured_flags: BTreeSet::from(["config".to_owned()]),
+            ..KubeletSetup::default()
+        };
+        let count = |setup: &KubeletSetup, versions: &str| {
             let route: Vec<_> = versions
                 .split(' ')
                 .filter_map(ReleaseVersion::parse)
                 .collect();
-            next_flags(found, &NodeProvisioner::Kubeadm, &route).len()
+            list_next_flags(setup, &NodeProvisioner::Kubeadm, &route).len()
         };
-        assert_eq!(count(found, "1.35.1 1.36.0"), 1);
-        assert_eq!(count(found, "1.36.0"), 2);
+        assert_eq!(count(&setup, "1.35.1 1.36.0"), 1);
+        assert_eq!(count(&setup, "1.36.0"), 2);
+
         // A run that resumes after 1.35: the old kubelet is still running with the flag.
-        assert_eq!(
-            count(&found.replace("kubeadm pod", "running pod"), "1.36.0"),
-            1
-        );
+        setup.kubeadm_flags.clear();
+        assert_eq!(count(&setup, "1.36.0"), 1);
     }
 }

@@ -1,185 +1,149 @@
-//! Reads the facts for an upgrade: versions, zones, the etcd leader, and what runs on the selected
-//! nodes. Changes nothing.
+//! Describes the cluster as an upgrade sees it: versions, zones, the etcd leader, and the installer
+//! of each selected node. No I/O.
 
 use super::UpgradeOptions;
 use super::kubernetes_change::UpgradeTarget;
 use super::plan::{ObservedNode, UpgradeFacts, UpgradePlan};
-use super::removed_apis;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups;
-use crate::facts::addresses;
-use crate::facts::concurrent_maintenance;
+use crate::engine::{StepFailure, groups};
 use crate::facts::etcd::host_members::find_member_host;
-use crate::facts::etcd::status;
-use crate::facts::node::{self, api};
-use crate::steps::drain;
-use crate::steps::maintenance_cordon;
+use crate::facts::{concurrent_maintenance, node};
+use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use crate::steps::provisioner::NodeProvisioner;
-use crate::steps::readiness;
-use crate::steps::rolling::AT_ONCE;
-use crate::steps::rolling::RollingTarget;
-use futures::stream::{self, StreamExt, TryStreamExt};
-use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::{KubeClient, Node, is_ready};
+use crate::steps::rolling::{RollingOptions, RollingTarget};
+use crate::steps::{maintenance_cordon, readiness};
+use kopsrun_cluster::kube::{Node, is_ready};
+use kopsrun_cluster::{ClusterView, ReleaseVersion};
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(super) async fn facts(
+pub(super) fn describe_cluster(
     site: &ClusterSite,
-    kube: &KubeClient,
     options: &UpgradeOptions,
-) -> Result<UpgradeFacts, StepFailure> {
-    let all = addresses::list_nodes(site, kube).await?;
-    let (etcd, leader) = etcd(site).await;
-    let control_plane_hosts = groups::control_plane_hosts(site);
+    state: &ClusterState,
+) -> PlanResult<UpgradeFacts> {
+    // Without etcd, the plan can't check its version, and doesn't know which node to take last.
+    let etcd = state.etcd().attempt();
+    let all = state.nodes()?;
 
-    let hosts = site.inventory.hosts();
-    let hosts = hosts.iter().map(ToString::to_string);
-    let hosts: Vec<(String, &str)> = hosts
-        .filter_map(|host| {
-            let node = node::find(site, &all, &host)?;
-            Some((host, node::name(node)))
-        })
-        .collect();
+    let tools = state.maintenance_tools();
+    let nodes = describe_nodes(site, options, all, state);
+    let is_begun = maintenance_cordon::is_rollout_begun(all, state);
+    PlanChecks::default().and(&nodes).and(&tools).finish()?;
 
-    let observe = |node| {
-        let host = hosts.iter().find(|(_, name)| *name == node::name(node));
-        let host = host.map_or_else(String::new, |(host, _)| host.clone());
-        let plane = control_plane_hosts.contains(&host);
-        let leads = leader.as_ref() == Some(&host);
-        async move {
-            let server = if plane {
-                server(site, &host).await
-            } else {
-                None
-            };
-            let seen = observe_node(node, host, options)?;
-            if seen.chosen {
-                node::check_inventory_groups(site, node, &seen.host)?;
-            }
-            Ok::<_, StepFailure>(ObservedNode {
-                plane,
-                leads,
-                fit: seen.fit && (!plane || server.is_some()),
-                // If the API server can't be asked, assume the version of the kubelet, which is
-                // never newer than its API server.
-                server: server.or_else(|| plane.then_some(seen.kubelet)),
-                ..seen
-            })
+    let mut facts = UpgradeFacts {
+        nodes: nodes?,
+        etcd: None,
+        is_begun: is_begun?,
+        others_at_work: concurrent_maintenance::list_maintenance(tools?, all, ""),
+    };
+    if let Ok(view) = etcd? {
+        facts.etcd = find_oldest_version(view);
+        let leader = view.leader.and_then(|id| find_member_host(site, view, id));
+        for node in &mut facts.nodes {
+            node.leads = leader.as_ref() == Some(&node.host);
         }
-    };
-
-    let observations = stream::iter(&all).map(observe).buffered(AT_ONCE);
-    Ok(UpgradeFacts {
-        nodes: observations.try_collect().await?,
-        etcd,
-        is_begun: maintenance_cordon::has_half_done_node(site, &all),
-        others_at_work: concurrent_maintenance::find_maintenance(kube, &all).await?,
-    })
+    }
+    Ok(facts)
 }
 
-/// Returns the version of the API server on this host, or `None` if it can't be read.
-pub(super) async fn server(site: &ClusterSite, host: &str) -> Option<ReleaseVersion> {
-    let version = api::connect_control_plane(site, host)
-        .await
-        .ok()?
-        .version()
-        .await
-        .ok()?;
-    ReleaseVersion::parse(&version)
-}
-
-/// Returns a note for each API that clients still use and that version `to` no longer serves. Asks
-/// all API servers, because each knows only the requests that it has received.
-pub(super) async fn removed_api_usage(site: &ClusterSite, to: ReleaseVersion) -> Vec<String> {
-    let control_plane_hosts = groups::control_plane_hosts(site);
-    let reads = control_plane_hosts.iter().map(|host| async move {
-        let metrics = api::connect_control_plane(site, host)
-            .await
-            .ok()?
-            .metrics()
-            .await
-            .ok()?;
-        Some(removed_apis::parse_removed_apis(&metrics, to))
-    });
-    let results = futures::future::join_all(reads).await;
-    let removed: BTreeSet<String> = results.into_iter().flatten().flatten().collect();
-    let describe =
-        |what| format!("a client still uses the API {what}, which v{to} no longer serves");
-    removed.into_iter().map(describe).collect()
-}
-
-fn observe_node(
-    node: &Node,
-    host: String,
-    options: &UpgradeOptions,
-) -> Result<ObservedNode, StepFailure> {
-    let name = node::name(node).to_owned();
-    let kubelet = node::parse_kubelet_version(node)?;
-    Ok(ObservedNode {
-        zone: node::zone(node),
-        serves: drain::takes_pods(node),
-        chosen: options.rolling.hosts.contains(&host),
-        fit: is_ready(node) && !maintenance_cordon::is_held(node),
-        name,
-        host,
-        kubelet,
-        ..ObservedNode::default()
-    })
-}
-
-/// Returns the oldest version among the etcd members, and the host of the leader, where known.
-async fn etcd(site: &ClusterSite) -> (Option<ReleaseVersion>, Option<String>) {
-    let Ok((etcd, _)) = status::open(site).await else {
-        return (None, None);
-    };
-    let Ok(view) = etcd.cluster_view().await else {
-        return (None, None);
-    };
+/// Returns the oldest version among the etcd members, or `None` if none reports one.
+fn find_oldest_version(view: &ClusterView) -> Option<ReleaseVersion> {
     let statuses = view.members.iter().filter_map(|seen| seen.status.as_ref());
-    let oldest = statuses
-        .filter_map(|s| ReleaseVersion::parse(&s.version))
-        .min();
-    (
-        oldest,
-        view.leader.and_then(|id| find_member_host(site, &view, id)),
-    )
+    statuses
+        .filter_map(|status| ReleaseVersion::parse(&status.version))
+        .min()
+}
+
+/// Returns the nodes. None of them is marked as the etcd leader's yet.
+fn describe_nodes(
+    site: &ClusterSite,
+    options: &UpgradeOptions,
+    nodes: &[Node],
+    state: &ClusterState,
+) -> PlanResult<Vec<ObservedNode>> {
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    let selected: BTreeSet<_> = options.rolling.hosts.iter().collect();
+    let mut hosts_by_node = BTreeMap::new();
+    for host in site.inventory.hosts() {
+        let host = host.to_string();
+        if let Some(node) = node::find(site, nodes, &host) {
+            hosts_by_node.entry(node::name(node)).or_insert(host);
+        }
+    }
+
+    collect_all(nodes.iter().map(|node| {
+        let host = hosts_by_node
+            .get(node::name(node))
+            .cloned()
+            .unwrap_or_default();
+        let mut seen = ObservedNode {
+            name: node::name(node).to_owned(),
+            kubelet: node::parse_kubelet_version(node)?,
+            zone: node::zone(node),
+            serves: node::takes_pods(node),
+            chosen: selected.contains(&host),
+            fit: is_ready(node) && !maintenance_cordon::is_held(node),
+            is_control_plane: control_plane_hosts.contains(&host),
+            host,
+            ..ObservedNode::default()
+        };
+        if seen.chosen {
+            node::check_inventory_groups(site, node, &seen.host)?;
+        }
+
+        if seen.is_control_plane {
+            // If the API server can't be asked, assume the version of the kubelet, which is never
+            // newer than its API server.
+            let answer = state.host(&seen.host).api_server_version().attempt()?;
+            let server = answer.unwrap_or_default();
+            seen.fit &= server.is_some();
+            seen.server = server.or(Some(seen.kubelet));
+        }
+        Ok(seen)
+    }))
 }
 
 /// Returns the nodes to upgrade, by name, each with its readiness conditions after the upgrade.
-pub(super) async fn targets(
+pub(super) fn find_targets(
     site: &ClusterSite,
-    kube: &KubeClient,
     plan: &UpgradePlan,
-    selected: &[String],
-) -> Result<BTreeMap<String, UpgradeTarget>, StepFailure> {
-    let reads = plan.nodes().into_iter().cloned().map(|node| async move {
-        let remote = site.host(&node.host).await.map_err(|why| {
-            let why = StepFailure::from(why);
-            StepFailure::new(format!("{} is unreachable: {}", node.host, why.message)).hint(
-                format!(
-                    "repair the host, or exclude it: {}",
-                    crate::engine::groups::advise_limit(site, selected, &[&node.host])
-                ),
-            )
-        })?;
-        let target = UpgradeTarget {
-            provisioner: NodeProvisioner::for_upgrade(site, &remote).await?,
-            before: node.kubelet,
-            node: RollingTarget {
-                name: node.name.clone(),
-                host: node.host,
-                is_node: true,
-                plane: node.plane,
-                ready: readiness::ReadinessConditions {
-                    version: String::new(),
-                    drivers: kube.drivers(&node.name).await?,
-                    heartbeat: None,
-                },
+    options: &RollingOptions,
+    state: &ClusterState,
+) -> PlanResult<BTreeMap<String, UpgradeTarget>> {
+    let nodes = plan.nodes();
+    let hosts: Vec<_> = nodes.iter().map(|node| node.host.as_str()).collect();
+    options.check_hosts(site, &hosts, |host| {
+        let reachable = state.host(host).require_reachable();
+        reachable
+            .map_refusals(|why| StepFailure::new(format!("{host} is unreachable: {}", why.message)))
+    })?;
+
+    let targets = collect_all(nodes.iter().map(|node| describe_target(site, node, state)))?;
+    let by_name = targets
+        .into_iter()
+        .map(|target| (target.node.name.clone(), target));
+    Ok(by_name.collect())
+}
+
+fn describe_target(
+    site: &ClusterSite,
+    node: &ObservedNode,
+    state: &ClusterState,
+) -> PlanResult<UpgradeTarget> {
+    let drivers = state.csi_drivers(&node.name);
+    Ok(UpgradeTarget {
+        provisioner: NodeProvisioner::for_upgrade(site, &node.host, state)?,
+        before: node.kubelet,
+        node: RollingTarget {
+            name: node.name.clone(),
+            host: node.host.clone(),
+            is_node: true,
+            is_control_plane: node.is_control_plane,
+            ready: readiness::ReadinessConditions {
+                version: String::new(),
+                drivers: drivers?.to_vec(),
+                heartbeat: None,
             },
-        };
-        Ok((node.name, target))
-    });
-    let reads: Vec<_> = reads.collect();
-    stream::iter(reads).buffered(AT_ONCE).try_collect().await
+        },
+    })
 }

@@ -38,7 +38,7 @@ async fn run(step: &FollowStep) -> Result<String, StepFailure> {
     } = step;
 
     // A node that an earlier run has left half done is finished only after this step.
-    let nodes = rollout.kube.nodes().await?;
+    let nodes = rollout.cx.kube().await?.nodes().await?;
     let is_begun = maintenance_cordon::has_half_done_node(&rollout.cx.site, &nodes);
     rollout.can_go_on(&[], &[], is_begun).await?;
 

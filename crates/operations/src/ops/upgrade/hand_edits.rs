@@ -3,15 +3,11 @@
 
 use super::kubernetes_change::UpgradeTarget;
 use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::fan_out::try_join_hosts;
 use crate::facts::configuration::changes::SettingChange;
-use crate::facts::configuration::documents::SettingDocuments;
-use crate::facts::configuration::installed::InstalledSettings;
 use crate::facts::configuration::{advise_keeping, group_by_text};
 use crate::facts::encryption;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::provisioner::NodeProvisioner;
-use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::ComponentKind;
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,81 +27,22 @@ pub(super) struct KubeadmOutlook {
     pub(super) manifests: BTreeMap<String, BTreeMap<ComponentKind, Json>>,
 }
 
-#[derive(Default)]
-struct NodeOutlook {
-    edits: Vec<SettingChange>,
-    /// The names of the kubelet settings that kubeadm will add.
-    added: Vec<String>,
-    manifests: BTreeMap<ComponentKind, Json>,
-    /// The reason why the node's kubeadm can't render the manifests, if it can't.
-    unknown: Option<String>,
-}
-
-async fn read_node(
-    site: &ClusterSite,
-    documents: &SettingDocuments,
-    target: &UpgradeTarget,
-) -> Result<NodeOutlook, StepFailure> {
-    let installed =
-        InstalledSettings::read(site.host(&target.node.host).await?, target.node.plane, &[])
-            .await?;
-    let patches = installed.list_patches();
-
-    let mut node = NodeOutlook::default();
-    let mut compared = Vec::new();
-    if target.node.plane && !documents.cluster.is_null() {
-        match installed
-            .compare_manifests(site, &documents.cluster, &documents.cluster, &patches)
-            .await
-        {
-            Ok(manifests) => compared = manifests,
-            Err(why) => {
-                node.unknown = Some(format!(
-                    "unknown edits, because its kubeadm can't render the manifests: {why}"
-                ));
-            }
-        }
-    }
-    compared.extend(installed.compare_kubelet(&documents.kubelet, &documents.kubelet, &patches));
-
-    for component in compared {
-        let (edits, others): (Vec<_>, Vec<_>) = component
-            .changes
-            .into_iter()
-            .partition(|change| change.is_edit);
-        node.edits.extend(edits);
-        if component.kind == ComponentKind::Kubelet {
-            node.added
-                .extend(others.iter().map(|change| change.setting.name()));
-        }
-        node.manifests.insert(component.kind, component.desired);
-    }
-    Ok(node)
-}
-
 /// Compares the files on the nodes with those that kubeadm will write.
 ///
 /// # Errors
 /// Without `discard`: a node has edits, or its kubeadm can't render the manifests. With `discard`:
 /// Secrets or tokens depend on an edit.
-pub(super) async fn check(
-    site: &ClusterSite,
-    kube: &KubeClient,
+pub(super) fn check(
     targets: &BTreeMap<String, UpgradeTarget>,
     discard: bool,
-) -> Result<KubeadmOutlook, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<KubeadmOutlook> {
     let by_kubeadm = |target: &&UpgradeTarget| target.provisioner == NodeProvisioner::Kubeadm;
     let targets: Vec<_> = targets.values().filter(by_kubeadm).collect();
-    if targets.is_empty() {
-        return Ok(KubeadmOutlook::default());
-    }
-
-    let documents = &SettingDocuments::read(kube).await?;
-    let reads: Vec<_> = targets
-        .iter()
-        .map(|target| read_node(site, documents, target))
-        .collect();
-    let outlooks = try_join_hosts(reads).await?;
+    let outlooks = collect_all(targets.iter().map(|target| {
+        let host = state.host(&target.node.host);
+        host.kubeadm_preview(target.node.is_control_plane)
+    }))?;
     let nodes = || {
         targets
             .iter()
@@ -141,7 +78,8 @@ pub(super) async fn check(
             hints: lines,
         }
         .hint("when the inventory has them, they are kept after: kopsrun apply")
-        .hint(if is_vital { "without the encryption configuration or a service account issuer, Secrets or tokens would be lost: --discard-edits doesn't drop those" } else { "to lose them, add: --discard-edits" }));
+        .hint(if is_vital { "without the encryption configuration or a service account issuer, Secrets or tokens would be lost: --discard-edits doesn't drop those" } else { "to lose them, add: --discard-edits" })
+        .into());
     }
 
     let mut notes: Vec<_> = lines

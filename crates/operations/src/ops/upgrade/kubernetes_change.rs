@@ -3,21 +3,20 @@
 use super::plan::{ObservedNode, VersionPlan};
 use super::provisioner::PackageChoices;
 use super::provisioner::{SoftwareTarget, UpgradePart, kubespray_rollback_refusal};
-use super::{collect_facts, follow_step};
-use super::{package_sources, route};
-use crate::engine::cluster_site::ClusterSite;
+use super::{follow_step, package_sources, programs, route};
 use crate::engine::groups;
-use crate::engine::{SharedStep, StepFailure};
-use crate::facts::node;
+use crate::engine::{RunContext, SharedStep, StepFailure};
+use crate::facts::node::{self, api};
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
 use crate::wording::list_some;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::{Node, is_ready};
+use kopsrun_cluster::kube::is_ready;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// The API path of the ConfigMap in which kubeadm stores the cluster's configuration.
 const KUBEADM: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
@@ -37,8 +36,17 @@ pub(super) struct KubernetesChange {
     waves: Vec<Vec<UpgradeTarget>>,
     /// Workers that skip this version but have kubeadm, which must not skip it.
     followers: Vec<UpgradeTarget>,
-    bundles: OnceLock<BundleSupply>,
-    packages: OnceLock<PackageChoices>,
+    bundles: BundleSupply,
+    packages: PackageChoices,
+}
+
+/// The places from which the nodes get one version.
+#[derive(Default)]
+pub(super) struct VersionSupply {
+    bundles: BundleSupply,
+    /// By host, the repository whose directory for the version is added to its sources.
+    repositories: BTreeMap<String, String>,
+    pub(super) notes: Vec<String>,
 }
 
 impl KubernetesChange {
@@ -64,8 +72,8 @@ impl KubernetesChange {
             followers: followers
                 .filter(|target| target.provisioner == NodeProvisioner::Kubeadm)
                 .collect(),
-            bundles: OnceLock::new(),
-            packages: OnceLock::new(),
+            bundles: BundleSupply::default(),
+            packages: PackageChoices::default(),
             version,
             back,
             keeps_certificates: false,
@@ -75,6 +83,18 @@ impl KubernetesChange {
     pub(super) fn keep_certificates(self, keeps_certificates: bool) -> Self {
         Self {
             keeps_certificates,
+            ..self
+        }
+    }
+
+    /// `skipped_phases` are the phases that `kubeadm upgrade` must skip.
+    pub(super) fn with_supply(self, supply: VersionSupply, skipped_phases: &[String]) -> Self {
+        Self {
+            bundles: supply.bundles,
+            packages: PackageChoices {
+                repositories: supply.repositories,
+                skipped_phases: skipped_phases.to_vec(),
+            },
             ..self
         }
     }
@@ -89,7 +109,7 @@ impl KubernetesChange {
             version: &self.version,
             first,
             keeps_certificates: self.keeps_certificates,
-            packages: self.packages.get(),
+            packages: Some(&self.packages),
         }
     }
 
@@ -104,85 +124,78 @@ impl KubernetesChange {
         hosts
     }
 
-    /// Finds the bundles of this version, and returns notes for the plan.
-    ///
-    /// All nodes get the images, also those that are not selected: kubeadm updates kube-proxy and `CoreDNS` for the whole cluster.
-    pub(super) async fn find_bundles(
+    /// Finds the programs, bundles and package sources of this version. Refuses if a node can't get
+    /// it. `is_goal` is false for an intermediate version.
+    pub(super) fn find_supply(
         &self,
-        rollout: &RollingContext,
-        nodes: &[Node],
-    ) -> Result<Vec<String>, StepFailure> {
+        cx: &RunContext,
+        is_goal: bool,
+        state: &ClusterState,
+    ) -> PlanResult<VersionSupply> {
+        programs::check(&cx.site, self, is_goal, state)?;
+        let bundles = self.find_bundles(cx, state)?;
+
+        let version = route::parse_version(&self.version)?;
+        let mut hosts = self.list_package_hosts();
+        hosts.retain(|host| bundles.for_host(host).is_none());
+        let repositories = package_sources::choose_repositories(&cx.site, &hosts, version, state)?;
+
+        let mut notes = bundles.notes();
+        if self
+            .targets()
+            .any(|target| target.before.minor != version.minor)
+        {
+            let urls: BTreeSet<&String> = repositories.values().collect();
+            notes.extend(urls.iter().map(|url| {
+                format!(
+                    "the nodes get this package source, with its key, in a file kopsrun-kubernetes-* of their own: {url}/v{}.{}",
+                    version.major, version.minor
+                )
+            }));
+        }
+        Ok(VersionSupply {
+            bundles,
+            repositories,
+            notes,
+        })
+    }
+
+    /// Finds the bundles of this version. All nodes get the images, also those that are not
+    /// selected: kubeadm updates kube-proxy and `CoreDNS` for the whole cluster.
+    fn find_bundles(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<BundleSupply> {
         let mut hosts: Vec<String> = self
             .targets()
             .chain(&self.followers)
             .map(|target| target.node.host.clone())
             .collect();
-        if self.targets().any(|target| target.node.plane) {
-            let is_other = |host: &String| {
-                !hosts.contains(host)
-                    && node::find(&rollout.cx.site, nodes, host).is_some_and(is_ready)
-            };
-            let others: Vec<String> = groups::control_planes_and_workers(&rollout.cx.site)
-                .into_iter()
-                .filter(is_other)
-                .collect();
+        if self.targets().any(|target| target.node.is_control_plane) {
+            let nodes = state.nodes()?;
+            let selected: BTreeSet<_> = hosts.iter().collect();
+            let mut others = groups::control_planes_and_workers(&cx.site);
+            others.retain(|host| {
+                !selected.contains(host) && node::find(&cx.site, nodes, host).is_some_and(is_ready)
+            });
             hosts.extend(others);
         }
 
-        let version = BundleVersion::Required(&self.version);
-        let found = BundleSupply::find(&rollout.cx, &hosts, version).await?;
-        Ok(self.bundles.get_or_init(|| found).notes())
-    }
-
-    /// Finds the package sources of this version, and returns notes for the plan. Call it after [`Self::find_bundles`].
-    pub(super) async fn find_packages(
-        &self,
-        site: &ClusterSite,
-        skipped_phases: &[String],
-    ) -> Result<Vec<String>, StepFailure> {
-        let version = route::parse_version(&self.version)?;
-        let mut hosts = self.list_package_hosts();
-        hosts.retain(|host| {
-            self.bundles
-                .get()
-                .is_none_or(|bundles| bundles.for_host(host).is_none())
-        });
-        let repositories = package_sources::choose_repositories(site, &hosts, version).await?;
-
-        let is_new_minor = self
-            .targets()
-            .any(|target| target.before.minor != version.minor);
-        let urls: BTreeSet<&String> = if is_new_minor {
-            repositories.values().collect()
-        } else {
-            BTreeSet::new()
-        };
-        let notes = urls.iter().map(|url| {
-            format!(
-                "the nodes get this package source, with its key, in a file kopsrun-kubernetes-* of their own: {url}/v{}.{}",
-                version.major, version.minor
-            )
-        });
-        let notes = notes.collect();
-
-        self.packages.get_or_init(|| PackageChoices {
-            repositories,
-            skipped_phases: skipped_phases.to_vec(),
-        });
-        Ok(notes)
+        BundleSupply::find(cx, &hosts, BundleVersion::Required(&self.version), state)
     }
 
     /// Checks the step files and hooks, so that a mistake is found before anything is changed.
-    pub(super) fn check_step_files(&self, rollout: &RollingContext) -> Result<(), StepFailure> {
+    pub(super) fn check_step_files(
+        &self,
+        rollout: &RollingContext,
+        state: &ClusterState,
+    ) -> PlanResult<()> {
+        let mut checks = Vec::new();
         for (provisioner, hosts) in self.hosts_by_provisioner() {
             if self.back && matches!(provisioner, NodeProvisioner::Kubespray(_)) {
-                return Err(kubespray_rollback_refusal());
+                return Err(kubespray_rollback_refusal().into());
             }
-            provisioner.check(hosts[0], self.software(rollout, false))?;
-            let hooks = &rollout.options.hooks;
-            hooks.check(&rollout.cx, rollout.command, hosts[0])?;
+            checks.push(provisioner.check(hosts[0], self.software(rollout, false), state));
+            checks.push(state.check_hooks(&rollout.options.hooks, rollout.command, hosts[0]));
         }
-        Ok(())
+        collect_all(checks).map(drop)
     }
 
     /// Returns the step that copies the software to all hosts, or `None` if there are no hosts.
@@ -198,7 +211,7 @@ impl KubernetesChange {
         let waves = waves.map(|wave| wave.iter().map(|target| target.node.clone()).collect());
         for nodes in rollout.options.join_waves(waves) {
             let title = self.title(&list_some(rolling::names(&nodes)));
-            let what = if nodes.iter().any(|node| node.plane) {
+            let what = if nodes.iter().any(|node| node.is_control_plane) {
                 format!("control plane and kubelet to {}", self.version)
             } else {
                 format!("kubelet to {}", self.version)
@@ -227,10 +240,8 @@ impl NodeChange for KubernetesChange {
             } else {
                 UpgradePart::Stage
             };
-            if let Some(bundles) = self.bundles.get() {
-                bundles.copy_packages().await?;
-                bundles.import_images().await?;
-            }
+            self.bundles.copy_packages(&rollout.cx.site).await?;
+            self.bundles.import_images(&rollout.cx.site).await?;
             for (provisioner, hosts) in self.hosts_by_provisioner() {
                 provisioner
                     .run(part, &hosts.join(","), self.software(rollout, false))
@@ -246,9 +257,12 @@ impl NodeChange for KubernetesChange {
         target: &'a RollingTarget,
     ) -> ChangeResult<'a, bool> {
         Box::pin(async {
-            Ok(!target.plane
-                || collect_facts::server(&rollout.cx.site, &target.host).await
-                    == ReleaseVersion::parse(&self.version))
+            if !target.is_control_plane {
+                return Ok(true);
+            }
+            // An API server that can't be asked is not done.
+            let running = api::read_version(&rollout.cx.site, &target.host).await;
+            Ok(running == Ok(ReleaseVersion::parse(&self.version)))
         })
     }
 
@@ -271,8 +285,9 @@ impl NodeChange for KubernetesChange {
             let provisioner = &planned.provisioner;
 
             let mut first = false;
-            if target.plane && *provisioner == NodeProvisioner::Kubeadm {
-                let config_map = rollout.kube.object(KUBEADM).await?.unwrap_or_default();
+            if target.is_control_plane && *provisioner == NodeProvisioner::Kubeadm {
+                let kube = rollout.cx.kube().await?;
+                let config_map = kube.object(KUBEADM).await?.unwrap_or_default();
                 let config = config_map["data"]["ClusterConfiguration"].as_str();
                 let line = format!("kubernetesVersion: {}", self.version);
                 first = !config.is_some_and(|text| text.lines().any(|l| l.trim() == line));

@@ -1,17 +1,17 @@
 //! Finds the package sources from which nodes get another Kubernetes version. Kubernetes has one
 //! repository for each minor version, so before a minor upgrade a machine's own sources seldom
-//! have the new version.
+//! have the new version. No I/O.
 
 use super::UpgradeOptions;
 use super::plan::{ObservedNode, UpgradeFacts};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::fan_out::try_join_hosts;
 use crate::engine::{StepFailure, variables};
-use crate::facts::host::{PREPARED, has_path};
-use crate::facts::package_manager;
+use crate::facts::host::PREPARED;
+use crate::facts::package_manager::{self, KubernetesRepository};
+use crate::state::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
 use crate::steps::provisioner::NodeProvisioner;
 use crate::wording::list_some;
-use kopsrun_cluster::{ReleaseVersion, RemoteHost};
+use kopsrun_cluster::ReleaseVersion;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The versions that a machine can get.
@@ -24,48 +24,52 @@ struct PackageOffer {
 
 /// Returns the repository that the inventory names, or else the one from which the machine has its
 /// packages. Returns `None` if only the machine's own sources are to be used.
-async fn find_repository(
+fn find_repository(
     site: &ClusterSite,
-    remote: &RemoteHost,
-) -> Result<Option<String>, StepFailure> {
+    host: ClusterHost<'_>,
+) -> PlanResult<Option<KubernetesRepository>> {
     let is_named = site
-        .variable(&remote.name, variables::KUBE_PACKAGE_REPOSITORY)?
+        .variable(host.name, variables::KUBE_PACKAGE_REPOSITORY)?
         .is_some();
-    if is_named || has_path(remote, PREPARED).await? {
-        let named = package_manager::read_repository(site, &remote.name)?;
-        return Ok(Some(named).filter(|url| !url.is_empty()));
+    if is_named || host.has_path(PREPARED)? {
+        let url = package_manager::read_repository(site, host.name)?;
+        return Ok((!url.is_empty()).then_some(KubernetesRepository::Declared(url)));
     }
-    package_manager::find_listed_repository(remote).await
+
+    let listed = host.listed_repository()?;
+    Ok(listed.map(|url| KubernetesRepository::Listed(url.to_owned())))
 }
 
 /// Lists the versions of the repository, or those of the machine's own sources if the repository
 /// has none that `is_wanted` accepts. Returns `None` if the repository's list can't be read.
-async fn find_offer(
-    site: &ClusterSite,
-    remote: &RemoteHost,
-    repository: Option<&str>,
+fn find_offer(
+    host: ClusterHost<'_>,
+    repository: Option<&KubernetesRepository>,
     minor: ReleaseVersion,
     is_wanted: impl Fn(&ReleaseVersion) -> bool,
-) -> Result<Option<PackageOffer>, StepFailure> {
-    let mut listed = Ok(BTreeSet::new());
+) -> PlanResult<Option<PackageOffer>> {
+    let mut listed = Ok(None);
     if let Some(repository) = repository {
+        // A repository that fails doesn't matter if the machine's own sources have the version.
         let what = format!("the package repository of v{}.{}", minor.major, minor.minor);
-        let answer = package_manager::list_repository(site, remote, repository, &what, minor).await;
-        match answer.transpose() {
-            None => return Ok(None),
-            Some(Ok(versions)) if versions.iter().any(&is_wanted) => {
+        match host
+            .repository_versions(repository, &what, minor)
+            .attempt()?
+        {
+            Ok(None) => return Ok(None),
+            Ok(Some(versions)) if versions.iter().any(&is_wanted) => {
                 return Ok(Some(PackageOffer {
-                    versions,
+                    versions: versions.clone(),
                     is_of_repository: true,
                 }));
             }
-            Some(other) => listed = other,
+            other => listed = other,
         }
     }
 
-    let mut versions = package_manager::list_own_sources(site, remote).await?;
+    let mut versions = host.own_source_versions()?.clone();
     if !versions.iter().any(&is_wanted) {
-        versions.extend(listed?);
+        versions.extend(listed?.into_iter().flatten());
     }
     Ok(Some(PackageOffer {
         versions,
@@ -78,43 +82,54 @@ async fn find_offer(
 ///
 /// # Errors
 /// No package source of a host has that version.
-pub(super) async fn choose_repositories(
+pub(super) fn choose_repositories(
     site: &ClusterSite,
     hosts: &[&str],
     version: ReleaseVersion,
-) -> Result<BTreeMap<String, String>, StepFailure> {
-    let reads = hosts.iter().map(async |host| {
-        let remote = site.host(host).await?;
-        Ok::<_, StepFailure>((find_repository(site, &remote).await?, remote))
-    });
-    let mut by_repository = BTreeMap::<_, Vec<RemoteHost>>::new();
-    for (repository, remote) in try_join_hosts(reads.collect()).await? {
-        by_repository.entry(repository).or_default().push(remote);
+    state: &ClusterState,
+) -> PlanResult<BTreeMap<String, String>> {
+    let repositories = hosts
+        .iter()
+        .map(|host| find_repository(site, state.host(host)));
+    let repositories = collect_all(repositories)?;
+    let mut by_url = BTreeMap::new();
+    for (host, repository) in hosts.iter().zip(&repositories) {
+        let repository = repository.as_ref();
+        let url = repository.map(KubernetesRepository::url);
+        let (_, users) = by_url.entry(url).or_insert((repository, Vec::new()));
+        users.push(*host);
     }
 
+    let needs =
+        collect_all(by_url.values().map(|(repository, users)| {
+            needs_repository(state.host(users[0]), *repository, version)
+        }))?;
+
     let mut chosen = BTreeMap::new();
-    for (repository, remotes) in by_repository {
-        let offer = find_offer(site, &remotes[0], repository.as_deref(), version, |one| {
-            *one == version
-        })
-        .await?;
-        if let Some(offer) = offer
-            .as_ref()
-            .filter(|offer| !offer.versions.contains(&version))
-        {
-            return Err(refuse_missing(&remotes[0].name, version, &offer.versions));
-        }
-        if let Some(repository) = repository
-            && offer.is_none_or(|offer| offer.is_of_repository)
-        {
+    for ((url, (_, users)), is_needed) in by_url.into_iter().zip(needs) {
+        if is_needed && let Some(url) = url {
             chosen.extend(
-                remotes
+                users
                     .into_iter()
-                    .map(|remote| (remote.name, repository.clone())),
+                    .map(|host| (host.to_owned(), url.to_owned())),
             );
         }
     }
     Ok(chosen)
+}
+
+/// Returns true if the host gets `version` from the repository, and false if it gets it from its own
+/// sources. Refuses if neither has it.
+fn needs_repository(
+    host: ClusterHost<'_>,
+    repository: Option<&KubernetesRepository>,
+    version: ReleaseVersion,
+) -> PlanResult<bool> {
+    match find_offer(host, repository, version, |one| *one == version)? {
+        Some(offer) if offer.versions.contains(&version) => Ok(offer.is_of_repository),
+        Some(offer) => Err(refuse_missing(host.name, version, &offer.versions).into()),
+        None => Ok(true),
+    }
 }
 
 fn refuse_missing(
@@ -152,17 +167,21 @@ fn find_begun_release(facts: &UpgradeFacts, minor: u32) -> Option<ReleaseVersion
     let servers = facts.nodes.iter().filter_map(|node| node.server);
     let newest = servers.filter(|server| server.minor == minor).max()?;
     let is_behind = |node: &ObservedNode| node.kubelet < newest;
-    let has_control_plane = facts.nodes.iter().any(|node| node.chosen && node.plane);
+    let has_control_plane = facts
+        .nodes
+        .iter()
+        .any(|node| node.chosen && node.is_control_plane);
     (facts.is_begun || !has_control_plane || facts.nodes.iter().any(is_behind)).then_some(newest)
 }
 
 /// Returns the newest release of a minor version that a selected node can get. Returns `None` if
 /// nothing lists the releases for that node, or if its package sources have none.
-async fn find_newest(
+fn find_newest(
     site: &ClusterSite,
     facts: &UpgradeFacts,
     minor: ReleaseVersion,
-) -> Result<Option<ReleaseVersion>, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<Option<ReleaseVersion>> {
     if let Some(begun) = find_begun_release(facts, minor.minor) {
         return Ok(Some(begun));
     }
@@ -171,19 +190,18 @@ async fn find_newest(
         .nodes
         .iter()
         .filter(|node| node.chosen)
-        .max_by_key(|node| (node.fit, node.plane))
+        .max_by_key(|node| (node.fit, node.is_control_plane))
     else {
         return Ok(None);
     };
 
-    let remote = site.host(&node.host).await?;
     let is_wanted = |one: &ReleaseVersion| (one.major, one.minor) == (minor.major, minor.minor);
-    match NodeProvisioner::for_upgrade(site, &remote).await? {
+    match NodeProvisioner::for_upgrade(site, &node.host, state)? {
         NodeProvisioner::Kubespray(checkout) => {
-            let Some(known) = checkout.list_versions() else {
+            let Some(known) = checkout.list_versions(state)? else {
                 return Ok(None);
             };
-            let newest = known.into_iter().rfind(is_wanted).ok_or_else(|| {
+            let newest = known.iter().copied().rfind(is_wanted).ok_or_else(|| {
                 StepFailure::new(format!(
                     "the checkout in `kubespray_dir` has no checksums of Kubernetes {}.{}",
                     minor.major, minor.minor
@@ -197,8 +215,9 @@ async fn find_newest(
         _ => return Ok(None),
     }
 
-    let repository = find_repository(site, &remote).await?;
-    let offer = find_offer(site, &remote, repository.as_deref(), minor, is_wanted).await?;
+    let host = state.host(&node.host);
+    let repository = find_repository(site, host)?;
+    let offer = find_offer(host, repository.as_ref(), minor, is_wanted)?;
     Ok(offer.and_then(|offer| offer.versions.into_iter().rfind(is_wanted)))
 }
 
@@ -206,11 +225,12 @@ async fn find_newest(
 ///
 /// # Errors
 /// `to` is a minor version whose newest release can't be found.
-pub(super) async fn complete_versions(
+pub(super) fn complete_versions(
     site: &ClusterSite,
     facts: &UpgradeFacts,
     typed: &UpgradeOptions,
-) -> Result<UpgradeOptions, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<UpgradeOptions> {
     /// Limits the number of intermediate versions, because a host may report any version.
     const MAX_STOPS: usize = 20;
 
@@ -219,7 +239,7 @@ pub(super) async fn complete_versions(
         return Ok(options);
     }
     if let Some(minor) = parse_minor(&typed.to) {
-        let newest = find_newest(site, facts, minor).await?.ok_or_else(|| {
+        let newest = find_newest(site, facts, minor, state)?.ok_or_else(|| {
             StepFailure::new(format!("the newest patch release of {} is unknown: no package source of the nodes lists one", typed.to))
                 .hint(format!("give the full version, such as: --to v{}.{}.1", minor.major, minor.minor))
                 .hint("or name the mirror of pkgs.k8s.io in the inventory, if its URL begins with http://: `kube_package_repository`")
@@ -242,24 +262,19 @@ pub(super) async fn complete_versions(
         .filter_map(|text| Some(ReleaseVersion::parse(text)?.minor))
         .collect();
 
-    for minor in (first..to.minor)
-        .take(MAX_STOPS)
-        .filter(|minor| !named.contains(minor))
-    {
-        let newest = find_newest(
-            site,
-            facts,
-            ReleaseVersion {
-                minor,
-                patch: 0,
-                ..to
-            },
-        )
-        .await?;
-        options
-            .via
-            .extend(newest.map(|version| format!("v{version}")));
-    }
+    let stops = (first..to.minor).take(MAX_STOPS);
+    let releases = stops.filter(|minor| !named.contains(minor)).map(|minor| {
+        let stop = ReleaseVersion {
+            minor,
+            patch: 0,
+            ..to
+        };
+        find_newest(site, facts, stop, state)
+    });
+    let releases = collect_all(releases)?.into_iter().flatten();
+    options
+        .via
+        .extend(releases.map(|version| format!("v{version}")));
     Ok(options)
 }
 
@@ -269,14 +284,14 @@ mod tests {
 
     /// Returns the facts of a control-plane node and a worker, both selected.
     fn cluster(server: &str, worker: &str) -> UpgradeFacts {
-        let node = |version: &str, plane: bool| ObservedNode {
+        let node = |version: &str, is_control_plane: bool| ObservedNode {
             kubelet: ReleaseVersion::parse(version).expect("a version"),
-            server: if plane {
+            server: if is_control_plane {
                 ReleaseVersion::parse(version)
             } else {
                 None
             },
-            plane,
+            is_control_plane,
             chosen: true,
             ..ObservedNode::default()
         };

@@ -15,7 +15,7 @@ pub struct ObservedNode {
     pub name: String,
     /// The name in the inventory. Empty if the node is not listed there: it can't be upgraded.
     pub host: String,
-    pub plane: bool,
+    pub is_control_plane: bool,
     /// The version of the node's API server, or `None` on a worker. If the API server doesn't
     /// answer, this is the version of the kubelet.
     pub server: Option<ReleaseVersion>,
@@ -127,7 +127,7 @@ pub fn plan(
         && facts
             .nodes
             .iter()
-            .any(|node| node.plane && node.waits_for(to))
+            .any(|node| node.is_control_plane && node.waits_for(to))
         && let Some(etcd) = facts.etcd
     {
         notes.extend(version_skew::etcd(to, etcd)?);
@@ -143,7 +143,7 @@ fn waves(
     options: &UpgradeOptions,
 ) -> Result<Vec<Vec<ObservedNode>>, StepFailure> {
     let (control_plane_hosts, workers): (Vec<_>, Vec<_>) =
-        nodes.iter().partition(|node| node.plane);
+        nodes.iter().partition(|node| node.is_control_plane);
     let mut control_plane_hosts: Vec<_> = control_plane_hosts
         .into_iter()
         .filter(|node| node.waits_for(to))
@@ -191,7 +191,7 @@ fn notes(facts: &UpgradeFacts, to: ReleaseVersion, options: &UpgradeOptions) -> 
         notes.push(format!("not upgraded: {}", list_some(&stay)));
     }
 
-    let control_plane_hosts = facts.nodes.iter().filter(|node| node.plane);
+    let control_plane_hosts = facts.nodes.iter().filter(|node| node.is_control_plane);
     if control_plane_hosts.clone().count() == 1
         && control_plane_hosts.clone().any(|node| node.waits_for(to))
     {
@@ -201,7 +201,11 @@ fn notes(facts: &UpgradeFacts, to: ReleaseVersion, options: &UpgradeOptions) -> 
         );
     }
 
-    let workers = facts.nodes.iter().filter(|node| !node.plane).count();
+    let workers = facts
+        .nodes
+        .iter()
+        .filter(|node| !node.is_control_plane)
+        .count();
     notes.push(format!(
         "at most {} of {workers} worker nodes are unavailable at a time{}",
         options.rolling.budget.total.count_out_of(workers),

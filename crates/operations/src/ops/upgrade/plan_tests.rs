@@ -13,7 +13,7 @@ fn cluster() -> UpgradeFacts {
     let node = |i: usize| ObservedNode {
         name: format!("node{i}"),
         host: format!("node{i}"),
-        plane: i <= 3,
+        is_control_plane: i <= 3,
         server: (i <= 3).then(|| version(20)),
         kubelet: version(20),
         serves: true,
@@ -94,7 +94,7 @@ fn a_limit_leaves_the_gates_of_the_whole_cluster() {
         node.chosen = node.name == "node4";
     }
     let options = UpgradeOptions::default();
-    let why = plan(&facts, version(21), &options).expect_err("planes first");
+    let why = plan(&facts, version(21), &options).expect_err("control plane first");
     assert!(why.message.contains("API server on node1"), "{why}");
 
     // A worker that is out of service uses up the budget, even if it is not selected.
@@ -185,8 +185,8 @@ fn wherever_a_long_way_is_interrupted_the_same_command_plans_the_rest() {
             let all_have_it = facts
                 .nodes
                 .iter()
-                .all(|node| !node.plane || node.kubelet.minor == *minor);
-            if moment == 2 && now.plane && all_have_it && *minor < 38 {
+                .all(|node| !node.is_control_plane || node.kubelet.minor == *minor);
+            if moment == 2 && now.is_control_plane && all_have_it && *minor < 38 {
                 expected.remove(0);
                 let next = expected
                     .iter()

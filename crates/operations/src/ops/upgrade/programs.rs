@@ -5,11 +5,12 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::facts::node;
+use crate::state::{ClusterState, PlanResult};
 use crate::steps::kubespray::KubesprayCheckout;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::wording::list_some;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::kube::{Node, system_info};
+use kopsrun_cluster::kube::system_info;
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -19,10 +20,10 @@ use std::path::{Path, PathBuf};
 /// `is_goal` is false for an intermediate version.
 pub(super) fn check(
     site: &ClusterSite,
-    nodes: &[Node],
     change: &KubernetesChange,
     is_goal: bool,
-) -> Result<(), StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<()> {
     let version = &change.version;
     let mut checked = BTreeSet::new();
     for target in change.targets() {
@@ -34,29 +35,17 @@ pub(super) fn check(
                 ))
                 .hint(format!(
                     "upgrade one minor version at a time, each with its matching checkout; start with --to {version}"
-                )));
+                ))
+                .into());
             }
             NodeProvisioner::Kubespray(ref checkout) => {
-                // The list of checksums is long, so each checkout is read only once.
+                // The variables of the first host count for all hosts with the same checkout.
                 if checked.insert(checkout) {
-                    check_checkout(site, host, checkout, version)?;
+                    check_checkout(site, host, checkout, version, state)?;
                 }
-                continue;
             }
-            NodeProvisioner::Binaries => {}
-            _ => continue,
-        }
-
-        let dir = directory(site, host, version, is_goal)?;
-        let info =
-            node::find(site, nodes, host).and_then(|node| system_info(node).take_for_own_node());
-        let own = info.map_or("unknown", |info| &info.architecture);
-        if let Some(made_for) = architecture(&dir.join("kubelet")).filter(|other| *other != own) {
-            return Err(StepFailure::new(format!(
-                "{host} is {own}, but the binaries in {} are for {made_for}",
-                dir.display()
-            ))
-            .hint("set kubernetes_programs separately for the hosts of each architecture"));
+            NodeProvisioner::Binaries => check_binaries(site, host, version, is_goal, state)?,
+            NodeProvisioner::Kubeadm | NodeProvisioner::Own(_) => {}
         }
     }
     Ok(())
@@ -69,9 +58,10 @@ fn check_checkout(
     host: &str,
     checkout: &KubesprayCheckout,
     version: &str,
-) -> Result<(), StepFailure> {
-    let (Some(known), Some(wanted)) = (checkout.list_versions(), ReleaseVersion::parse(version))
-    else {
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let known = checkout.list_versions(state)?;
+    let Some((known, wanted)) = known.zip(ReleaseVersion::parse(version)) else {
         return Ok(());
     };
 
@@ -94,28 +84,70 @@ fn check_checkout(
         "choose a version that it has: {}",
         list_some(newest)
     ))
-    .hint("or set `kubespray_dir` to a release of kubespray that has this one"))
+    .hint("or set `kubespray_dir` to a release of kubespray that has this one")
+    .into())
 }
 
-/// Returns the directory with the binaries of `version`, chosen like `kubernetes_source` in the
-/// role `kubernetes_programs`.
-fn directory(
+/// Refuses if `kubernetes_programs` has no kubelet of this version for the host's architecture.
+fn check_binaries(
     site: &ClusterSite,
     host: &str,
     version: &str,
     is_goal: bool,
-) -> Result<PathBuf, StepFailure> {
-    let named = PathBuf::from(
-        site.variable(host, variables::KUBERNETES_PROGRAMS)?
-            .unwrap_or_default(),
-    );
-    let own = named.entry(version);
-    let dir = if is_goal && !own.is_dir() { named } else { own };
-    if dir.join("kubelet").is_file() {
-        return Ok(dir);
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let named = site.variable(host, variables::KUBERNETES_PROGRAMS)?;
+    let named = named.unwrap_or_default();
+    let key = [
+        "kubernetes_programs",
+        &format!("{named} {version} {is_goal}"),
+    ];
+    let wanted = version.to_owned();
+    let programs = state.read_input(&key, move |_| {
+        Ok(ProgramDirectory::read(named.into(), &wanted, is_goal))
+    })?;
+
+    let dir = programs.path.display();
+    if !programs.has_kubelet {
+        return Err(StepFailure::new(format!("{host}: no kubelet binary for {version} found in '{dir}'"))
+            .hint(format!("set kubernetes_programs to an absolute path on the controller that holds the new binaries (kubelet, kube-apiserver…), or one directory per version: {version}/kubelet"))
+            .into());
     }
-    Err(StepFailure::new(format!("{host}: no kubelet binary for {version} found in '{}'", dir.display()))
-        .hint(format!("set kubernetes_programs to an absolute path on the controller that holds the new binaries (kubelet, kube-apiserver…), or one directory per version: {version}/kubelet")))
+
+    let node = node::find(site, state.nodes()?, host);
+    let info = node.and_then(|node| system_info(node).take_for_own_node());
+    let own = info.map_or("unknown", |info| &info.architecture);
+    if let Some(made_for) = programs.architecture.filter(|other| *other != own) {
+        return Err(StepFailure::new(format!(
+            "{host} is {own}, but the binaries in {dir} are for {made_for}"
+        ))
+        .hint("set kubernetes_programs separately for the hosts of each architecture")
+        .into());
+    }
+    Ok(())
+}
+
+/// The directory on the controller with the binaries of one version.
+struct ProgramDirectory {
+    path: PathBuf,
+    has_kubelet: bool,
+    /// The kubelet's architecture, or `None` if it is unknown.
+    architecture: Option<&'static str>,
+}
+
+impl ProgramDirectory {
+    /// Chooses `named` or a subdirectory, like `kubernetes_source` in the role `kubernetes_programs`.
+    fn read(named: PathBuf, version: &str, is_goal: bool) -> Self {
+        let own = named.entry(version);
+        let path = if is_goal && !own.is_dir() { named } else { own };
+        let kubelet = path.join("kubelet");
+        let has_kubelet = kubelet.is_file();
+        Self {
+            architecture: has_kubelet.then(|| architecture(&kubelet)).flatten(),
+            has_kubelet,
+            path,
+        }
+    }
 }
 
 /// Returns the architecture of a program as Kubernetes names it, from `e_machine` in the ELF

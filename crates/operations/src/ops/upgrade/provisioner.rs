@@ -1,16 +1,15 @@
 //! Stages, installs and rolls back the Kubernetes software of a node, through its provisioner.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::tagged_playbook::vars;
 use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
-use crate::facts::host::{has_path, read_package_versions};
 use crate::facts::proxy;
+use crate::state::{ClusterHost, ClusterState, PlanResult};
 use crate::steps::create::prepare::has_own_packages;
 use crate::steps::kubespray::{self, KubesprayCheckout};
 use crate::steps::provisioner::NodeProvisioner;
 use indexmap::IndexMap;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::layout::KUBEADM_FLAGS;
 use kopsrun_language::value::Value;
 use serde_json::json;
@@ -67,12 +66,10 @@ pub(super) struct PackageChoices {
 }
 
 /// Returns true if kubeadm set up the kubelet, and both were installed as packages.
-async fn is_from_packages(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    let (has_flags, packages) = tokio::try_join!(
-        has_path(remote, KUBEADM_FLAGS),
-        read_package_versions(remote, &["kubeadm", "kubelet"])
-    )?;
-    Ok(has_flags && packages.len() == 2)
+fn is_from_packages(host: ClusterHost<'_>) -> PlanResult<bool> {
+    let has_flags = host.has_path(KUBEADM_FLAGS);
+    let packages = host.package_versions(&["kubeadm", "kubelet"])?;
+    Ok(has_flags? && packages.len() == 2)
 }
 
 pub(super) fn kubespray_rollback_refusal() -> StepFailure {
@@ -82,18 +79,20 @@ pub(super) fn kubespray_rollback_refusal() -> StepFailure {
 
 impl NodeProvisioner {
     /// Returns the provisioner that the inventory names, or else the one that installed the node.
-    pub(super) async fn for_upgrade(
+    pub(super) fn for_upgrade(
         site: &ClusterSite,
-        remote: &RemoteHost,
-    ) -> Result<Self, StepFailure> {
-        let host = &remote.name;
-        if let Some(named) = Self::for_host(site, host, CHOICES)? {
+        host: &str,
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
+        if let Some(named) = Self::for_host(site, host, CHOICES, state)? {
             return Ok(named);
         }
         if site.variable(host, variables::KUBESPRAY_DIR)?.is_some() {
-            return Ok(Self::Kubespray(KubesprayCheckout::for_host(site, host)?));
+            return Ok(Self::Kubespray(KubesprayCheckout::for_host(
+                site, host, state,
+            )?));
         }
-        if has_own_packages(site)? || is_from_packages(remote).await? {
+        if has_own_packages(site)? || is_from_packages(state.host(host))? {
             return Ok(Self::Kubeadm);
         }
         if site
@@ -105,7 +104,8 @@ impl NodeProvisioner {
 
         Err(StepFailure::new(format!("{host} has no packages of kubeadm, and the inventory doesn't say where its new programs come from"))
             .hint("if kubespray has installed it, set `kubespray_dir` to the checkout for the new version")
-            .hint("otherwise set `kubernetes_programs` to a directory with the new programs, or `provisioner` to your own playbook"))
+            .hint("otherwise set `kubernetes_programs` to a directory with the new programs, or `provisioner` to your own playbook")
+            .into())
     }
 
     /// Runs one part of the upgrade on `hosts`, a list such as `node1,node2`.
@@ -116,7 +116,7 @@ impl NodeProvisioner {
         software: SoftwareTarget<'_>,
     ) -> Result<(), StepFailure> {
         let Self::Kubespray(kubespray) = self else {
-            let parts = self.parts(software);
+            let parts = software.cx.step_file(self.step_file());
             return parts.run(hosts, part.tag(), software.vars(hosts)?).await;
         };
         let (names, limit) = match part {
@@ -136,24 +136,36 @@ impl NodeProvisioner {
         &self,
         host: &str,
         software: SoftwareTarget<'_>,
-    ) -> Result<(), StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<()> {
         if let Self::Kubespray(checkout) = self {
-            return checkout.check(&software.cx.site, kubespray::UPGRADE);
+            return checkout.check(kubespray::UPGRADE, state);
         }
-        [UpgradePart::Stage, UpgradePart::Swap, UpgradePart::Back]
-            .into_iter()
-            .try_for_each(|part| {
-                self.parts(software)
-                    .check(host, part.tag(), software.vars(host)?)
-            })
+
+        let key = [
+            "upgrade_step_file",
+            self.step_file(),
+            host,
+            software.version,
+        ];
+        let file = self.step_file().to_owned();
+        let variables = software.vars(host)?;
+        let host = host.to_owned();
+        let checked = state.read_input(&key, move |reader| {
+            let parts = reader.require_run()?.step_file(&file);
+            [UpgradePart::Stage, UpgradePart::Swap, UpgradePart::Back]
+                .into_iter()
+                .try_for_each(|part| parts.check(&host, part.tag(), variables.clone()))
+        });
+        checked.copied()
     }
 
-    fn parts<'a>(&'a self, software: SoftwareTarget<'a>) -> StepFileRun<'a> {
-        software.cx.step_file(match self {
+    fn step_file(&self) -> &str {
+        match self {
             Self::Own(path) => path,
             Self::Kubeadm => "upgrade-kubeadm.yml",
             _ => "upgrade-binaries.yml",
-        })
+        }
     }
 }
 

@@ -76,12 +76,12 @@ pub(super) fn stops_at(
     version: ReleaseVersion,
     next: ReleaseVersion,
 ) -> bool {
-    let is_behind = |plane: &ObservedNode| {
-        plane
+    let is_behind = |other: &ObservedNode| {
+        other
             .server
-            .is_some_and(|server| server.min(plane.kubelet).minor < version.minor)
+            .is_some_and(|server| server.min(other.kubelet).minor < version.minor)
     };
-    if node.plane {
+    if node.is_control_plane {
         is_behind(node) || node.kubelet == version && all.iter().any(is_behind)
     } else {
         version_skew::is_too_old(node.kubelet, next) || node.kubelet == version

@@ -78,7 +78,7 @@ pub(super) fn check_skew(
         }
     }
 
-    if chosen().any(|node| node.plane) {
+    if chosen().any(|node| node.is_control_plane) {
         servers(to, nodes)?;
     }
     workers(to, nodes)
@@ -117,7 +117,7 @@ fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure
                 node.name
             )));
         }
-        if !node.chosen && !node.plane && node.kubelet.minor > to.minor {
+        if !node.chosen && !node.is_control_plane && node.kubelet.minor > to.minor {
             return Err(skew_refusal(format!(
                 "the kubelet on {} runs v{}, which is too new for a v{to} API server",
                 node.name, node.kubelet
@@ -129,23 +129,28 @@ fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure
 
 /// Checks that a kubelet of version `to` is neither too new nor too old for unselected API servers.
 fn workers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
-    let Some(worker) = nodes.iter().find(|node| node.chosen && !node.plane) else {
+    let Some(worker) = nodes
+        .iter()
+        .find(|node| node.chosen && !node.is_control_plane)
+    else {
         return Ok(());
     };
     let stay = nodes.iter().filter(|node| !node.chosen);
     let mut servers = stay.filter_map(|node| Some((node, node.server?)));
-    if let Some((plane, server)) = servers.clone().find(|(_, server)| is_too_old(to, *server)) {
+    if let Some((control_plane, server)) =
+        servers.clone().find(|(_, server)| is_too_old(to, *server))
+    {
         return Err(skew_refusal(format!(
             "the API server on {} runs v{server}, for which a v{to} kubelet is too old",
-            plane.name
+            control_plane.name
         )));
     }
 
     match servers.find(|(_, server)| server.minor < to.minor) {
         None => Ok(()),
-        Some((plane, server)) => Err(skew_refusal(format!(
+        Some((control_plane, server)) => Err(skew_refusal(format!(
             "the API server on {} runs v{server}, and the kubelet on {} must not be newer",
-            plane.name, worker.name
+            control_plane.name, worker.name
         ))
         .hint("upgrade the control-plane nodes first; without --limit, kopsrun does that")),
     }

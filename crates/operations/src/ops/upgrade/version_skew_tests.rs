@@ -11,7 +11,7 @@ fn version(minor: u32) -> ReleaseVersion {
 fn seen(name: &str, server: Option<u32>, kubelet: u32, chosen: bool) -> ObservedNode {
     ObservedNode {
         name: name.to_owned(),
-        plane: server.is_some(),
+        is_control_plane: server.is_some(),
         server: server.map(version),
         kubelet: version(kubelet),
         chosen,
@@ -56,10 +56,10 @@ fn no_state_on_the_way_breaks_the_policy() {
                 let mut servers = [a, b];
                 let mut worker = kubelet;
                 let mut fine = true;
-                for plane in [0, 1] {
-                    if chosen[plane] {
-                        fine &= to >= servers[plane] && to - servers[plane] <= 1;
-                        servers[plane] = to;
+                for server in [0, 1] {
+                    if chosen[server] {
+                        fine &= to >= servers[server] && to - servers[server] <= 1;
+                        servers[server] = to;
                         fine &= allowed(servers, worker);
                     }
                 }

@@ -1,5 +1,9 @@
+use super::kubernetes_change::UpgradeTarget;
 use super::*;
+use crate::steps::provisioner::NodeProvisioner;
 use crate::test_cluster::{TestCluster, assert_plan};
+use crate::wording::count_of;
+use std::collections::BTreeMap;
 
 #[test]
 fn both_versions_are_staged_before_the_first_node_is_drained() {
@@ -26,8 +30,8 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
     let nodes = targets.values().map(|target| ObservedNode {
         name: target.node.name.clone(),
         host: target.node.host.clone(),
-        plane: target.node.plane,
-        server: target.node.plane.then_some(before),
+        is_control_plane: target.node.is_control_plane,
+        server: target.node.is_control_plane.then_some(before),
         kubelet: before,
         zone: String::new(),
         serves: true,

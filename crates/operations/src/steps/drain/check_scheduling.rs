@@ -2,12 +2,10 @@
 //! controller, admission and the scheduler.
 
 use super::{DOWNTIME_HINT, DrainSettings};
-use crate::engine::{StepFailure, WaitControl};
-use crate::facts::workloads::workload_name;
+use crate::engine::{RunContext, StepFailure, WaitControl};
 use crate::facts::{admission, controllers};
-use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
-use futures::stream::{self, StreamExt, TryStreamExt};
-use kopsrun_cluster::kube::{KubeClient, Pod, pod_is_ready};
+use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, StateReader, collect_all};
+use kopsrun_cluster::kube::{KubeClient, Pod};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,45 +27,17 @@ fn offer_downtime(why: StepFailure) -> StepFailure {
 
 /// Returns one Ready pod of each workload, or no pods if the operator allows downtime.
 fn choose_samples<'a>(pods: &'a [Pod], settings: &DrainSettings) -> BTreeMap<String, &'a Pod> {
-    let ready = pods
-        .iter()
-        .filter(|pod| pod_is_ready(pod) && !settings.allow_downtime);
-    ready
-        .filter_map(|pod| Some((workload_name(pod)?, pod)))
-        .collect()
+    if settings.allow_downtime {
+        return BTreeMap::new();
+    }
+    admission::choose_samples(pods)
 }
 
-/// Checks that these pods would get successors. Changes nothing, so it can run during planning.
+/// Checks that these pods would get successors. Gives one refusal for each workload that would not.
 ///
 /// # Errors
 /// No controller manager or scheduler is running, or the successor of one of these pods would be
 /// rejected, or would lack a ConfigMap or a Secret.
-pub(crate) async fn check_admission(
-    kube: &KubeClient,
-    pods: &[Pod],
-    settings: &DrainSettings,
-    wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
-    let samples = choose_samples(pods, settings);
-    if samples.is_empty() {
-        return Ok(());
-    }
-
-    let admissions = samples
-        .iter()
-        .map(|(name, pod)| admit_successor(kube, name, pod));
-    let check = async {
-        controllers::require_leaders(kube, controllers::TAKEOVER_LIMIT, wait).await?;
-        stream::iter(admissions)
-            .buffered(admission::AT_ONCE)
-            .try_collect()
-            .await
-    };
-    check.await.map_err(offer_downtime)
-}
-
-/// Does the check of [`check_admission`] on a cluster state that the caller has already read. Gives
-/// one refusal for each workload that fails it.
 pub(crate) fn check_successors(
     pods: &[Pod],
     settings: &DrainSettings,
@@ -95,14 +65,7 @@ pub(crate) fn check_successors(
     let checks = PlanChecks::default()
         .and(&leaders)
         .and(&collect_all(admissions));
-    checks
-        .finish()
-        .map_err(|stop| stop.map_refusals(offer_downtime))
-}
-
-async fn admit_successor(kube: &KubeClient, workload: &str, pod: &Pod) -> Result<(), StepFailure> {
-    let fault = admission::find_fault(kube, pod).await?;
-    fault.map_or(Ok(()), |fault| Err(fault.to_refusal(workload)))
+    checks.finish().map_refusals(offer_downtime)
 }
 
 /// Creates a pod that fits no node, and waits until a scheduler reports that. A Lease would show
@@ -161,16 +124,18 @@ impl DrainSettings {
     /// An evicted pod would not come back, or that can't be checked.
     pub(crate) async fn check_before_drain(
         &self,
-        kube: &KubeClient,
+        cx: &RunContext,
         node: &str,
         pods: &[Pod],
-        wait: WaitControl<'_>,
     ) -> Result<(), StepFailure> {
         if choose_samples(pods, self).is_empty() {
             return Ok(());
         }
-        let proof = prove_scheduler(kube, node, wait).await;
+        let proof = prove_scheduler(cx.kube().await?, node, cx.wait()).await;
         proof.map_err(offer_downtime)?;
-        check_admission(kube, pods, self, wait).await
+
+        let mut reader = StateReader::new(cx).with_pods(pods);
+        let successors = reader.decide(|state| check_successors(pods, self, state));
+        Ok(successors.await?)
     }
 }

@@ -1,7 +1,7 @@
 //! Explains why a drain has timed out, and what helps. This module does no I/O.
 
-use super::owner;
 use crate::engine::StepFailure;
+use crate::facts::classify_pods::describe_owner;
 use crate::facts::workloads::{is_terminating, pod_label};
 use indexmap::IndexSet;
 use kopsrun_cluster::kube::{DisruptionBudget, Pod, pod_is_ready};
@@ -36,7 +36,7 @@ pub(super) fn failure(
                 format!(
                     "{} of {} blocks the eviction: {why}",
                     budget.trim_end(),
-                    owner(pod)
+                    describe_owner(pod)
                 )
             }
             (false, None) => "not evicted yet".to_owned(),

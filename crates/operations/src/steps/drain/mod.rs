@@ -2,24 +2,24 @@
 //! granted or the time is up.
 
 mod check_scheduling;
-mod classify_pods;
 mod explain_timeout;
-pub(crate) mod placement;
 
-use crate::engine;
-use crate::engine::RunContext;
+pub use crate::facts::classify_pods::PodLoss;
+pub(crate) use check_scheduling::{check_successors, prove_scheduler};
+
+use crate::engine::{self, RunContext, StepFailure, WaitControl};
+use crate::facts::classify_pods::{
+    AllowedLosses, PodAction, classify_pod, describe_owner, has_returned, ignores_cordon,
+};
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::{has_finished, is_terminating, pod_label};
+use crate::state::{ClusterState, PlanResult};
 use crate::wording::list_some;
-pub(crate) use check_scheduling::{check_admission, check_successors, prove_scheduler};
-pub use classify_pods::{AllowedLosses, PodAction, PodLoss, classify_pod};
+use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_cluster::kube::{
     DisruptionBudget, EvictionResult, KubeClient, KubeError, Node, Pod, PodListVersion, WrittenBy,
-    controller, is_ready, is_unreachable,
+    controller, is_unreachable,
 };
-
-use crate::engine::{StepFailure, WaitControl};
-use kopsrun_cluster::common_cause::shorten_list;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -83,33 +83,27 @@ impl DrainSettings {
     ///
     /// # Errors
     /// Pods or data would be lost, and nobody has agreed.
-    pub(crate) async fn ask_about_losses(
+    pub(crate) fn ask_about_losses(
         &self,
         cx: &RunContext,
-        kube: &KubeClient,
         nodes: &[&str],
-    ) -> Result<Self, StepFailure> {
-        const AT_ONCE: usize = 16;
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
         if self.emptydir {
             return Ok(self.clone());
         }
 
-        let mut losses = Vec::new();
-        for chunk in nodes.chunks(AT_ONCE) {
-            let surveys =
-                futures::future::try_join_all(chunk.iter().map(|node| self.survey(kube, node)))
-                    .await?;
-            losses.extend(surveys.iter().flat_map(PodSurvey::list_losses));
-        }
-        self.ask_for_consent(cx, &losses).await
+        let pods = state.fragile_pods(nodes, &self.selector)?;
+        self.ask_for_consent(cx, &pods.list_losses(self.allowed_losses()), state)
     }
 
     /// Does the asking of [`Self::ask_about_losses`], for losses that the caller has found.
-    pub(crate) async fn ask_for_consent(
+    pub(crate) fn ask_for_consent(
         &self,
         cx: &RunContext,
         losses: &[(PodLoss, String)],
-    ) -> Result<Self, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
         let Err(refusal) = refuse_losses(losses) else {
             return Ok(self.clone());
         };
@@ -120,13 +114,13 @@ impl DrainSettings {
         let pods = list_some(losses.iter().map(|(_, pod)| pod));
         let question =
             format!("These pods lose the data in their emptyDir volumes: {pods}. Accept that?");
-        if can_ask && cx.site.confirm(question, Vec::new()).await {
+        if can_ask && state.has_consent(&question, &[])? {
             return Ok(Self {
                 emptydir: true,
                 ..self.clone()
             });
         }
-        Err(refusal)
+        Err(refusal.into())
     }
 
     pub async fn survey(&self, kube: &KubeClient, node: &str) -> Result<PodSurvey, KubeError> {
@@ -146,15 +140,10 @@ impl DrainSettings {
 
     /// Groups the pods of `node` by what a drain does with them.
     pub(crate) fn sort_pods(&self, pods: Vec<Pod>, node: Option<&Node>) -> PodSurvey {
-        let cordoned_at = node.and_then(kopsrun_cluster::kube::cordoned_at);
         let mut survey = PodSurvey::default();
         for pod in pods {
-            let is_new = cordoned_at.is_some()
-                && pod.metadata.creation_timestamp.as_ref().map(|time| time.0) >= cordoned_at;
-            match self.classify_pod(&pod) {
-                // Each eviction would create another pod on this node. kubectl also evicts only the
-                // pods that existed when the drain began.
-                PodAction::Evict if is_new && self.may_return(&pod) => survey.stay += 1,
+            match classify_pod(&pod, self.allowed_losses()) {
+                PodAction::Evict if has_returned(&pod, node) => survey.stay += 1,
                 PodAction::Evict => survey.evict.push(pod),
                 PodAction::Stay => survey.stay += 1,
                 PodAction::Refuse(loss) => survey.refuse.push((loss, pod)),
@@ -163,17 +152,16 @@ impl DrainSettings {
         survey
     }
 
-    fn classify_pod(&self, pod: &Pod) -> PodAction {
-        let consent = AllowedLosses {
+    pub(crate) fn allowed_losses(&self) -> AllowedLosses {
+        AllowedLosses {
             emptydir: self.emptydir,
             unmanaged: self.unmanaged,
-        };
-        classify_pod(pod, consent)
+        }
     }
 
     /// Returns true if the pod is evicted, but its successor may come to the same node.
     fn may_return(&self, pod: &Pod) -> bool {
-        self.classify_pod(pod) == PodAction::Evict && classify_pods::ignores_cordon(pod)
+        classify_pod(pod, self.allowed_losses()) == PodAction::Evict && ignores_cordon(pod)
     }
 }
 
@@ -221,6 +209,7 @@ impl PodSurvey {
         let unasked = self.refuse.iter().map(|(_, pod)| pod);
         self.evict.iter().chain(unasked).cloned().collect()
     }
+
     pub(crate) fn list_losses(&self) -> Vec<(PodLoss, String)> {
         self.refuse
             .iter()
@@ -243,7 +232,7 @@ impl PodSurvey {
         let jobs = running
             .iter()
             .filter(|pod| controller(pod).is_some_and(|(kind, _)| kind == "Job"));
-        let jobs = list_some(jobs.map(|pod| owner(pod)).collect::<BTreeSet<_>>());
+        let jobs = list_some(jobs.map(|pod| describe_owner(pod)).collect::<BTreeSet<_>>());
 
         let notes = [
             (!data.is_empty()).then(|| format!("DATA STAY BEHIND: on another node, pods start without what they wrote to {data}")),
@@ -264,7 +253,7 @@ impl PodSurvey {
             (names.len() > 1).then(|| {
                 format!(
                     "Kubernetes never evicts the pods of {}, because several PodDisruptionBudgets select them: {}",
-                    owner(pod),
+                    describe_owner(pod),
                     names.join(", ")
                 )
             })
@@ -276,7 +265,7 @@ impl PodSurvey {
             Some(format!(
                 "PodDisruptionBudget {} of {} allows no eviction now: {} of {} pods are healthy, {} required",
                 budget.name(),
-                owner(pod),
+                describe_owner(pod),
                 budget.status.current_healthy,
                 budget.status.expected_pods,
                 budget.status.desired_healthy
@@ -439,20 +428,4 @@ async fn remaining_pods<'a>(
 
 fn uid(pod: &Pod) -> String {
     pod.metadata.uid.clone().unwrap_or_default()
-}
-
-/// Returns the pod's controller, such as `Deployment default/web`, or the pod if it has none.
-pub(crate) fn owner(pod: &Pod) -> String {
-    match controller(pod) {
-        Some((kind, name)) => format!(
-            "{kind} {}/{name}",
-            pod.metadata.namespace.as_deref().unwrap_or_default()
-        ),
-        None => pod_label(pod),
-    }
-}
-
-/// Returns true if the node is Ready and not cordoned.
-pub fn takes_pods(node: &Node) -> bool {
-    is_ready(node) && node.spec.as_ref().and_then(|s| s.unschedulable) != Some(true)
 }

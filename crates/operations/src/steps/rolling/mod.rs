@@ -6,7 +6,7 @@ mod sliding_window;
 pub(crate) mod steps;
 mod survey_pods;
 
-pub(crate) use survey_pods::{AT_ONCE, survey_pods};
+pub(crate) use survey_pods::survey_pods;
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::try_join_hosts;
@@ -14,12 +14,13 @@ use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure, WaitControl, groups};
 use crate::facts::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
 use crate::facts::{node, package_manager};
+use crate::state::{PlanOutcome, PlanResult, PlanStop, collect_all};
 use crate::steps::probe_pod::PodProbe;
 use crate::steps::reconfigure::Reconfigure;
 use crate::steps::{drain, maintenance_cordon, readiness};
 use crate::wording::format_duration;
 use futures::future::LocalBoxFuture;
-use kopsrun_cluster::kube::{KubeClient, Node};
+use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_health::window::WeeklyHours;
 use serde::{Deserialize, Serialize};
@@ -59,6 +60,30 @@ pub struct RollingOptions {
 const MINUTES_PER_NODE: u64 = 3;
 
 impl RollingOptions {
+    /// Returns the result of `check` for each of the hosts. If it refuses some, the refusal ends with
+    /// the `--limit` that leaves them out.
+    pub(crate) fn check_hosts<'a, T>(
+        &self,
+        site: &ClusterSite,
+        hosts: &[&'a str],
+        check: impl Fn(&'a str) -> PlanResult<T>,
+    ) -> PlanResult<Vec<T>> {
+        let mut refused = Vec::new();
+        let results = collect_all(hosts.iter().map(|&host| {
+            let result = check(host);
+            if matches!(result, Err(PlanStop::Refused(_))) {
+                refused.push(host);
+            }
+            result
+        }));
+
+        results.attempt()?.map_err(|why| {
+            let limit = groups::advise_limit(site, &self.hosts, &refused);
+            why.hint(format!("repair the host, or exclude it: {limit}"))
+                .into()
+        })
+    }
+
     /// Returns the nodes of each step. Waves of several workers are joined into one step, in which
     /// a node starts as soon as the budget allows. With a pause or a confirmation the waves stay
     /// apart, because both need a moment in which no node is being changed.
@@ -69,7 +94,7 @@ impl RollingOptions {
         let may_join = self.pause.is_zero() && !self.confirm_each;
         let mut steps: Vec<Vec<RollingTarget>> = Vec::new();
         for wave in waves {
-            let are_workers = wave.iter().all(|target| !target.plane);
+            let are_workers = wave.iter().all(|target| !target.is_control_plane);
             match steps.last_mut() {
                 Some(last) if may_join && are_workers && last.len() > 1 => last.extend(wave),
                 _ => steps.push(wave),
@@ -100,7 +125,7 @@ pub(crate) struct RollingTarget {
     pub(crate) host: String,
     /// False for a host that only runs etcd, and for a node whose pods stay where they are.
     pub(crate) is_node: bool,
-    pub(crate) plane: bool,
+    pub(crate) is_control_plane: bool,
     /// The conditions that the node must meet after the change.
     pub(crate) ready: readiness::ReadinessConditions,
 }
@@ -170,7 +195,6 @@ pub(crate) struct RollingContext {
     /// The suffix of the step ids. It tells the changes apart if a plan has several.
     pub(crate) step_suffix: String,
     pub(crate) cx: RunContext,
-    pub(crate) kube: KubeClient,
     pub(crate) options: RollingOptions,
     pub(crate) change: Arc<dyn NodeChange>,
     /// Shared by all changes of one run.
@@ -202,18 +226,18 @@ impl RollingContext {
         try_join_hosts(waits.collect::<Vec<_>>()).await.map(drop)
     }
 
-    fn probe<'a>(&'a self, wait: WaitControl<'a>) -> PodProbe<'a> {
-        PodProbe {
+    async fn probe<'a>(&'a self, wait: WaitControl<'a>) -> Result<PodProbe<'a>, StepFailure> {
+        Ok(PodProbe {
             site: &self.cx.site,
-            kube: &self.kube,
+            kube: self.cx.kube().await?,
             wait,
-        }
+        })
     }
 
     /// Verifies that a test pod works on the host's node, if one worked on other nodes before.
     pub(crate) async fn verify_pods(&self, host: &str, limit: Duration) -> Result<(), StepFailure> {
         let worked = self.progress.probe_worked.get().copied();
-        let probe = self.probe(self.cx.wait().uninterruptible());
+        let probe = self.probe(self.cx.wait().uninterruptible()).await?;
         probe.verify_node(host, limit, worked).await
     }
 
@@ -223,7 +247,7 @@ impl RollingContext {
         let is_member = groups::is_member(&self.cx.site, &target.host);
         let restarts = [
             is_member.then_some(ComponentKind::Etcd),
-            target.plane.then_some(ComponentKind::ApiServer),
+            target.is_control_plane.then_some(ComponentKind::ApiServer),
         ];
         Reconfigure {
             restarts: self
@@ -237,7 +261,7 @@ impl RollingContext {
     }
 
     async fn is_half_done(&self, name: &str) -> Result<bool, StepFailure> {
-        let node = self.kube.node(name).await?;
+        let node = self.cx.kube().await?.node(name).await?;
         Ok(maintenance_cordon::has_half_done_node(
             &self.cx.site,
             node.as_slice(),
@@ -245,11 +269,8 @@ impl RollingContext {
     }
 
     async fn is_held(&self, name: &str) -> Result<bool, StepFailure> {
-        Ok(self
-            .kube
-            .node(name)
-            .await?
-            .is_some_and(|node| maintenance_cordon::is_held(&node)))
+        let node = self.cx.kube().await?.node(name).await?;
+        Ok(node.is_some_and(|node| maintenance_cordon::is_held(&node)))
     }
 }
 
@@ -275,7 +296,7 @@ pub(crate) fn budget_nodes(
         .map(|node| BudgetNode {
             name: node::name(node).to_owned(),
             zone: node::zone(node),
-            serves: drain::takes_pods(node),
+            serves: node::takes_pods(node),
             waits: waiting.contains(node::name(node)),
         })
         .collect()

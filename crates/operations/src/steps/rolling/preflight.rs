@@ -1,15 +1,15 @@
 //! Checks that the cluster can tolerate a node going out of service now. The checks run before each
 //! node, because the previous node may have failed and others may change the cluster too.
 
-use super::{AT_ONCE, RollingContext, RollingTarget, budget_nodes, names};
+use super::{RollingContext, RollingTarget, budget_nodes, names};
 use crate::engine::StepFailure;
 use crate::engine::groups;
 use crate::facts::concurrent_maintenance;
+use crate::facts::leaving_pods::AT_ONCE;
 use crate::facts::machine::read_machine;
 use crate::facts::node::disruption_budget::{BudgetNode, describe_exhausted};
 use crate::facts::workloads::{has_finished, workload_name};
 use crate::facts::{control_plane, node};
-use crate::steps::drain::takes_pods;
 use crate::steps::{maintenance_cordon, outcome, readiness};
 use crate::wording::list_some;
 use futures::future::join_all;
@@ -71,7 +71,7 @@ impl RollingContext {
         running: &[&str],
     ) -> Result<Vec<BudgetNode>, StepFailure> {
         let site = &self.cx.site;
-        let all = self.kube.nodes().await?;
+        let all = self.cx.kube().await?.nodes().await?;
 
         let finished = self.progress.finished.lock().await;
         let unready = all.iter().filter(|node| !is_ready(node)).map(node::name);
@@ -108,7 +108,8 @@ impl RollingContext {
                     .as_ref()
                     .is_none_or(|kinds| kinds.contains(&ComponentKind::Kubelet))
             });
-            let works = touches_pods && self.probe(self.cx.wait()).works_on_other_nodes().await;
+            let probe = self.probe(self.cx.wait()).await?;
+            let works = touches_pods && probe.works_on_other_nodes().await;
             self.progress.probe_worked.get_or_init(|| works);
         }
 
@@ -146,12 +147,13 @@ impl RollingContext {
         wave: &[RollingTarget],
         running: &[&str],
     ) -> Result<(), StepFailure> {
+        let kube = self.cx.kube().await?;
         let settings = &self.options.drain;
         let reads = wave
             .iter()
             .filter(|target| target.is_node)
             .map(async |target| {
-                let survey = settings.survey(&self.kube, &target.name).await?;
+                let survey = settings.survey(kube, &target.name).await?;
                 Ok::<_, StepFailure>((
                     &target.name,
                     self.is_half_done(&target.name).await?,
@@ -185,15 +187,13 @@ impl RollingContext {
             let due: BTreeSet<_> = due.flat_map(|(_, workloads)| workloads).cloned().collect();
             let limit = self.options.ready_timeout.0;
             let otherwise = "no further node is drained";
-            outcome::wait_for_workloads(&self.cx, &self.kube, &due, limit, otherwise).await?;
+            outcome::wait_for_workloads(&self.cx, kube, &due, limit, otherwise).await?;
         }
         let unfinished = [running, &names(wave)].concat();
         moved.retain(|name, _| unfinished.contains(&name.as_str()));
 
         let first = wave.first().map_or("", |target| &target.name);
-        settings
-            .check_before_drain(&self.kube, first, &evicted, self.cx.wait())
-            .await
+        settings.check_before_drain(&self.cx, first, &evicted).await
     }
 
     /// Checks that the node works before it is drained. A node with an older fault, such as a dead
@@ -205,8 +205,10 @@ impl RollingContext {
         if !target.is_node || self.change.is_rollback() {
             return Ok(());
         }
-        let node = self.kube.node(name).await?;
-        let Some(node) = node.filter(|node| takes_pods(node) && !maintenance_cordon::is_held(node))
+        let kube = self.cx.kube().await?;
+        let node = kube.node(name).await?;
+        let Some(node) =
+            node.filter(|node| node::takes_pods(node) && !maintenance_cordon::is_held(node))
         else {
             return Ok(());
         };
@@ -214,7 +216,7 @@ impl RollingContext {
         let any_version = readiness::ReadinessConditions::default();
         let wait = self.cx.wait();
         let probe = || async {
-            let unmet = readiness::unmet_condition(&self.kube, name, &any_version).await;
+            let unmet = readiness::unmet_condition(kube, name, &any_version).await;
             Ok(unmet
                 .unwrap_or_else(|error| Some(error.message))
                 .map_or(Ok(()), Err))
@@ -223,7 +225,7 @@ impl RollingContext {
             .until(name, PAUSE, HEALTHY_LIMIT, probe, StepFailure::new)
             .await;
 
-        if proof.is_ok() && target.plane {
+        if proof.is_ok() && target.is_control_plane {
             let remote = self.cx.site.host(host).await?;
             let probe = async || {
                 Ok(control_plane::find_stopped(&read_machine(&remote).await?).map_or(Ok(()), Err))
@@ -239,10 +241,8 @@ impl RollingContext {
             && self.progress.probe_worked.get() == Some(&true)
             && self.has_room(&node).await?
         {
-            proof = self
-                .probe(wait)
-                .verify_node(host, HEALTHY_LIMIT, Some(true))
-                .await;
+            let probe = self.probe(wait).await?;
+            proof = probe.verify_node(host, HEALTHY_LIMIT, Some(true)).await;
         }
 
         proof.map_err(|why| if wait.is_cancelled() { why } else { why
@@ -256,11 +256,8 @@ impl RollingContext {
     async fn has_room(&self, node: &Node) -> Result<bool, StepFailure> {
         let allocatable = kopsrun_cluster::kube::allocatable(node).take_for_own_node();
         let most = allocatable.and_then(|all| all.get("pods")?.0.parse::<usize>().ok());
-        let pods = self
-            .kube
-            .pods_on(node::name(node), "")
-            .await?
-            .take_to_confirm();
+        let kube = self.cx.kube().await?;
+        let pods = kube.pods_on(node::name(node), "").await?.take_to_confirm();
 
         let running = pods.iter().filter(|pod| !has_finished(pod)).count();
         Ok(most.is_none_or(|most| running < most)
@@ -315,15 +312,15 @@ impl RollingContext {
         running: &[&str],
     ) -> Result<Option<String>, StepFailure> {
         // kured may have begun since the plan was made.
-        let others = concurrent_maintenance::find_maintenance(&self.kube, &[]).await?;
+        let kube = self.cx.kube().await?;
+        let others = concurrent_maintenance::find_maintenance(kube, &[]).await?;
         concurrent_maintenance::refuse(&others, self.options.despite_others)?;
 
-        if let Some(server) = wave
-            .iter()
-            .find(|target| target.plane || groups::is_member(&self.cx.site, &target.host))
-        {
+        if let Some(server) = wave.iter().find(|target| {
+            target.is_control_plane || groups::is_member(&self.cx.site, &target.host)
+        }) {
             let why = self.reconfigure(server).find_obstacle().await?;
-            if why.is_some() || server.plane || !server.is_node {
+            if why.is_some() || server.is_control_plane || !server.is_node {
                 return Ok(why);
             }
         }

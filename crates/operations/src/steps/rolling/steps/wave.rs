@@ -98,12 +98,8 @@ impl RollingContext {
     }
 
     async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
-        maintenance_cordon::cordon_for_run(
-            &self.kube,
-            name,
-            &maintenance_cordon::mark(&self.cx.run),
-        )
-        .await
+        let mark = maintenance_cordon::mark(&self.cx.run);
+        maintenance_cordon::cordon_for_run(self.cx.kube().await?, name, &mark).await
     }
 }
 
@@ -174,7 +170,8 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
         match progress.get(&target.host) {
             Some(NodeProgress::Held) => {
                 if target.is_node {
-                    released.push(maintenance_cordon::release(&rollout.kube, &target.name).await?);
+                    let kube = rollout.cx.kube().await?;
+                    released.push(maintenance_cordon::release(kube, &target.name).await?);
                 }
                 rollout.change.note_service(rollout, &target.host, true)?;
             }
@@ -212,8 +209,9 @@ impl NodeWave {
             return Ok(true);
         }
         let is_out = if target.is_node {
+            let kube = rollout.cx.kube().await?;
             rollout.is_held(&target.name).await?
-                || readiness::unmet_condition(&rollout.kube, &target.name, &target.ready)
+                || readiness::unmet_condition(kube, &target.name, &target.ready)
                     .await?
                     .is_some()
         } else {
@@ -233,7 +231,7 @@ impl NodeWave {
         let changed = self.change_node(target).await;
         self.note_result(&target.host, &changed);
         changed?;
-        if !target.plane {
+        if !target.is_control_plane {
             finished.lock().await.insert(name.clone());
         }
 
@@ -299,6 +297,7 @@ impl NodeWave {
     /// earlier run came, because a node's status is stale while its kubelet doesn't report.
     async fn change_node(&self, target: &RollingTarget) -> Result<(), StepFailure> {
         let rollout = &*self.rollout;
+        let kube = rollout.cx.kube().await?;
         let name = &target.name;
         let host = &target.host;
 
@@ -314,14 +313,8 @@ impl NodeWave {
         let mut ready = target.ready.clone();
         if target.is_node {
             rollout.cordon(name).await?;
-            drain::drain(
-                &rollout.kube,
-                name,
-                &rollout.options.drain,
-                rollout.cx.wait(),
-            )
-            .await?;
-            ready.heartbeat = rollout.kube.heartbeat(name).await?;
+            drain::drain(kube, name, &rollout.options.drain, rollout.cx.wait()).await?;
+            ready.heartbeat = kube.heartbeat(name).await?;
         }
 
         let change = async {
@@ -341,7 +334,7 @@ impl NodeWave {
 
         self.hook(HookMoment::After, target).await?;
         if target.is_node {
-            maintenance_cordon::release(&rollout.kube, name).await?;
+            maintenance_cordon::release(kube, name).await?;
         }
         rollout.change.note_service(rollout, host, true)?;
 
@@ -377,10 +370,10 @@ impl NodeWave {
             if !target.is_node {
                 return Ok(());
             }
-            readiness::wait(&rollout.kube, &target.name, ready, limit, wait).await
+            readiness::wait(rollout.cx.kube().await?, &target.name, ready, limit, wait).await
         };
         let components = async {
-            if !target.plane {
+            if !target.is_control_plane {
                 return Ok(());
             }
             supervise::wait_until_stable(&rollout.cx.site, &target.host, limit, wait).await
@@ -388,7 +381,7 @@ impl NodeWave {
         tokio::try_join!(node, components)?;
 
         // A new kubelet restarts static pods some seconds after its node is Ready.
-        if target.plane {
+        if target.is_control_plane {
             api::wait_for_apiserver(&rollout.cx.site, &target.host, limit, wait).await?;
         }
         Ok(())
