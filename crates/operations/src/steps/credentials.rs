@@ -3,25 +3,22 @@
 
 use crate::engine::RunContext;
 use crate::engine::StepFailure;
-use crate::engine::host_files;
 use crate::engine::tagged_playbook::vars;
+use crate::facts::missing_files::missing_files;
 use crate::facts::node::rewrite_settings::HostSubstitution;
 use crate::facts::template::node_files::{NodeFile, SiblingCertificate};
 use crate::tools::sign_certs;
 use base64::Engine as _;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_backup::certificate::CertificateInfo;
-use kopsrun_backup::find_certificates::{FileRights, HostFile, KeyState, key_of};
+use kopsrun_backup::find_certificates::FileRights;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 pub(crate) const STEP_FILE: &str = "certificates.yml";
 /// Certificates are valid from this much earlier, because the clocks of nodes may differ.
 pub(crate) const SKEW: SignedDuration = SignedDuration::from_mins(5);
-/// The shortest remaining validity. A certificate that expires sooner is issued again.
-const MIN_VALIDITY: SignedDuration = SignedDuration::from_hours(24);
 
 /// Puts the missing files and certificates on `remote`. `signer` is the peer whose CAs sign the
 /// certificates.
@@ -68,72 +65,6 @@ pub(crate) async fn place(
         }
     }
     Ok(())
-}
-
-/// Returns the files that are missing or differ, and the certificates that are missing or invalid.
-pub(crate) async fn missing_files<'a>(
-    shares: &'a [NodeFile],
-    remote: &RemoteHost,
-    adoption: &HostSubstitution,
-) -> Result<Vec<&'a NodeFile>, StepFailure> {
-    let existing = read_existing(shares, remote).await?;
-    let lacks = |share: &&NodeFile| match share {
-        NodeFile::File {
-            path,
-            content,
-            rights,
-        } => !existing
-            .get(path)
-            .is_some_and(|now| same_file(now, content.expose(), rights)),
-        NodeFile::Sibling(sibling) => !is_valid_certificate(sibling, &existing, adoption),
-    };
-    Ok(shares.iter().filter(lacks).collect())
-}
-
-/// Reads the files that the machine already has at these paths, in one request.
-async fn read_existing(
-    shares: &[NodeFile],
-    remote: &RemoteHost,
-) -> Result<BTreeMap<String, HostFile>, StepFailure> {
-    let paths = shares.iter().flat_map(|share| match share {
-        NodeFile::File { path, .. } => vec![path.as_str()],
-        NodeFile::Sibling(sibling) => vec![sibling.path.as_str(), sibling.key.as_str()],
-    });
-    let paths: Vec<&str> = paths.collect();
-    host_files::files(remote, &paths).await
-}
-
-fn same_file(now: &HostFile, content: &[u8], rights: &FileRights) -> bool {
-    now.bytes.expose() == content && now.rights() == *rights
-}
-
-/// Returns true if the machine has a certificate that is issued for the new node by the current
-/// CA, and its key. They may come from a backup or from an earlier attempt.
-fn is_valid_certificate(
-    sibling: &SiblingCertificate,
-    existing: &BTreeMap<String, HostFile>,
-    adoption: &HostSubstitution,
-) -> bool {
-    let (Some(certificate), Some(key)) = (existing.get(&sibling.path), existing.get(&sibling.key))
-    else {
-        return false;
-    };
-    let certificate = certificate.bytes.expose();
-    let key = key.bytes.expose();
-    let Some(issued) = IssuedCertificate::read(certificate) else {
-        return false;
-    };
-
-    let covers =
-        |der, address| CertificateInfo::der(der).is_some_and(|info| info.covers_host(address));
-    // The machine may have had another address.
-    (!covers(&sibling.of.der, &adoption.from.address) || covers(&issued.der, &adoption.to.address))
-        && sibling.hosts.iter().all(|host| covers(&issued.der, host))
-        && (sibling.chain.is_empty() || IssuedCertificate::read_all(certificate).len() > 1)
-        && issued.signed_by(&sibling.authority)
-        && issued.subject == adoption.name(&sibling.of.subject)
-        && issued.not_after > Timestamp::now() + MIN_VALIDITY
-        && key_of(certificate, key) == KeyState::Match
 }
 
 /// Generates a key on `remote`, lets `signer` sign a certificate for it, and installs both. If

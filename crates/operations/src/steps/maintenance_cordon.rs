@@ -4,6 +4,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
+use crate::state::{ClusterState, PlanResult};
 use kopsrun_cluster::kube::{KubeClient, Node, NodeCordon, cordoned_by, labels};
 use kopsrun_journal::{RecordedRun, RunEnd, RunState};
 use std::collections::BTreeMap;
@@ -65,6 +66,21 @@ pub(crate) fn has_half_done_node(site: &ClusterSite, nodes: &[Node]) -> bool {
     nodes
         .iter()
         .any(|one| is_held(one) && (node::is_control_plane(one) || has_open_run(one)))
+}
+
+/// Returns the answer of [`has_half_done_node`] to a plan, which must not read run records itself.
+pub(crate) fn is_rollout_begun(nodes: &[Node], state: &ClusterState) -> PlanResult<bool> {
+    let held: Vec<_> = nodes.iter().filter(|node| is_held(node)).cloned().collect();
+    if held.is_empty() {
+        return Ok(false);
+    }
+
+    let names: Vec<_> = held.iter().map(node::name).collect();
+    let key = ["is_rollout_begun", &names.join(",")];
+    let is_begun = state.read_input(&key, move |reader| {
+        Ok(has_half_done_node(&reader.site, &held))
+    });
+    is_begun.copied()
 }
 
 /// Returns the id of the run that has cordoned the node, or `None` if no run has.

@@ -28,6 +28,7 @@ pub(crate) mod remove_keys;
 pub mod rolling;
 pub mod route;
 pub(crate) mod serving_certificate;
+pub(crate) mod settings_drift;
 pub mod supervise;
 pub mod taints;
 pub(crate) mod trial;

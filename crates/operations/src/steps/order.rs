@@ -19,6 +19,8 @@ pub(crate) enum NodePlacement {
 #[derive(Default)]
 pub(crate) struct NodeParts {
     pub(crate) placement: NodePlacement,
+    /// Waits until the old node is known to be dead. No change may precede it.
+    pub(crate) wait: PlanPart,
     pub(crate) before_hook: PlanPart,
     /// Moves clients away from the old API server.
     pub(crate) move_clients: PlanPart,
@@ -83,7 +85,7 @@ pub(crate) fn order_steps(node: &NodeParts, member: &MemberParts) -> PlanPart {
         until_voter = until_voter.without_undo();
     }
 
-    PlanPart::concat([&member.opening, &until_voter, &member.events])
+    PlanPart::concat([&member.opening, &node.wait, &until_voter, &member.events])
         .followed_by(PlanPart::concat(after_member))
         .followed_by(PlanPart::concat([
             &member.api_servers,

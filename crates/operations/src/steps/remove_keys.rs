@@ -7,8 +7,10 @@ use super::leave::STEP_FILE;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure, groups, host_files};
-use crate::facts::certs::host_credentials::{CredentialFile, CredentialFiles, HostCredentials};
+use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure, groups};
+use crate::facts::certs::host_credentials::{
+    CredentialFiles, HostCredentials, read_credential_files,
+};
 use crate::facts::certs::leftover_keys::{ClusterKeys, KeyFate, LAST_COPIES, has_keys};
 use crate::facts::certs::{kubelet_files, rotation};
 use crate::facts::host::list_on_network;
@@ -126,7 +128,7 @@ pub(crate) async fn list_last_copies(
     host: &str,
 ) -> Result<Vec<String>, StepFailure> {
     let credentials = HostCredentials::read(site, host).await?;
-    let files = read_files(&credentials).await?;
+    let files = read_files(site, &credentials).await?;
     let mut cluster = read_staying_hosts(site, &credentials)
         .await
         .unwrap_or_default();
@@ -141,7 +143,8 @@ pub(crate) async fn list_last_copies(
 /// Decides which of the host's keys can be deleted, and why the others must stay.
 async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepFailure> {
     let credentials = HostCredentials::read(site, host).await?;
-    let is_node = node::has_kubeconfig(&credentials.remote, &credentials.machine).await?;
+    let remote = site.host(host).await?;
+    let is_node = node::has_kubeconfig(&remote, &credentials.machine).await?;
     let mut components = credentials
         .machine
         .components
@@ -151,7 +154,7 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
         .find(|component| component.is_in_use())
         .map(|component| component.kind.program());
 
-    let files = read_files(&credentials).await?;
+    let files = read_files(site, &credentials).await?;
     if !has_keys(&files) {
         return Ok(LeftoverKeys::default());
     }
@@ -170,7 +173,7 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
     let mut fates = cluster.judge_files(&files);
     // The copy that another host shows of a file on a network file system is the same file.
     let paths: Vec<_> = fates.keys().map(String::as_str).collect();
-    let shared = list_on_network(&credentials.remote, &paths).await?;
+    let shared = list_on_network(&remote, &paths).await?;
     for path in shared {
         fates
             .entry(path)
@@ -181,7 +184,11 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
 
 /// Reads the host's credential files, including those that no component uses: the files of an
 /// unfinished rotation, the kubelet's earlier keys, and hidden copies left by editors.
-async fn read_files(credentials: &HostCredentials) -> Result<CredentialFiles, StepFailure> {
+async fn read_files(
+    site: &ClusterSite,
+    credentials: &HostCredentials,
+) -> Result<CredentialFiles, StepFailure> {
+    let remote = site.host(&credentials.name).await?;
     let find = [
         "find",
         KUBE_DIR,
@@ -193,18 +200,14 @@ async fn read_files(credentials: &HostCredentials) -> Result<CredentialFiles, St
         "-size",
         "-1024k",
     ];
-    let hidden = credentials.remote.query(&find).await?.output;
+    let hidden = remote.query(&find).await?.output;
     let mut paths = vec![rotation::DIRECTORY, kubelet_files::DIRECTORY, LAST_COPIES];
     paths.extend(hidden.lines());
-    let unused = host_files::files(&credentials.remote, &paths).await?;
+    let unused = read_credential_files(&remote, &paths).await?;
 
     let mut files = credentials.files.clone();
     files.extend(credentials.foreign.clone());
-    files.extend(
-        unused
-            .into_iter()
-            .map(|(path, file)| (path, CredentialFile::parse(file))),
-    );
+    files.extend(unused);
     Ok(files)
 }
 
@@ -212,7 +215,7 @@ async fn read_files(credentials: &HostCredentials) -> Result<CredentialFiles, St
 /// having no keys, so that fewer keys are deleted. Returns `None` if no host can be read.
 async fn read_staying_hosts(site: &ClusterSite, leaving: &HostCredentials) -> Option<ClusterKeys> {
     let mut servers = groups::servers(site);
-    servers.retain(|host| *host != leaving.remote.name);
+    servers.retain(|host| *host != leaving.name);
     let boot_id = &leaving.machine.kernel().boot_id;
     let reads = servers.iter().map(async |host| {
         site.host_within(host, CONNECT_LIMIT).await?.ok()?;
@@ -221,7 +224,7 @@ async fn read_staying_hosts(site: &ClusterSite, leaving: &HostCredentials) -> Op
         if !boot_id.is_empty() && other.machine.kernel().boot_id == *boot_id {
             return None;
         }
-        read_files(&other).await.ok()
+        read_files(site, &other).await.ok()
     });
 
     let mut cluster = None;

@@ -8,42 +8,45 @@ use super::{ApplyOptions, collect_facts, leaving_hosts};
 use crate::OperationRequest;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::configuration::CLUSTER;
 use crate::facts::controllers;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
+use crate::ops::Operation;
 use crate::ops::add_node::AddOptions;
 use crate::ops::change_endpoint::EndpointOptions;
 use crate::ops::child_run::{self, ChildRun};
 use crate::ops::configure::ConfigureOptions;
 use crate::ops::rotate_secrets::RotateOptions;
 use crate::ops::upgrade::UpgradeOptions;
+use crate::state::StateReader;
 use crate::steps::lock_cluster;
 use crate::steps::remove::{RemoveGoal, RemoveOptions};
 use crate::steps::rolling::RollingOptions;
 use jiff::Timestamp;
-use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::RunEnd;
 use sha2::{Digest, Sha256};
 use std::sync::{Arc, OnceLock};
 
 #[derive(Clone)]
 pub(super) struct ApplyContext {
+    /// Its clients are for planning only: a step may remove or restart their servers.
     pub(super) cx: RunContext,
-    /// The client for planning only: a step may remove or restart its API server.
-    pub(super) kube: KubeClient,
     pub(super) spec: ClusterSpec,
     pub(super) options: ApplyOptions,
 }
 
 /// The differences between a cluster and the inventory, and the actions that resolve them.
+#[derive(Clone)]
 pub(crate) struct Reconciliation {
     pub(super) context: ApplyContext,
     pub(super) facts: DriftFacts,
     pub(super) drift: ClusterDrift,
     pub(super) notes: Vec<String>,
     pub(super) actions: Vec<ApplyAction>,
+    /// The note about the backup that the actions need, or the refusal if there is no such backup.
+    pub(super) backup: Result<Option<String>, StepFailure>,
     /// The report of a refused plan, or of the action that failed.
     pub(super) failure: OnceLock<OperationReport>,
 }
@@ -236,7 +239,9 @@ impl ApplyContext {
                 };
                 options.into()
             }
-            DifferenceKind::Renew => collect_facts::renew_options(facts, &self.options).into(),
+            DifferenceKind::Renew => {
+                collect_facts::renew_options(&facts.hosts, &self.options).into()
+            }
             DifferenceKind::Upgrade => OperationRequest::from(UpgradeOptions {
                 to: format!("v{}", facts.version?),
                 via: self.options.via.clone(),
@@ -276,10 +281,8 @@ impl ApplyContext {
 
         if action.kind == DifferenceKind::Remove {
             // The confirmation prompt may have waited for hours, so check the machine again.
-            self.reconnect()
-                .await?
-                .verify_leaving(facts, &actions[..1])
-                .await?;
+            let context = self.with_new_clients();
+            context.verify_leaving(facts, &actions[..1]).await?;
         }
 
         match self.choose_request(facts, action, false) {
@@ -303,12 +306,11 @@ impl ApplyContext {
         }
     }
 
-    async fn reconnect(&self) -> Result<Self, StepFailure> {
-        let kube = node::open(&self.cx.site).await?;
-        Ok(Self {
-            kube,
+    fn with_new_clients(&self) -> Self {
+        Self {
+            cx: self.cx.with_new_clients(),
             ..self.clone()
-        })
+        }
     }
 
     async fn relabel_nodes(
@@ -339,11 +341,13 @@ impl ApplyContext {
     /// Compares the cluster with the inventory again. Returns the final message, or fails if
     /// differences remain.
     async fn verify_result(&self, has_restarted: bool) -> Result<String, StepFailure> {
-        let context = self.reconnect().await?;
-        let facts = context.read_facts().await?;
+        let context = self.with_new_clients();
+        let facts = StateReader::new(&context.cx)
+            .decide(|state| context.describe_cluster(state))
+            .await?;
         if has_restarted {
-            controllers::prove_deployments(&context.kube, controllers::PROOF_LIMIT, self.cx.wait())
-                .await?;
+            let kube = context.cx.kube().await?;
+            controllers::prove_deployments(kube, controllers::PROOF_LIMIT, self.cx.wait()).await?;
         }
 
         let mut drift = compare::compare(&facts);

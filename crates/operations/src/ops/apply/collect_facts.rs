@@ -1,92 +1,85 @@
-//! Reads the nodes, the etcd members and the machines of the inventory. Changes nothing.
+//! Selects the facts that `apply` compares from the state of the cluster. No I/O.
 
 use super::facts::{
     ComparedNode, DeclaredHost, DriftFacts, MachineFinding, MemberStanding, NodeHolder,
 };
-use super::node_marks::{self, AppliedMarks, MarkChanges};
-use super::{ApplyOptions, leaving_hosts};
+use super::node_marks::{self, MarkChanges};
+use super::{ApplyOptions, declared_settings, leaving_hosts};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
-use crate::engine::run_identity::RunIdentity;
 use crate::engine::{RunContext, StepFailure};
-use crate::facts::addresses;
-use crate::facts::cluster_identity;
 use crate::facts::etcd::host_members;
-use crate::facts::etcd::status;
-use crate::facts::host::read_machine_id;
-use crate::facts::node::{self, api};
+use crate::facts::node;
+use crate::facts::node::applied_marks::AppliedMarks;
 use crate::facts::spec::ClusterSpec;
 use crate::ops::renew_certs::{self, RenewOptions};
 use crate::ops::{configure, upgrade};
-use crate::steps::labels_taints::is_control_plane_taint;
+use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use crate::steps::labels_taints::{NodeMarks, is_control_plane_taint};
 use crate::steps::{join, maintenance_cordon};
-use futures::future::join_all;
-use kopsrun_cluster::kube::{KubeClient, Node, is_ready, machine_id, taints};
+use kopsrun_cluster::kube::{Node, is_ready, machine_id, taints};
 use kopsrun_cluster::{ClusterView, ObservedMember};
 use kopsrun_journal::RunSummary;
-use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The EndpointSlice with the addresses of the running API servers.
-const API_SERVERS: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
-
-/// The state of the cluster, read once for all hosts.
+/// The part of the cluster's state that all hosts are compared with.
 pub(super) struct LiveCluster<'a> {
     pub(super) site: &'a ClusterSite,
-    pub(super) nodes: Vec<Node>,
-    pub(super) view: Option<ClusterView>,
+    pub(super) state: &'a ClusterState,
+    pub(super) nodes: &'a [Node],
+    pub(super) view: Option<&'a ClusterView>,
     /// The hosts in the cluster's groups of the inventory.
     pub(super) declared: Vec<String>,
     /// The node names of the `declared` hosts.
     pub(super) declared_nodes: BTreeSet<String>,
-    pub(super) runs: Vec<RunSummary>,
-    applied: BTreeMap<String, AppliedMarks>,
-    api_servers: Json,
+    pub(super) runs: &'a [RunSummary],
+    applied: &'a BTreeMap<String, AppliedMarks>,
+    /// The addresses of the running API servers.
+    api_servers: &'a [String],
 }
 
-pub(super) async fn read_cluster(
+/// Returns the facts about the selected hosts and the cluster. An interrupted renewal of
+/// certificates is found only with `cx`.
+pub(super) fn describe_cluster(
     site: &ClusterSite,
-    kube: &KubeClient,
     spec: &ClusterSpec,
     options: &ApplyOptions,
     cx: Option<&RunContext>,
-) -> Result<DriftFacts, StepFailure> {
-    let live = LiveCluster::read(site, kube, spec).await?;
-    let selected: Vec<&String> = live
-        .declared
-        .iter()
-        .filter(|host| options.selects(host))
-        .collect();
-    let mut reads = Vec::new();
-    for host in selected {
-        reads.push(live.read_host(host, spec));
-    }
-    let hosts: Result<Vec<_>, _> = join_all(reads).await.into_iter().collect();
-    let hosts = hosts?;
+    state: &ClusterState,
+) -> PlanResult<DriftFacts> {
+    let live = LiveCluster::new(site, spec, state)?;
+    let mut hosts = live.describe_hosts(spec, options)?;
 
-    let mut facts = DriftFacts {
-        version: spec.version,
-        settings: super::declared_settings::read_settings(&live, kube, spec, options, &hosts)
-            .await?,
-        hosts,
-        surplus: leaving_hosts::find_surplus(&live),
-        voters: live.view.as_ref().map(ClusterView::voters),
-    };
-
+    let settings = declared_settings::compare_settings(&live, spec, options, &hosts);
+    let surplus = leaving_hosts::find_surplus(&live);
     let expiring =
-        renew_certs::find_due_certificates(site, &renew_options(&facts, options), cx).await?;
-    facts.settings.notes.extend(expiring.hints);
-    for host in &mut facts.hosts {
+        renew_certs::find_due_certificates(site, &renew_options(&hosts, options), cx, state);
+    PlanChecks::default()
+        .and(&settings)
+        .and(&surplus)
+        .and(&expiring)
+        .finish()?;
+
+    let mut settings = settings?;
+    let expiring = expiring?;
+    settings.notes.extend(expiring.hints);
+    for host in &mut hosts {
         host.has_expiring_certificates = expiring.hosts.contains(&host.name);
     }
-    Ok(facts)
+    Ok(DriftFacts {
+        version: spec.version,
+        settings,
+        hosts,
+        surplus: surplus?,
+        voters: live.view.map(ClusterView::voters),
+    })
 }
 
 /// Returns the options for renewing certificates. The comparison and the renewal use the same ones,
 /// because an interrupted renewal is recognized by its options.
-pub(super) fn renew_options(facts: &DriftFacts, options: &ApplyOptions) -> RenewOptions {
+pub(super) fn renew_options(hosts: &[DeclaredHost], options: &ApplyOptions) -> RenewOptions {
     let is_reachable = |host: &&DeclaredHost| host.machine == MachineFinding::Reachable;
-    let reachable = facts.hosts.iter().filter(is_reachable);
+    let reachable = hosts.iter().filter(is_reachable);
     RenewOptions {
         hosts: reachable.map(|host| host.name.clone()).collect(),
         within: Some(options.renew_within),
@@ -103,55 +96,63 @@ pub(super) fn member_standing(seen: &ObservedMember) -> MemberStanding {
     }
 }
 
-async fn read_members(site: &ClusterSite) -> Result<ClusterView, StepFailure> {
-    let view = status::etcd(site).await?.view;
+/// Returns the etcd members. Refuses if they have no quorum.
+fn require_quorum(state: &ClusterState) -> PlanResult<&ClusterView> {
+    let view = state.etcd()?;
     if view.stale || !view.voters().has_quorum() {
         return Err(StepFailure::new("etcd has lost its quorum")
-            .hint("recover it with the least data loss: kopsrun recover"));
+            .hint("recover it with the least data loss: kopsrun recover")
+            .into());
     }
     Ok(view)
 }
 
 impl<'a> LiveCluster<'a> {
-    async fn read(
-        site: &'a ClusterSite,
-        kube: &KubeClient,
-        spec: &ClusterSpec,
-    ) -> Result<Self, StepFailure> {
+    fn new(site: &'a ClusterSite, spec: &ClusterSpec, state: &'a ClusterState) -> PlanResult<Self> {
         let etcd_hosts = groups::require_etcd_hosts(site).unwrap_or_default();
         let view = if etcd_hosts.is_empty() {
-            None
+            Ok(None)
         } else {
-            Some(read_members(site).await?)
+            require_quorum(state).map(Some)
         };
+        // Without a quorum, each request to Kubernetes would wait for its time limit.
+        PlanChecks::default()
+            .and(&state.require_kubernetes())
+            .and(&view)
+            .finish()?;
+
+        let applied = state.applied_marks();
+        let api_servers = state.api_server_addresses();
+        let runs = state.cluster_runs();
+        let nodes = state.nodes()?;
+
         let mut declared = spec.hosts();
         for host in etcd_hosts {
             if !declared.contains(&host) {
                 declared.push(host);
             }
         }
-
-        let nodes = addresses::list_nodes(site, kube).await?;
         let declared_nodes: BTreeSet<String> = declared
             .iter()
-            .filter_map(|host| Some(node::name(node::find(site, &nodes, host)?).to_owned()))
+            .filter_map(|host| Some(node::name(node::find(site, nodes, host)?).to_owned()))
             .collect();
         if declared_nodes.is_empty() && !nodes.is_empty() {
             return Err(
                 StepFailure::new("no host of the inventory is a node of this cluster")
                     .hint("check --inventory and --kubeconfig")
-                    .hint("if the nodes have other names than their hosts, set `ip` for each host"),
+                    .hint("if the nodes have other names than their hosts, set `ip` for each host")
+                    .into(),
             );
         }
 
-        let identity = RunIdentity::read_from_hosts(site).await;
         Ok(Self {
-            applied: node_marks::read_applied(kube).await?,
-            api_servers: kube.object(API_SERVERS).await?.unwrap_or_default(),
-            runs: cluster_identity::cluster_runs(site, None, &identity),
+            applied: applied?,
+            api_servers: api_servers?,
+            runs: runs?,
+            view: view?,
             site,
+            state,
             nodes,
-            view,
             declared,
             declared_nodes,
         })
@@ -160,31 +161,44 @@ impl<'a> LiveCluster<'a> {
     /// Returns true if the node has the control-plane role or runs an API server. Not every
     /// installer labels its control-plane nodes.
     pub(super) fn is_control_plane(&self, found: &Node) -> bool {
-        let mut servers = self.api_servers["endpoints"]
-            .as_array()
-            .into_iter()
-            .flatten();
         node::is_control_plane(found)
-            || servers.any(|server| {
-                node::addresses(found)
-                    .take_for_own_node()
-                    .any(|own| server["addresses"][0] == own)
-            })
+            || node::addresses(found)
+                .take_for_own_node()
+                .any(|own| self.api_servers.iter().any(|server| server == own))
     }
 
     pub(super) fn member_of(&self, host: &str) -> Option<&ObservedMember> {
-        host_members::find_member(self.site, self.view.as_ref()?, host)
+        host_members::find_member(self.site, self.view?, host)
     }
 
-    async fn read_host(&self, host: &str, spec: &ClusterSpec) -> Result<DeclaredHost, StepFailure> {
+    /// Describes the hosts that `--limit` selects.
+    fn describe_hosts(
+        &self,
+        spec: &ClusterSpec,
+        options: &ApplyOptions,
+    ) -> PlanResult<Vec<DeclaredHost>> {
+        let mut hosts = Vec::new();
+        for host in self.declared.iter().filter(|host| options.selects(host)) {
+            // Check these also for a host that is not a node yet, to find mistakes before the first
+            // change. Many hosts share a mistake in a group variable, so the first is enough.
+            let marks = node_marks::read_declared(self.site, host)?;
+            hosts.push(self.describe_host(host, &marks, spec));
+        }
+        collect_all(hosts)
+    }
+
+    fn describe_host(
+        &self,
+        host: &str,
+        marks: &NodeMarks,
+        spec: &ClusterSpec,
+    ) -> PlanResult<DeclaredHost> {
         let site = self.site;
-        let found = node::find(site, &self.nodes, host);
-        // Read these also for a host that is not a node yet, to find mistakes before the first
-        // change.
-        let marks = node_marks::read_declared(site, host)?;
-        let machine = self.read_machine(host, found).await;
-        let wants_plane = spec.is_control_plane(host);
+        let found = node::find(site, self.nodes, host);
+        let wants_control_plane = spec.is_control_plane(host);
         let is_worker = spec.workers.iter().any(|worker| worker == host);
+        // An unreachable host is a finding: the other hosts are still compared.
+        let machine = self.identify_machine(host, found).attempt();
 
         let mut live = None;
         if let Some(found) = found {
@@ -193,37 +207,35 @@ impl<'a> LiveCluster<'a> {
             live = Some(ComparedNode {
                 kubelet: node::parse_kubelet_version(found)?,
                 is_ready: is_ready(found),
-                is_plane: self.is_control_plane(found)
-                    || wants_plane && api::answers(site, host).await,
+                is_control_plane: self.is_control_plane(found)
+                    || wants_control_plane && self.state.host(host).is_api_server_ready()?,
                 refuses_pods: is_worker
                     && taints(found).iter().any(is_control_plane_taint)
                     && !marks.taints.iter().any(is_control_plane_taint),
                 holder: self.find_holder(found),
-                marks: MarkChanges::find(&marks, &applied, found),
+                marks: MarkChanges::find(marks, &applied, found),
             });
         }
 
         Ok(DeclaredHost {
             name: host.to_owned(),
-            wants_plane,
+            machine: machine?.unwrap_or_else(|why| MachineFinding::Unreachable(why.message)),
+            wants_control_plane,
             wants_member: groups::is_member(site, host),
-            wants_node: is_worker || join::is_meant_as_node(site, &self.nodes, host),
-            machine: machine.unwrap_or_else(|why| MachineFinding::Unreachable(why.message)),
+            wants_node: is_worker || join::is_meant_as_node(site, self.nodes, host),
             node: live,
             member: self.member_of(host).map(member_standing),
-            has_open_join: leaving_hosts::find_open_run(&self.runs, join::COMMAND, host).is_some(),
+            has_open_join: leaving_hosts::find_open_run(self.runs, join::COMMAND, host).is_some(),
             has_expiring_certificates: false,
         })
     }
 
-    async fn read_machine(
-        &self,
-        host: &str,
-        found: Option<&Node>,
-    ) -> Result<MachineFinding, StepFailure> {
-        let remote = self.site.host(host).await?;
+    /// Compares the host's machine with its node `found`, or with the undeclared nodes if it has
+    /// none.
+    fn identify_machine(&self, host: &str, found: Option<&Node>) -> PlanResult<MachineFinding> {
+        let machine = self.state.host(host);
         if let Some(found) = found {
-            return Ok(if node::runs_on_machine(found, &remote).await? {
+            return Ok(if machine.runs_node(found)? {
                 MachineFinding::Reachable
             } else {
                 MachineFinding::Replaced
@@ -232,9 +244,9 @@ impl<'a> LiveCluster<'a> {
 
         // If the machine already runs an undeclared node, it would be joined under one name and
         // removed under the other.
-        let id = read_machine_id(&remote).await?;
+        let id = machine.machine_id()?;
         let is_same = |other: &&Node| {
-            machine_id(other).take_to_hold_up() == Some(&id)
+            machine_id(other).take_to_hold_up() == Some(id)
                 && !self.declared_nodes.contains(node::name(other))
         };
         Ok(match self.nodes.iter().find(is_same) {

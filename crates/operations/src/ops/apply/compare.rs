@@ -106,13 +106,17 @@ fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<
 
     let node = host.node.as_ref()?;
     let group = CONTROL_PLANE[0];
-    if node.is_plane && !host.wants_plane {
+    if node.is_control_plane && !host.wants_control_plane {
         return Some(format!(
             "{name} is a control-plane node, but is not in the group '{group}'; to change its role, remove it first"
         ));
     }
     // A node that is joining has no role yet.
-    if host.wants_plane && !node.is_plane && node.holder.is_none() && !host.has_open_join {
+    if host.wants_control_plane
+        && !node.is_control_plane
+        && node.holder.is_none()
+        && !host.has_open_join
+    {
         return Some(format!(
             "{name} is in the group '{group}', but no API server answers there; if it is a worker node, remove it before it changes its role"
         ));
@@ -134,7 +138,7 @@ fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<
 }
 
 fn describe_surplus(host: &SurplusHost) -> String {
-    let what = match (&host.machine_id, host.is_plane, host.member_id) {
+    let what = match (&host.machine_id, host.is_control_plane, host.member_id) {
         (None, false, Some(_)) => "an etcd member",
         (_, true, Some(_)) => "a control-plane node and etcd member",
         (_, true, None) => "a control-plane node",

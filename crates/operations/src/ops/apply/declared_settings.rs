@@ -8,78 +8,96 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::facts::api_route::declared_endpoint::compare_endpoint;
-use crate::facts::configuration::declared::{DeclaredNodeFiles, ENCRYPT};
-use crate::facts::configuration::{CLUSTER, SettingsDrift, group_by_text, running_kubelet};
+use crate::facts::configuration::declared::ENCRYPT;
+use crate::facts::configuration::{CLUSTER, group_by_text};
 use crate::facts::encryption::{EncryptionFile, EncryptionKey, NodeEncryption};
-use crate::facts::etcd::status;
-use crate::facts::machine::read_machine;
 use crate::facts::spec::ClusterSpec;
 use crate::facts::{encryption_faults, kubespray_variables, node};
+use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::steps::create::prepare::has_own_packages;
 use crate::steps::machine_rules;
-use futures::future::try_join_all;
-use kopsrun_cluster::kube::KubeClient;
+use crate::steps::settings_drift::{self, DriftScope, SettingsDrift};
 
-pub(super) async fn read_settings(
+pub(super) fn compare_settings(
     live: &LiveCluster<'_>,
-    kube: &KubeClient,
     spec: &ClusterSpec,
     options: &ApplyOptions,
     hosts: &[DeclaredHost],
-) -> Result<SettingsFindings, StepFailure> {
-    let site = live.site;
+) -> PlanResult<SettingsFindings> {
+    let LiveCluster { site, state, .. } = *live;
     let all = spec.hosts();
-    let usable = || {
-        hosts
-            .iter()
-            .filter(|host| host.machine == MachineFinding::Reachable && all.contains(&host.name))
+    let list_usable = |is_node: bool| -> Vec<String> {
+        let usable = hosts.iter().filter(|host| {
+            host.machine == MachineFinding::Reachable
+                && host.node.is_some() == is_node
+                && all.contains(&host.name)
+        });
+        usable.map(|host| host.name.clone()).collect()
     };
-    let nodes: Vec<_> = usable()
-        .filter(|host| host.node.is_some())
-        .map(|host| host.name.clone())
-        .collect();
+    let nodes = list_usable(true);
+    let mut control_plane_hosts = nodes.clone();
+    control_plane_hosts.retain(|host| spec.is_control_plane(host));
 
-    let drift = SettingsDrift::read(
-        site,
-        kube,
-        spec,
-        &nodes,
-        options.is_limited,
-        options.discard_edits,
-    )
-    .await?;
-    let mut found = SettingsFindings {
-        restarts_control_plane: drift.restarts_control_plane(),
-        ..SettingsFindings::default()
+    let scope = DriftScope {
+        hosts: &nodes,
+        is_limited: options.is_limited,
+        discards_edits: options.discard_edits,
     };
-    for (host, text) in drift.differences {
-        found.add(DifferenceKind::Configure, host, text);
-    }
-    for (host, text) in drift.reported {
-        found.add(DifferenceKind::Manual, host, text);
-    }
+    let drift = SettingsDrift::decide(site, spec, &scope, state);
+    let kubelets = compare_kubelets(live, spec, &nodes);
+    let strays = find_stray_manifests(&control_plane_hosts, state);
+    let encryption = compare_encryption(site, spec, &control_plane_hosts, state);
+    PlanChecks::default()
+        .and(&drift)
+        .and(&kubelets)
+        .and(&strays)
+        .and(&encryption)
+        .finish()?;
 
-    // A new node is copied from a template node, which may have other patches.
-    for host in usable().filter(|host| host.node.is_none() && drift.foreign_owner.is_none()) {
-        let has_patches = drift.nodes.iter().any(|node| node.has_patches);
-        if has_patches
-            || !DeclaredNodeFiles::read(site, spec, &host.name)?
-                .patches
-                .is_empty()
-        {
-            found.add(
-                DifferenceKind::Configure,
-                host.name.clone(),
-                "gets its own settings after it has joined".to_owned(),
-            );
-        }
+    let drift = drift?;
+    let mut found = SettingsFindings::from_drift(&drift);
+    if drift.foreign_owner.is_none() {
+        let new_nodes = compare_new_nodes(spec, &drift, &list_usable(false), state);
+        let endpoint = compare_api_endpoint(site, spec, options, state);
+        found.append(new_nodes?);
+        found.append(endpoint?);
     }
-    found.problems = drift.refusals;
-    found.notes = drift.notes;
+    add_inventory_notes(site, spec, &all, &mut found)?;
+    found.append(kubelets?);
+    found.append(strays?);
+    found.append(restrict_encryption(encryption?, &drift, options));
+    Ok(found)
+}
 
-    if drift.foreign_owner.is_none()
-        && let Some(endpoint) = compare_endpoint(site, kube, spec).await?
-    {
+/// Finds the hosts whose settings must be changed after they have joined. A new node is copied from
+/// a template node, which may have other patches.
+fn compare_new_nodes(
+    spec: &ClusterSpec,
+    drift: &SettingsDrift,
+    hosts: &[String],
+    state: &ClusterState,
+) -> PlanResult<SettingsFindings> {
+    let has_patches = drift.nodes.iter().any(|node| node.has_patches);
+    let answers = collect_all(hosts.iter().map(|host| {
+        Ok(has_patches || !state.host(host).declared_files(spec)?.patches.is_empty())
+    }))?;
+
+    let mut found = SettingsFindings::default();
+    for (host, _) in hosts.iter().zip(answers).filter(|(_, differs)| *differs) {
+        let text = "gets its own settings after it has joined".to_owned();
+        found.add(DifferenceKind::Configure, host.clone(), text);
+    }
+    Ok(found)
+}
+
+fn compare_api_endpoint(
+    site: &ClusterSite,
+    spec: &ClusterSpec,
+    options: &ApplyOptions,
+    state: &ClusterState,
+) -> PlanResult<SettingsFindings> {
+    let mut found = SettingsFindings::default();
+    if let Some(endpoint) = compare_endpoint(site, state.configured_endpoint()?, spec)? {
         found.add(
             DifferenceKind::Endpoint,
             CLUSTER.to_owned(),
@@ -89,38 +107,6 @@ pub(super) async fn read_settings(
             let why = "the API endpoint can't be moved with --limit: all nodes take part";
             found.problems.push(why.to_owned());
         }
-    }
-
-    add_inventory_notes(site, spec, &all, &mut found)?;
-
-    compare_kubelets(live, kube, spec, &nodes, &mut found).await?;
-    let planes = nodes.iter().filter(|host| spec.is_control_plane(host));
-    let strays = try_join_all(planes.map(|host| find_stray_manifests(site, host))).await?;
-    for (host, text) in strays.into_iter().flatten() {
-        found.add(DifferenceKind::Manual, host, text);
-    }
-
-    if let Some(wanted) = spec.encrypts_secrets {
-        let planes = nodes.iter().filter(|host| spec.is_control_plane(host));
-        let planes = planes.map(async |host| NodeEncryption::read(site.host(host).await?).await);
-        let planes = try_join_all(planes.collect::<Vec<_>>()).await?;
-        if wanted && !planes.is_empty() {
-            compare_encryption(site, &planes, drift.foreign_owner.is_none(), &mut found).await?;
-        } else if planes.iter().any(NodeEncryption::encrypts_secrets) {
-            let text =
-                format!("Secrets are encrypted, and `{ENCRYPT}: false` doesn't turn that off");
-            found.add(DifferenceKind::Manual, CLUSTER.to_owned(), text);
-        }
-    }
-
-    let mut differences = found.differences.iter();
-    if options.is_limited
-        && differences.any(|difference| difference.kind == DifferenceKind::Encrypt)
-    {
-        found.problems.push(
-            "the encryption of Secrets can't be turned on or finished with --limit: all API servers take part"
-                .to_owned(),
-        );
     }
     Ok(found)
 }
@@ -154,52 +140,68 @@ fn add_inventory_notes(
 }
 
 impl SettingsFindings {
+    fn from_drift(drift: &SettingsDrift) -> Self {
+        let mut found = Self {
+            restarts_control_plane: drift.restarts_control_plane(),
+            problems: drift.refusals.clone(),
+            notes: drift.notes.clone(),
+            ..Self::default()
+        };
+        for (host, text) in drift.differences.iter().cloned() {
+            found.add(DifferenceKind::Configure, host, text);
+        }
+        for (host, text) in drift.reported.iter().cloned() {
+            found.add(DifferenceKind::Manual, host, text);
+        }
+        found
+    }
+
     fn add(&mut self, kind: DifferenceKind, host: String, text: String) {
         self.differences.push(HostDifference { host, kind, text });
     }
+
+    /// Adds the differences, problems and notes of `other`.
+    fn append(&mut self, other: Self) {
+        self.differences.extend(other.differences);
+        self.problems.extend(other.problems);
+        self.notes.extend(other.notes);
+    }
 }
 
-/// Returns the host and a message for each stray copy of a static pod manifest. Even if the
-/// manifest is correct, the kubelet may run such a copy with other flags.
-async fn find_stray_manifests(
-    site: &ClusterSite,
-    host: &str,
-) -> Result<Vec<(String, String)>, StepFailure> {
-    let machine = read_machine(&site.host(host).await?).await?;
-    let mut found = Vec::new();
-    for component in &machine.components {
-        let program = component.kind.program();
-        for copy in &component.copies {
-            found.push((
-                host.to_owned(),
-                format!(
+/// Reports each stray copy of a static pod manifest. Even if the manifest is correct, the kubelet
+/// may run such a copy with other flags.
+fn find_stray_manifests(hosts: &[String], state: &ClusterState) -> PlanResult<SettingsFindings> {
+    let machines = collect_all(hosts.iter().map(|host| state.host(host).machine()))?;
+
+    let mut found = SettingsFindings::default();
+    for (host, machine) in hosts.iter().zip(machines) {
+        for component in &machine.components {
+            let program = component.kind.program();
+            for copy in &component.copies {
+                let text = format!(
                     "the kubelet may run {program} from {copy}: move that file out of its directory"
-                ),
-            ));
+                );
+                found.add(DifferenceKind::Manual, host.clone(), text);
+            }
         }
     }
     Ok(found)
 }
 
 /// Reports kubelets that run with other settings than their configuration files have.
-async fn compare_kubelets(
+fn compare_kubelets(
     live: &LiveCluster<'_>,
-    kube: &KubeClient,
     spec: &ClusterSpec,
     hosts: &[String],
-    found: &mut SettingsFindings,
-) -> Result<(), StepFailure> {
-    let site = live.site;
-    let comparisons = hosts.iter().map(async |host| {
-        let name = node::name(node::require_node(site, &live.nodes, host)?);
-        running_kubelet::compare_with_file(site, kube, spec, host, name).await
-    });
+) -> PlanResult<SettingsFindings> {
+    let comparisons = collect_all(hosts.iter().map(|host| {
+        let name = node::name(node::require_node(live.site, live.nodes, host)?);
+        settings_drift::compare_running_kubelet(live.site, spec, host, name, live.state)
+    }))?;
 
+    let mut found = SettingsFindings::default();
     let mut unreachable = Vec::new();
-    for (host, settings) in hosts
-        .iter()
-        .zip(try_join_all(comparisons.collect::<Vec<_>>()).await?)
-    {
+    for (host, settings) in hosts.iter().zip(comparisons) {
         let Some(settings) = settings else {
             unreachable.push((
                 &**host,
@@ -215,25 +217,69 @@ async fn compare_kubelets(
         }
     }
     found.notes.extend(group_by_text(unreachable));
-    Ok(())
+    Ok(found)
 }
 
-/// Compares the encryption of Secrets with the inventory. `planes` must not be empty. `is_ours` is
-/// true if no other tool writes this cluster's settings.
-async fn compare_encryption(
+/// Compares the encryption of Secrets on these control-plane hosts with the inventory.
+fn compare_encryption(
     site: &ClusterSite,
-    planes: &[NodeEncryption],
-    is_ours: bool,
-    found: &mut SettingsFindings,
-) -> Result<(), StepFailure> {
-    let disagreement = encryption_faults::check_nodes(planes).err();
+    spec: &ClusterSpec,
+    hosts: &[String],
+    state: &ClusterState,
+) -> PlanResult<SettingsFindings> {
+    let mut found = SettingsFindings::default();
+    let Some(is_wanted) = spec.encrypts_secrets else {
+        return Ok(found);
+    };
+
+    let nodes = state.encryption_of(hosts)?;
+    if is_wanted && !nodes.is_empty() {
+        return find_encryption_gaps(site, &nodes, state);
+    }
+    if nodes.iter().any(|node| node.encrypts_secrets()) {
+        let text = format!("Secrets are encrypted, and `{ENCRYPT}: false` doesn't turn that off");
+        found.add(DifferenceKind::Manual, CLUSTER.to_owned(), text);
+    }
+    Ok(found)
+}
+
+/// Returns the findings about the encryption as far as this run may act on them. It only reports
+/// them if another tool writes the settings, and it can't act with `--limit`.
+fn restrict_encryption(
+    mut found: SettingsFindings,
+    drift: &SettingsDrift,
+    options: &ApplyOptions,
+) -> SettingsFindings {
+    let mut differences = found.differences.iter_mut();
+    let Some(gap) = differences.find(|one| one.kind == DifferenceKind::Encrypt) else {
+        return found;
+    };
+
+    if drift.foreign_owner.is_some() {
+        gap.kind = DifferenceKind::Manual;
+    } else if options.is_limited {
+        let why = "the encryption of Secrets can't be turned on or finished with --limit: all API servers take part";
+        found.problems.push(why.to_owned());
+    }
+    found
+}
+
+/// Reports what keeps the Secrets from being encrypted as the inventory wants. `nodes` must not be
+/// empty.
+fn find_encryption_gaps(
+    site: &ClusterSite,
+    nodes: &[&NodeEncryption],
+    state: &ClusterState,
+) -> PlanResult<SettingsFindings> {
+    let mut found = SettingsFindings::default();
+    let disagreement = encryption_faults::check_nodes(nodes).err();
     found.problems.extend(disagreement.map(|why| why.to_line()));
-    for (host, text) in encryption_faults::list_file_faults(planes) {
+    for (host, text) in encryption_faults::list_file_faults(nodes) {
         found.add(DifferenceKind::Manual, host, text);
     }
 
     // If there is no key yet, compare with the file that a rotation would write.
-    let file = planes
+    let file = nodes
         .iter()
         .filter(|node| node.encrypts_secrets())
         .find_map(|node| node.file.as_ref());
@@ -241,18 +287,18 @@ async fn compare_encryption(
         || EncryptionFile::for_secrets(vec![EncryptionKey::generate(1)]),
         |file| file.content.clone(),
     );
-    if let Some(gap) = encryption_faults::find_gap(planes, &status::open(site).await?.0).await? {
-        let kind = if is_ours && !file.has_kms() {
-            DifferenceKind::Encrypt
-        } else {
+    if let Some(gap) = state.encryption_gap(nodes)? {
+        let kind = if file.has_kms() {
             DifferenceKind::Manual
+        } else {
+            DifferenceKind::Encrypt
         };
         found.add(kind, CLUSTER.to_owned(), gap.to_owned());
     }
 
     // kopsrun applies neither of these kubespray variables, so it reports where the cluster
     // differs.
-    let host = &planes[0].remote.name;
+    let host = &nodes[0].host;
     let resources = site.variable(host, variables::KUBE_ENCRYPTION_RESOURCES)?;
     for name in resources.unwrap_or_default() {
         let mut meant = file.meant_entries().flat_map(|entry| &entry.resources);
@@ -274,5 +320,5 @@ async fn compare_encryption(
         );
         found.add(DifferenceKind::Manual, CLUSTER.to_owned(), text);
     }
-    Ok(())
+    Ok(found)
 }

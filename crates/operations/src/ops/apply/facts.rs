@@ -33,7 +33,7 @@ pub(super) struct SettingsFindings {
 #[derive(Debug, Clone, Default)]
 pub(super) struct DeclaredHost {
     pub(super) name: String,
-    pub(super) wants_plane: bool,
+    pub(super) wants_control_plane: bool,
     pub(super) wants_member: bool,
     pub(super) wants_node: bool,
     pub(super) machine: MachineFinding,
@@ -60,7 +60,7 @@ pub(super) enum MachineFinding {
 pub(super) struct ComparedNode {
     pub(super) kubelet: ReleaseVersion,
     pub(super) is_ready: bool,
-    pub(super) is_plane: bool,
+    pub(super) is_control_plane: bool,
     /// True if the host is in `kube_node`, but its node has the control-plane taint and the
     /// inventory doesn't list that taint.
     pub(super) refuses_pods: bool,
@@ -99,7 +99,8 @@ pub(super) struct SurplusHost {
     pub(super) address: Option<String>,
     pub(super) machine_id: Option<String>,
     pub(super) member_id: Option<u64>,
-    pub(super) is_plane: bool,
+    #[serde(rename = "is_plane")]
+    pub(super) is_control_plane: bool,
     /// True if its etcd member is not a healthy voter or, without a member, its kubelet doesn't
     /// report.
     #[serde(skip)]

@@ -9,13 +9,12 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::tagged_playbook::vars;
-use crate::facts::etcd::stored_data;
-use crate::facts::host::read_machine_id;
 use crate::facts::node;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::{maintenance_cordon, remove};
+use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
-use kopsrun_cluster::kube::{KubeClient, Node, is_unreachable, machine_id};
-use kopsrun_cluster::{ObservedMember, RemoteHost};
+use kopsrun_cluster::kube::{Node, is_unreachable, machine_id};
 use kopsrun_journal::{RunEnd, RunState, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
 use serde_json::json;
@@ -33,11 +32,11 @@ fn peer_address(seen: &ObservedMember) -> Option<&str> {
 fn is_stacked(site: &ClusterSite) -> bool {
     groups::control_plane_hosts(site)
         .iter()
-        .all(|plane| groups::is_member(site, plane))
+        .all(|host| groups::is_member(site, host))
 }
 
 /// Returns the nodes and etcd members that match no host in the cluster's groups.
-pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
+pub(super) fn find_surplus(live: &LiveCluster<'_>) -> PlanResult<Vec<SurplusHost>> {
     let site = live.site;
     let member_id = |host: &str| live.member_of(host).map(|seen| seen.member.id);
     let declared: Vec<u64> = live
@@ -53,7 +52,7 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
     let is_surplus = |found: &&Node| !live.declared_nodes.contains(node::name(found));
     for found in live.nodes.iter().filter(is_surplus) {
         let own = node::name(found);
-        let name = node::host(site, &live.nodes, own).unwrap_or_else(|| own.to_owned());
+        let name = node::host(site, live.nodes, own).unwrap_or_else(|| own.to_owned());
         let member = members.iter().position(|seen| {
             seen.member.name == own
                 || node::addresses(found)
@@ -71,7 +70,7 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
                 .map(str::to_owned),
             machine_id: machine_id(found).take_to_confirm().map(str::to_owned),
             member_id: member.map(|seen| seen.member.id),
-            is_plane: live.is_control_plane(found) || member.is_some() && is_stacked(site),
+            is_control_plane: live.is_control_plane(found) || member.is_some() && is_stacked(site),
             is_down: member.map_or(is_unreachable(found), |seen| {
                 member_standing(seen) != MemberStanding::Healthy
             }),
@@ -95,20 +94,23 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> Vec<SurplusHost> {
         });
     }
 
-    add_open_removals(live, &mut surplus);
-    surplus
+    add_open_removals(live, &mut surplus)?;
+    Ok(surplus)
 }
 
 /// Adds what interrupted removals have recorded. The machine of a deleted node must still be reset,
 /// and the API servers must still be updated for a removed member.
-fn add_open_removals(live: &LiveCluster<'_>, surplus: &mut Vec<SurplusHost>) {
-    for run in live.runs.iter().filter(|run| run.is_unfinished()) {
-        let file = live.site.runs.entry(&run.meta.id).join(INTENT);
-        let text = std::fs::read(file).unwrap_or_default();
-        let Ok(before) = serde_json::from_slice::<SurplusHost>(&text) else {
+fn add_open_removals(live: &LiveCluster<'_>, surplus: &mut Vec<SurplusHost>) -> PlanResult<()> {
+    let unfinished: Vec<_> = live.runs.iter().filter(|run| run.is_unfinished()).collect();
+    let recorded = unfinished
+        .iter()
+        .map(|run| find_recorded_host(&run.meta.id, live.state));
+
+    for (run, before) in unfinished.iter().zip(collect_all(recorded)?) {
+        let Some(before) = before else {
             continue;
         };
-        let latest = find_open_run(&live.runs, remove::REMOVE, &before.name);
+        let latest = find_open_run(live.runs, remove::REMOVE, &before.name);
         if latest.is_none_or(|latest| latest.meta.id != run.meta.id)
             || live.declared.contains(&before.name)
         {
@@ -117,14 +119,28 @@ fn add_open_removals(live: &LiveCluster<'_>, surplus: &mut Vec<SurplusHost>) {
         match surplus.iter_mut().find(|host| host.name == before.name) {
             Some(host) => {
                 host.member_id = host.member_id.or(before.member_id);
-                host.is_plane |= before.is_plane;
+                host.is_control_plane |= before.is_control_plane;
             }
             None => surplus.push(SurplusHost {
                 is_half_removed: true,
-                ..before
+                ..before.clone()
             }),
         }
     }
+    Ok(())
+}
+
+/// Returns the host that this run removes, or `None` if its record has no such host.
+fn find_recorded_host<'a>(
+    run: &str,
+    state: &'a ClusterState,
+) -> PlanResult<Option<&'a SurplusHost>> {
+    let id = run.to_owned();
+    let host = state.read_input(&["leaving_host", run], move |reader| {
+        let text = std::fs::read(reader.site.runs.entry(&id).join(INTENT)).unwrap_or_default();
+        Ok(serde_json::from_slice::<SurplusHost>(&text).ok())
+    })?;
+    Ok(host.as_ref())
 }
 
 /// Returns the site with these hosts back in their former groups, so that operations know their
@@ -144,7 +160,7 @@ pub(super) fn include_hosts(
             let control_plane_hosts = groups::control_plane_hosts(site);
             let dir = control_plane_hosts
                 .first()
-                .map(|plane| site.inventory_dir(plane));
+                .map(|server| site.inventory_dir(server));
             let way = vars([
                 ("ansible_host", json!(address)),
                 ("ip", json!(address)),
@@ -159,12 +175,12 @@ pub(super) fn include_hosts(
             // of.
             (
                 groups::ETCD,
-                host.member_id.is_some() || host.is_plane && is_stacked(site),
+                host.member_id.is_some() || host.is_control_plane && is_stacked(site),
             ),
-            (groups::CONTROL_PLANE[0], host.is_plane),
+            (groups::CONTROL_PLANE[0], host.is_control_plane),
             (
                 groups::WORKERS[0],
-                !host.is_plane && host.machine_id.is_some(),
+                !host.is_control_plane && host.machine_id.is_some(),
             ),
         ];
         for (group, _) in groups.into_iter().filter(|(_, belongs)| *belongs) {
@@ -205,43 +221,29 @@ fn advise_listing(name: &str, why: &str) -> StepFailure {
 }
 
 /// Refuses unless the machine at the host's address is the one that the cluster knows. `site` includes the host.
-pub(super) async fn verify_machine(
+pub(super) fn verify_machine(
     site: &ClusterSite,
-    kube: &KubeClient,
     host: &SurplusHost,
     is_fenced: bool,
-) -> Result<(), StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<()> {
     let name = &host.name;
     let address = node::address(site, name);
     let at = address.as_deref().unwrap_or("its address");
-    let remote = match site.host(name).await {
-        Ok(remote) => remote,
+    match state.host(name).why_unreachable()? {
+        None => {}
         // `remove-node` checks that its kubelet has stopped reporting.
-        Err(_) if is_fenced => return Ok(()),
-        Err(why) => {
-            let mut why = StepFailure::from(why);
-            why.message = format!(
-                "{name} can't be removed without SSH to {at}: {}",
-                why.message
-            );
-            let why = why.hint(format!("if it needs other connection settings, keep {name} in the inventory, but in none of the cluster's groups"));
-            return Err(if host.is_down {
-                why.hint(format!(
-                    "to confirm that its machine is powered off: --fenced {name}"
-                ))
-            } else {
-                why
-            });
-        }
-    };
+        Some(_) if is_fenced => return Ok(()),
+        Some(why) => return Err(refuse_unreachable(host, at, why).into()),
+    }
 
     let listed = site.inventory.hosts();
     let has_address = |other: &str| other != name && node::address(site, other) == address;
     let is_taken = address.is_some() && listed.iter().any(|other| has_address(other));
 
     // Cloned machines share their ID, and the inventory may name hosts without an address.
-    let nodes = kube.nodes().await?;
-    let own = node::find(site, &nodes, name).map(node::name);
+    let nodes = state.nodes()?;
+    let own = node::find(site, nodes, name).map(node::name);
     let mut others = nodes.iter().filter(|other| Some(node::name(other)) != own);
     let is_claimed = others.any(|other| {
         node::addresses(other)
@@ -249,32 +251,46 @@ pub(super) async fn verify_machine(
             .any(|one| Some(one) == address.as_deref())
     });
 
-    if is_taken || is_claimed || !is_same_machine(&remote, kube, host).await? {
+    if is_taken || is_claimed || !is_same_machine(site, host, state)? {
         let why = format!("the machine at {at} is not that of {name}; nothing was changed on it");
-        return Err(advise_listing(name, &why));
+        return Err(advise_listing(name, &why).into());
     }
     Ok(())
 }
 
-async fn is_same_machine(
-    remote: &RemoteHost,
-    kube: &KubeClient,
+fn refuse_unreachable(host: &SurplusHost, address: &str, mut why: StepFailure) -> StepFailure {
+    let name = &host.name;
+    why.message = format!(
+        "{name} can't be removed without SSH to {address}: {}",
+        why.message
+    );
+    let why = why.hint(format!("if it needs other connection settings, keep {name} in the inventory, but in none of the cluster's groups"));
+    if host.is_down {
+        why.hint(format!(
+            "to confirm that its machine is powered off: --fenced {name}"
+        ))
+    } else {
+        why
+    }
+}
+
+fn is_same_machine(
+    site: &ClusterSite,
     host: &SurplusHost,
-) -> Result<bool, StepFailure> {
-    let data = stored_data::member_with_data(remote).await?;
+    state: &ClusterState,
+) -> PlanResult<bool> {
+    let machine = state.host(&host.name);
+    let data = machine.member_with_data(site.etcd_cluster)?;
     let stored = data.map(|(_, identity)| identity.member);
-    if stored.is_some() && (host.member_id.is_some() || !host.is_plane) {
+    if stored.is_some() && (host.member_id.is_some() || !host.is_control_plane) {
         return Ok(stored == host.member_id);
     }
 
-    if crate::facts::kubelet::is_of_another_cluster(
-        &crate::facts::kubelet::read_authority(remote).await?,
-        kube.authorities(),
-    ) {
+    if machine.is_of_other_cluster()? {
         return Ok(false);
     }
     Ok(match &host.machine_id {
-        Some(id) => read_machine_id(remote).await? == *id,
+        Some(id) => machine.machine_id()? == id,
         // An etcd host without data is trusted only if an interrupted removal has verified it.
         None => host.is_half_removed && stored.is_none(),
     })

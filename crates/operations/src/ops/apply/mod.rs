@@ -1,7 +1,7 @@
 //! `kopsrun apply`: the inventory is the desired state.
 //!
-//! `collect_facts` reads the cluster. `compare` finds the differences and `plan` puts them in a
-//! safe order, both without I/O. Each step of the plan is an existing operation in a run of its own
+//! `collect_facts` describes the cluster, `compare` finds the differences, and `plan` puts them in a
+//! safe order, all without I/O. Each step of the plan is an existing operation in a run of its own
 //! (`ops::child_run`), which takes the locks and checks its preconditions again.
 
 mod action;
@@ -21,11 +21,12 @@ pub use compare::{ClusterDrift, DifferenceKind, HostDifference};
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, RunContext, StepFailure, StepsEnd, locks};
+use crate::engine::{OperationPlan, RunContext, StepFailure, StepsEnd, locks};
 use crate::facts::addresses;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
-use crate::ops::configure;
+use crate::ops::{Operation, configure};
+use crate::state::{ClusterState, PlanResult, StateReader};
 use crate::steps::change_settings;
 use crate::steps::create::{self, ClusterPresence};
 use crate::steps::rolling::RollingOptions;
@@ -112,20 +113,26 @@ impl ApplyOptions {
 /// run.
 pub async fn find_drift(site: &ClusterSite) -> Result<ClusterDrift, StepFailure> {
     let spec = ClusterSpec::read(site)?;
-    if let ClusterPresence::Exists { .. } = create::find_cluster(site).await? {
-        addresses::observe(site, None).await;
-        let options = ApplyOptions {
-            renew_within: RENEW_WITHIN,
-            ..ApplyOptions::default()
-        };
-        let kube = node::open(site).await?;
-        let facts = Box::pin(collect_facts::read_cluster(
-            site, &kube, &spec, &options, None,
-        ))
-        .await?;
-        return Ok(compare::compare(&facts));
+    let mut reader = StateReader::without_run(site);
+    if !reader.decide(|state| has_cluster(site, state)).await? {
+        return Ok(ClusterDrift::without_cluster(spec.hosts()));
     }
-    Ok(ClusterDrift::without_cluster(spec.hosts()))
+
+    addresses::observe(site, None).await;
+    let options = ApplyOptions {
+        renew_within: RENEW_WITHIN,
+        ..ApplyOptions::default()
+    };
+    let facts = reader
+        .decide(|state| collect_facts::describe_cluster(site, &spec, &options, None, state))
+        .await?;
+    Ok(compare::compare(&facts))
+}
+
+/// Returns true if the machines hold a complete cluster, running or down.
+fn has_cluster(site: &ClusterSite, state: &ClusterState) -> PlanResult<bool> {
+    let presence = create::find_cluster(site, state)?;
+    Ok(matches!(presence, ClusterPresence::Exists { .. }))
 }
 
 pub(crate) enum ApplyFindings {
@@ -134,8 +141,6 @@ pub(crate) enum ApplyFindings {
 }
 
 pub(crate) struct ClusterCreation {
-    /// The locks on the controller. A creation has no child runs, so this run holds them.
-    _locks: Vec<FileLock>,
     machines: create::CreationFindings,
     /// The number of nodes as text, such as "3 nodes".
     nodes: String,
@@ -162,27 +167,49 @@ impl Operation for ApplyOptions {
         Ok(vec![lock.map_err(locks::describe_lock_error)?])
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let spec = ClusterSpec::read(&cx.site)?;
-        let ClusterPresence::Exists { .. } = create::find_cluster(&cx.site).await? else {
-            return self
-                .observe_machines(cx, &spec)
-                .await
-                .map(ApplyFindings::Create);
-        };
+    /// Takes no cluster lock: a new cluster has no etcd, and child runs take it themselves.
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        if cx.mode.plan_only {
+            return Ok(());
+        }
 
-        let mut hosts = spec.hosts();
-        hosts.retain(|host| self.selects(host));
-        change_settings::wait_for_reverts(cx, &hosts).await?;
+        let mut hosts = ClusterSpec::read(&cx.site)?.hosts();
+        let mut reader = StateReader::new(cx);
+        if reader.decide(|state| has_cluster(&cx.site, state)).await? {
+            hosts.retain(|host| self.selects(host));
+            Ok(change_settings::wait_for_reverts(cx, &hosts).await?)
+        } else {
+            // A creation has no child runs, so this run holds the locks on the controller.
+            cx.hold_controller_locks().await
+        }
+    }
+
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        let spec = ClusterSpec::read(&cx.site)?;
+        if !has_cluster(&cx.site, state)? {
+            return Ok(ApplyFindings::Create(
+                self.decide_creation(cx, &spec, state)?,
+            ));
+        }
+
         let context = ApplyContext {
-            kube: node::open(&cx.site).await?,
             cx: cx.clone(),
             spec,
             options: self.clone(),
         };
-        Ok(ApplyFindings::Reconcile(Arc::new(
-            context.compare_cluster().await?,
-        )))
+        let reconciliation = context.compare_cluster(state)?;
+        Ok(ApplyFindings::Reconcile(Arc::new(reconciliation)))
+    }
+
+    async fn preview_children(
+        &self,
+        _: &RunContext,
+        mut facts: Self::Facts,
+    ) -> Result<Self::Facts, OperationStop> {
+        if let ApplyFindings::Reconcile(reconciliation) = &mut facts {
+            Arc::make_mut(reconciliation).preview_actions().await?;
+        }
+        Ok(facts)
     }
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
@@ -191,7 +218,6 @@ impl Operation for ApplyOptions {
                 machines,
                 nodes,
                 version,
-                ..
             }) => OperationPlan::new(
                 format!("Create a cluster of {nodes} with Kubernetes v{version}"),
                 machines.plan_part(create::SeedSteps::default())?,
@@ -235,11 +261,12 @@ fn report_drift(message: &str) -> OperationReport {
 }
 
 impl ApplyOptions {
-    async fn observe_machines(
+    fn decide_creation(
         &self,
         cx: &RunContext,
         spec: &ClusterSpec,
-    ) -> Result<ClusterCreation, OperationStop> {
+        state: &ClusterState,
+    ) -> PlanResult<ClusterCreation> {
         let refusal = |why| {
             StepFailure::new(format!("the hosts have no complete cluster, and {why}"))
                 .hint("to create a new cluster: kopsrun apply")
@@ -253,8 +280,7 @@ impl ApplyOptions {
         }
 
         Ok(ClusterCreation {
-            _locks: cx.lock_controller()?,
-            machines: create::observe(cx, spec, None, self.rolling.ready_timeout).await?,
+            machines: create::decide(cx, spec, None, self.rolling.ready_timeout, state)?,
             nodes: count_of(spec.hosts().len(), "node"),
             version: spec.require_version()?,
         })

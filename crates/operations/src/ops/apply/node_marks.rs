@@ -10,25 +10,14 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::variables;
+use crate::facts::node::applied_marks::{AppliedMarks, CONFIG_MAP};
 use crate::facts::node::{self, parse_labels};
-use crate::ops::configure::config_maps::{self, NAMESPACE};
+use crate::ops::configure::config_maps;
 use crate::steps::labels_taints::{NodeMarks, is_temporary};
 use crate::steps::taints::retaint;
 use kopsrun_cluster::kube::{ConfigMap, KubeClient, Node, NodeTaint, labels, taints};
-use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use std::collections::BTreeMap;
 use std::fmt;
-
-const CONFIG_MAP: &str = "kopsrun-applied";
-
-/// The labels (by key) and taints (by `key:effect`) that the last `apply` found in the inventory.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct AppliedMarks {
-    pub(super) labels: Vec<String>,
-    pub(super) taints: Vec<String>,
-}
 
 /// Changes of labels and taints in kubectl's syntax: `key=value`, `key=value:NoSchedule`, `key-`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,13 +30,12 @@ fn taint_name(taint: &NodeTaint) -> String {
     format!("{}:{}", taint.key, taint.effect)
 }
 
-impl AppliedMarks {
-    fn from_marks(marks: &NodeMarks) -> Self {
-        let lasting = marks.taints.iter().filter(|taint| !is_temporary(taint));
-        Self {
-            labels: marks.labels.keys().cloned().collect(),
-            taints: lasting.map(taint_name).collect(),
-        }
+/// Returns the record of these labels and taints. It leaves out the taints that are temporary.
+fn summarize_marks(marks: &NodeMarks) -> AppliedMarks {
+    let lasting = marks.taints.iter().filter(|taint| !is_temporary(taint));
+    AppliedMarks {
+        labels: marks.labels.keys().cloned().collect(),
+        taints: lasting.map(taint_name).collect(),
     }
 }
 
@@ -67,7 +55,7 @@ impl MarkChanges {
         }
 
         let present = taints(node);
-        let kept = AppliedMarks::from_marks(declared).taints;
+        let kept = summarize_marks(declared).taints;
         // The inventory may list a taint that a controller removes once the node has started.
         for taint in declared.taints.iter().filter(|taint| !is_temporary(taint)) {
             if !present.contains(taint) {
@@ -133,16 +121,6 @@ pub(super) fn read_declared(site: &ClusterSite, host: &str) -> Result<NodeMarks,
     NodeMarks::default().with_inventory(site, host)
 }
 
-/// Reads the labels and taints that the last `apply` recorded, by node name.
-pub(super) async fn read_applied(
-    kube: &KubeClient,
-) -> Result<BTreeMap<String, AppliedMarks>, StepFailure> {
-    let map = kube.config_map(NAMESPACE, CONFIG_MAP).await?;
-    let data = map.and_then(|map| map.data).unwrap_or_default();
-    let parse = |(node, text): (String, String)| Some((node, serde_json::from_str(&text).ok()?));
-    Ok(data.into_iter().filter_map(parse).collect())
-}
-
 /// Records the inventory's labels and taints. Call it only when the nodes match the inventory: a
 /// label or taint that is dropped from the record is never removed from its node.
 pub(super) async fn record(
@@ -162,7 +140,7 @@ pub(super) async fn record(
             let Some(found) = node::find(site, &nodes, &host) else {
                 continue;
             };
-            let marks = AppliedMarks::from_marks(&read_declared(site, &host)?);
+            let marks = summarize_marks(&read_declared(site, &host)?);
             let name = node::name(found).to_owned();
             if marks == AppliedMarks::default() {
                 data.remove(&name)

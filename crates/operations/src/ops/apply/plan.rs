@@ -53,7 +53,7 @@ pub(super) fn plan(
     let (mut servers, workers): (Vec<_>, Vec<_>) = joining
         .iter()
         .filter_map(|name| facts.host(name))
-        .partition(|host| host.wants_plane || host.wants_member);
+        .partition(|host| host.wants_control_plane || host.wants_member);
     // etcd has one learner at a time, and an API server needs its etcd.
     servers.sort_by_key(|host| (host.member.is_none(), !host.wants_member));
     for host in servers {
@@ -149,7 +149,13 @@ impl ApplyPlan {
         }
 
         // A half-removed host goes first, and control-plane nodes go last.
-        leaving.sort_by_key(|host| (!host.is_half_removed, host.is_plane, host.member.is_some()));
+        leaving.sort_by_key(|host| {
+            (
+                !host.is_half_removed,
+                host.is_control_plane,
+                host.member.is_some(),
+            )
+        });
         Ok(leaving)
     }
 
@@ -225,17 +231,17 @@ impl ApplyPlan {
             outdated.contains(&host.name) || host.wants_node && host.node.is_none()
         };
         let hosts: Vec<&DeclaredHost> = facts.hosts.iter().filter(is_meant).collect();
-        if let Some(plane) = facts.surplus.iter().find(|host| host.is_plane)
+        if let Some(server) = facts.surplus.iter().find(|host| host.is_control_plane)
             && options.prune.is_none()
         {
             return Err(StepFailure::new(format!(
                 "the control-plane node {} is not in the inventory's groups, so it would keep its old version",
-                plane.name
+                server.name
             ))
             .hint("put it back into the inventory, or remove it: --prune"));
         }
 
-        let control_plane_hosts = hosts.iter().filter(|host| host.wants_plane);
+        let control_plane_hosts = hosts.iter().filter(|host| host.wants_control_plane);
         let oldest = control_plane_hosts
             .clone()
             .filter_map(|host| Some(host.node.as_ref()?.kubelet))

@@ -7,48 +7,100 @@ use super::compare::{self, DifferenceKind};
 use super::facts::DriftFacts;
 use super::{collect_facts, leaving_hosts, plan};
 use crate::engine::StepFailure;
-use crate::engine::report::OperationStop;
-use crate::facts::recent_backup;
+use crate::engine::report::{OperationReport, OperationStop};
 use crate::ops::upgrade::EDITS_IN_THE_WAY;
+use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, StateReader, collect_all};
 use kopsrun_journal::RunEnd;
 use std::sync::OnceLock;
 
 pub(super) const TITLE: &str = "Apply the inventory";
 
-impl ApplyContext {
-    pub(super) async fn read_facts(&self) -> Result<DriftFacts, StepFailure> {
-        let site = &self.cx.site;
-        collect_facts::read_cluster(site, &self.kube, &self.spec, &self.options, Some(&self.cx))
-            .await
+impl Reconciliation {
+    /// Adds the notes of the previews. Anything that an operation would refuse is refused now,
+    /// before the first change.
+    pub(super) async fn preview_actions(&mut self) -> Result<(), OperationStop> {
+        if self.failure.get().is_some() {
+            return Ok(());
+        }
+
+        let previews = self.context.check_actions(&self.facts, &self.actions);
+        let previews = match previews.await {
+            Err(OperationStop::Refused(why)) => Err(why),
+            other => Ok(other?),
+        };
+        let checks = PlanChecks::default().and(&previews).and(&self.backup);
+        if let Err(stop) = checks.finish() {
+            self.refuse_plan(stop.into());
+            return Ok(());
+        }
+
+        self.notes.extend(previews?);
+        self.notes.extend(self.backup.clone()?);
+        Ok(())
     }
 
-    pub(super) async fn compare_cluster(self) -> Result<Reconciliation, OperationStop> {
-        let facts = self.read_facts().await?;
+    /// Drops all actions. The notes stay, so the differences are shown even if the plan is refused.
+    fn refuse_plan(&mut self, why: StepFailure) {
+        self.actions.clear();
+        self.failure = OnceLock::from(OperationReport::from_refusal(why));
+    }
+}
+
+impl ApplyContext {
+    pub(super) fn describe_cluster(&self, state: &ClusterState) -> PlanResult<DriftFacts> {
+        let site = &self.cx.site;
+        collect_facts::describe_cluster(site, &self.spec, &self.options, Some(&self.cx), state)
+    }
+
+    /// Finds the differences, and the actions that resolve them.
+    pub(super) fn compare_cluster(self, state: &ClusterState) -> PlanResult<Reconciliation> {
+        let facts = self.describe_cluster(state)?;
         let drift = compare::compare(&facts);
-        let mut notes = [drift.describe_differences(), drift.notes.clone()].concat();
-        let checked = async {
-            let plan = plan::plan(&facts, &drift, &self.options)?;
-            notes.extend(plan.notes);
-            notes.extend(self.check_actions(&facts, &plan.actions).await?);
-            Ok::<_, OperationStop>(plan.actions)
-        };
-        // The differences are shown even if the plan is refused.
-        let (actions, refusal) = match checked.await {
-            Ok(actions) => (actions, None),
-            Err(stop) => (Vec::new(), Some(stop.into_report()?)),
-        };
-        Ok(Reconciliation {
+        let plan = plan::plan(&facts, &drift, &self.options);
+        let actions = plan.as_ref().map_or(&[][..], |plan| &plan.actions);
+
+        let mut reconciliation = Reconciliation {
+            notes: [drift.describe_differences(), drift.notes.clone()].concat(),
+            // A missing backup is reported together with the refusals of the previews.
+            backup: self.check_backup(actions, state).attempt()?,
+            actions: actions.to_vec(),
+            failure: OnceLock::new(),
             context: self,
             facts,
             drift,
-            notes,
-            actions,
-            failure: refusal.map(OnceLock::from).unwrap_or_default(),
-        })
+        };
+        match plan {
+            Ok(plan) => reconciliation.notes.extend(plan.notes),
+            Err(why) => reconciliation.refuse_plan(why),
+        }
+        Ok(reconciliation)
     }
 
-    /// Previews the actions and returns notes for the plan. Anything that an operation would refuse
-    /// is refused now, before the first change.
+    /// Refuses without a recent backup. Returns the note about it, or `None` if the actions need
+    /// none.
+    fn check_backup(
+        &self,
+        actions: &[ApplyAction],
+        state: &ClusterState,
+    ) -> PlanResult<Option<String>> {
+        let Some(limit) = self.options.rolling.backup_age else {
+            return Ok(None);
+        };
+        if !actions.iter().any(|action| action.needs_backup) {
+            return Ok(None);
+        }
+
+        match state.require_recent_backup(limit).attempt()? {
+            Ok(set) => Ok(Some(format!("the backup {set} is recent and verified"))),
+            // A plan is often made on a controller that doesn't have the backups.
+            Err(why) if self.cx.mode.plan_only => {
+                Ok(Some(format!("applying this plan needs a backup: {why}")))
+            }
+            Err(why) => Err(why.into()),
+        }
+    }
+
+    /// Previews the actions, and returns notes for the plan.
     async fn check_actions(
         &self,
         facts: &DriftFacts,
@@ -82,10 +134,10 @@ impl ApplyContext {
                     .any(|other| other.kind == DifferenceKind::Join);
             // The API server of a node that leaves is not upgraded, and would block the worker
             // nodes.
-            let follows_plane = action.kind == DifferenceKind::Upgrade
+            let follows_control_plane = action.kind == DifferenceKind::Upgrade
                 && super::carry_out::list_leaving(facts, &actions[..index])
                     .iter()
-                    .any(|host| host.is_plane);
+                    .any(|host| host.is_control_plane);
             // New settings may add the encryption configuration, or keep an edit that an upgrade
             // refuses.
             let follows_settings = actions[..index]
@@ -109,39 +161,37 @@ impl ApplyContext {
                     let relevant = previewed.iter().filter(|note| !is_void(note));
                     notes.extend(relevant.map(|note| format!("{title}: {note}")));
                 }
-                Err(why) if follows_join || follows_plane || follows_settings && why.message.contains(EDITS_IN_THE_WAY) || index > 0 && facts.is_unsettled() => notes.push(format!(
+                Err(why) if follows_join || follows_control_plane || follows_settings && why.message.contains(EDITS_IN_THE_WAY) || index > 0 && facts.is_unsettled() => notes.push(format!(
                     "{title}: not possible yet, and checked again after the steps before it: {why}"
                 )),
-                Err(why) => return Err(why.into()),
-            }
-        }
-
-        if let Some(limit) = self.options.rolling.backup_age
-            && actions.iter().any(|action| action.needs_backup)
-        {
-            match recent_backup::require_recent_backup(&self.cx.site, limit).await {
-                Ok(set) => notes.push(format!("the backup {set} is recent and verified")),
-                // A plan is often made on a controller that doesn't have the backups.
-                Err(why) if self.cx.mode.plan_only => {
-                    notes.push(format!("applying this plan needs a backup: {why}"));
-                }
                 Err(why) => return Err(why.into()),
             }
         }
         Ok(notes)
     }
 
-    /// Verifies the machine of each host that these actions remove.
+    /// Verifies the machine of each host that these actions remove. The inventory may lack these
+    /// hosts, so they have a state of their own.
     pub(super) async fn verify_leaving(
         &self,
         facts: &DriftFacts,
         actions: &[ApplyAction],
     ) -> Result<(), StepFailure> {
-        let site = self.context_for(facts, actions)?.site;
-        for host in super::carry_out::list_leaving(facts, actions) {
-            let is_fenced = self.options.fenced.contains(&host.name);
-            leaving_hosts::verify_machine(&site, &self.kube, host, is_fenced).await?;
+        let leaving = super::carry_out::list_leaving(facts, actions);
+        if leaving.is_empty() {
+            return Ok(());
         }
+
+        // Kubernetes must not be reached through a machine that is not verified yet.
+        let cx = self.context_for(facts, actions)?;
+        let cx = cx.with_kube(self.cx.kube().await?);
+        let verify = |state: &ClusterState| {
+            collect_all(leaving.iter().map(|host| {
+                let is_fenced = self.options.fenced.contains(&host.name);
+                leaving_hosts::verify_machine(&cx.site, host, is_fenced, state)
+            }))
+        };
+        StateReader::new(&cx).decide(verify).await?;
         Ok(())
     }
 }

@@ -6,8 +6,9 @@ use super::facts::{
     ComparedNode, DeclaredHost, DriftFacts, MachineFinding, MemberStanding, NodeHolder, SurplusHost,
 };
 use super::leaving_hosts::check_way;
-use super::node_marks::{AppliedMarks, MarkChanges};
+use super::node_marks::MarkChanges;
 use super::plan::plan;
+use crate::facts::node::applied_marks::AppliedMarks;
 use crate::facts::node::parse_labels;
 use crate::steps::labels_taints::NodeMarks;
 use kopsrun_cluster::ReleaseVersion;
@@ -19,7 +20,7 @@ use serde_json::json;
 fn new_host(name: &str) -> DeclaredHost {
     DeclaredHost {
         name: name.to_owned(),
-        wants_plane: name.starts_with("cp"),
+        wants_control_plane: name.starts_with("cp"),
         wants_member: name.starts_with("cp"),
         wants_node: true,
         ..DeclaredHost::default()
@@ -36,7 +37,7 @@ fn cluster() -> DriftFacts {
             node: Some(ComparedNode {
                 kubelet: version.expect("a version"),
                 is_ready: true,
-                is_plane: host.wants_plane,
+                is_control_plane: host.wants_control_plane,
                 ..ComparedNode::default()
             }),
             ..host
@@ -66,7 +67,7 @@ impl DriftFacts {
             machine_id: Some("id".to_owned()),
             member_id: host.member.map(|_| 1),
             member: host.member,
-            is_plane: host.wants_plane,
+            is_control_plane: host.wants_control_plane,
             ..SurplusHost::default()
         });
         self.surplus.last_mut().expect("a host")
@@ -199,8 +200,8 @@ fn versions_go_up_by_one_minor_version() {
 #[test]
 fn roles_are_not_changed() {
     let mut facts = cluster();
-    facts.hosts[3].wants_plane = true;
-    facts.hosts[1].wants_plane = false;
+    facts.hosts[3].wants_control_plane = true;
+    facts.hosts[1].wants_control_plane = false;
     facts.hosts[2].wants_member = false;
     let drift = compare(&facts);
     assert_eq!((drift.differences.len(), drift.problems.len()), (0, 3));

@@ -3,9 +3,9 @@
 
 use super::set_contents::SetContents;
 use crate::facts::spec::ClusterSpec;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::tools::backup::record::{InstalledSoftware, MANIFEST_DIR};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 
 /// Returns the name, old value and new value of each entry that is in both maps and differs.
 fn changed_values<'a>(
@@ -40,21 +40,29 @@ pub(super) fn compare_images(
 
 /// Returns a note for each manifest of the inventory whose content is not in the backup set.
 /// Unreadable manifests are skipped, because a new controller may not have them at all.
-pub(super) fn compare_manifests(spec: &ClusterSpec, contents: &SetContents) -> Vec<String> {
-    let files = contents.files.iter();
+pub(super) fn compare_manifests(
+    spec: &ClusterSpec,
+    contents: &SetContents,
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
+    let files = contents.unpacked.files.iter();
     let recorded = files.filter(|(path, _)| path.starts_with(MANIFEST_DIR));
     let recorded: Vec<_> = recorded.map(|(_, file)| file.content.expose()).collect();
+    if recorded.is_empty() {
+        return Ok(Vec::new());
+    }
 
-    let differs = |path: &&PathBuf| {
-        !recorded.is_empty() && std::fs::read(path).is_ok_and(|now| !recorded.contains(&&now))
-    };
-    let describe = |path: &PathBuf| {
-        format!(
-            "{} has changed since the backup: add-ons come back as they were then",
-            path.display()
-        )
-    };
-    spec.manifests().filter(differs).map(describe).collect()
+    let notes = spec.manifests().map(|path| {
+        let name = path.display().to_string();
+        let file = path.clone();
+        let key = ["manifest_content", &name];
+        let content = state.read_input(&key, move |_| Ok(std::fs::read(file).ok()))?;
+        let differs = content.as_ref().is_some_and(|now| !recorded.contains(&now));
+        Ok(differs.then(|| {
+            format!("{name} has changed since the backup: add-ons come back as they were then")
+        }))
+    });
+    Ok(collect_all(notes)?.into_iter().flatten().collect())
 }
 
 #[cfg(test)]

@@ -12,11 +12,12 @@ mod set_contents;
 mod steps;
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{Operation, OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::spec::ClusterSpec;
+use crate::ops::Operation;
+use crate::state::{ClusterState, PlanChecks, PlanResult};
 use crate::steps::create::{self, ClusterPresence, ClusterSeed};
 use crate::steps::readiness::ReadyTimeout;
-use crate::tools::backup::backup_locations;
 use crate::wording::{count_of, format_duration};
 use configuration::RebuildConfiguration;
 use jiff::Timestamp;
@@ -57,33 +58,41 @@ impl Operation for RebuildOptions {
         COMMAND
     }
 
-    async fn observe(&self, cx: &RunContext) -> Result<Self::Facts, OperationStop> {
-        let declared = ClusterSpec::read(&cx.site)?;
-        let set = backup_locations::require_set(&cx.site.places(), &self.set, cx).await?;
-        let contents = SetContents::open(
-            set,
-            cx.site.backup_keys.clone(),
-            declared.control_plane_hosts.clone(),
-        )
-        .await?;
+    /// Takes no cluster lock, because there is no etcd yet.
+    async fn prepare(&self, _: &RunContext) -> Result<(), OperationStop> {
+        Ok(())
+    }
 
-        let presence = create::find_cluster(&cx.site).await?;
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        let declared = ClusterSpec::read(&cx.site)?;
+        let contents = SetContents::decide(&self.set, &declared.control_plane_hosts, state)?;
+        let presence = create::find_cluster(&cx.site, state)?;
         if let ClusterPresence::Exists { evidence } = &presence {
             return Err(refuse_existing_cluster(evidence).into());
         }
 
         let configuration = RebuildConfiguration::new(&declared, &contents.cluster);
         let spec = configuration.spec;
-        old_cluster::require_silence(&cx.site, &spec, &contents, &presence, self.isolated).await?;
-        seed_files::require_named_files(&cx.site, &spec, &contents).await?;
+        let silence = old_cluster::require_silence(
+            &cx.site,
+            &spec,
+            &contents,
+            &presence,
+            self.isolated,
+            state,
+        );
+        PlanChecks::default()
+            .and(&silence)
+            .and(&seed_files::require_named_files(&spec, &contents, state))
+            .finish()?;
 
         let files = seed_files::select_files(&contents);
         let notes = [
-            describe_loss(&contents.set, &spec, Timestamp::now()),
+            describe_loss(&contents.set, &spec, state)?,
             configuration.notes,
             contents.notes.clone(),
             seed_files::describe_outside(&files),
-            differences::compare_manifests(&spec, &contents),
+            differences::compare_manifests(&spec, &contents, state)?,
         ];
 
         let rebuild_context = Arc::new(RebuildContext {
@@ -102,13 +111,8 @@ impl Operation for RebuildOptions {
             proxy_configuration: rebuild_context.contents.cluster.proxy.clone(),
             files,
         };
-        let machines = create::observe(
-            cx,
-            &rebuild_context.spec,
-            Some(seed),
-            ReadyTimeout::default(),
-        )
-        .await?;
+        let timeout = ReadyTimeout::default();
+        let machines = create::decide(cx, &rebuild_context.spec, Some(seed), timeout, state)?;
 
         Ok(RebuildFindings {
             context: rebuild_context,
@@ -157,9 +161,13 @@ fn refuse_existing_cluster(evidence: &str) -> StepFailure {
 }
 
 /// Returns the notes of the plan about what the rebuild loses, and about its risks.
-fn describe_loss(set: &BackupSet, spec: &ClusterSpec, now: Timestamp) -> Vec<String> {
+fn describe_loss(
+    set: &BackupSet,
+    spec: &ClusterSpec,
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
     let manifest = &set.manifest;
-    let age = now.duration_since(manifest.taken).as_secs_f64();
+    let age = state.now().duration_since(manifest.taken).as_secs_f64();
     let mut notes = vec![
         format!(
             "all changes since {} will be lost: the backup set is {} old",
@@ -181,10 +189,14 @@ fn describe_loss(set: &BackupSet, spec: &ClusterSpec, now: Timestamp) -> Vec<Str
         ));
     }
 
-    if set.read_verification().is_none() {
+    let drilled = set.clone();
+    let is_verified = state.read_input(&["is_set_verified", &manifest.set], move |_| {
+        Ok(drilled.read_verification().is_some())
+    })?;
+    if !is_verified {
         notes.push("the backup set is intact, but has not passed a restore drill".to_owned());
     }
-    notes
+    Ok(notes)
 }
 
 fn format_time(time: Timestamp) -> String {

@@ -7,80 +7,55 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
 use crate::facts::urls;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::create::ClusterPresence;
-use futures::future::{BoxFuture, join_all};
-use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::PORT;
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
-use kopsrun_cluster::pki::port_certificate::server_certificate;
-use kopsrun_connection::HostTunnel;
-use kopsrun_safe_types::secret::Secret;
 use std::collections::BTreeSet;
-use std::io;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 const ETCD_PORT: u16 = 2379;
 
-/// Network access from the controller itself. It opens TCP connections and has no files.
-struct ControllerNetwork;
-
-impl HostAccess for ControllerNetwork {
-    fn host(&self) -> &'static str {
-        "the controller"
-    }
-
-    fn read<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<Option<Secret<Vec<u8>>>>> {
-        Box::pin(async { Ok(None) })
-    }
-
-    fn connect_port<'a>(
-        &'a self,
-        address: &'a str,
-        port: u16,
-    ) -> BoxFuture<'a, io::Result<HostTunnel>> {
-        Box::pin(async move {
-            let stream = tokio::net::TcpStream::connect((address, port)).await?;
-            Ok(Box::new(stream) as HostTunnel)
-        })
-    }
-}
-
 /// Refuses if an old address or an API endpoint serves a certificate that a CA of the set signed.
 /// The probes start from the new control-plane machines and, unless `isolated`, the controller.
-pub(super) async fn require_silence(
+pub(super) fn require_silence(
     site: &ClusterSite,
     spec: &ClusterSpec,
     contents: &SetContents,
     presence: &ClusterPresence,
     isolated: bool,
-) -> Result<(), StepFailure> {
-    let mut accesses: Vec<Box<dyn HostAccess>> = Vec::new();
-    for host in &spec.control_plane_hosts {
-        accesses.push(Box::new(site.host(host).await?));
-    }
-    if !isolated {
-        accesses.push(Box::new(ControllerNetwork));
-    }
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let authorities = ["ca.crt", "etcd/ca.crt"].map(|name| {
+        contents
+            .unpacked
+            .files
+            .get(&format!("{KUBEADM_PKI}/{name}"))
+    });
+    let find_evidence = |from: &str, address: &str, port: u16, served: Option<&[u8]>| {
+        let served = served?;
+        let mut authorities = authorities.iter().flatten();
+        let is_old_cluster = authorities.any(|ca| is_signed_by(served, ca.content.expose()));
+        is_old_cluster.then(|| format!("{from} reaches it at {}:{port}", urls::url_host(address)))
+    };
 
     let ports = list_ports(site, spec, contents, presence);
-    let authorities =
-        ["ca.crt", "etcd/ca.crt"].map(|name| contents.files.get(&format!("{KUBEADM_PKI}/{name}")));
-    let probes = accesses.iter().flat_map(|access| {
-        ports.iter().map(move |(address, port)| async move {
-            let served = server_certificate(access.as_ref(), address, *port).await?;
-            let mut authorities = authorities.iter().flatten();
-            let is_old_cluster = authorities.any(|ca| is_signed_by(&served, ca.content.expose()));
-            is_old_cluster.then(|| {
-                format!(
-                    "{} reaches it at {}:{port}",
-                    access.host(),
-                    urls::url_host(address)
-                )
-            })
-        })
-    });
-    let Some(evidence) = join_all(probes).await.into_iter().flatten().next() else {
+    let mut probes = Vec::new();
+    for host in &spec.control_plane_hosts {
+        for (address, port) in &ports {
+            let served = state.host(host).certificate_of_server(address, *port);
+            probes.push(served.map(|served| find_evidence(host, address, *port, served)));
+        }
+    }
+    if !isolated {
+        for (address, port) in &ports {
+            let served = state.certificate_of_server(address, *port);
+            probes
+                .push(served.map(|served| find_evidence("the controller", address, *port, served)));
+        }
+    }
+    let Some(evidence) = collect_all(probes)?.into_iter().flatten().next() else {
         return Ok(());
     };
 
@@ -90,7 +65,8 @@ pub(super) async fn require_silence(
     ))
     .hint("to replace it, power its machines off first")
     .hint("for a test, use --isolated on machines that can't reach it, or a lab: kopsrun backup drill --full")
-    .hint("to repair it instead, with its own inventory: kopsrun recover"))
+    .hint("to repair it instead, with its own inventory: kopsrun recover")
+    .into())
 }
 
 /// Returns the addresses and ports at which the old API servers and etcd members could answer.

@@ -4,9 +4,9 @@
 use super::configuration::{RecordedCluster, StaticPod};
 use super::set_contents::SetContents;
 use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::spec::ClusterSpec;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::create::SeedFile;
 use jiff::Timestamp;
 use kopsrun_backup::ControlPlaneArchive;
@@ -65,8 +65,15 @@ fn is_shared(path: &str, cluster: &RecordedCluster) -> bool {
 ///
 /// Returns `None` if the file stays unchanged, because it has no history or no PEM block.
 fn keep_signing_authority(contents: &SetContents, path: &str) -> Option<Secret<Vec<u8>>> {
-    let history = parse_history(contents.files.get(&history_path(path))?.content.expose());
-    let all = PemBlock::parse_all(contents.files.get(path)?.content.expose());
+    let history = parse_history(
+        contents
+            .unpacked
+            .files
+            .get(&history_path(path))?
+            .content
+            .expose(),
+    );
+    let all = PemBlock::parse_all(contents.unpacked.files.get(path)?.content.expose());
     let (first, others) = all.split_first()?;
     let others = others
         .iter()
@@ -81,7 +88,7 @@ fn keep_signing_authority(contents: &SetContents, path: &str) -> Option<Secret<V
 
 /// Returns the shared files of the set, and an empty file for each missing output file.
 pub(super) fn select_files(contents: &SetContents) -> Vec<SeedFile> {
-    let files = contents.files.iter();
+    let files = contents.unpacked.files.iter();
     let shared = files.filter(|(path, _)| is_shared(path, &contents.cluster));
     let seeds = shared.filter_map(|(path, file)| {
         Some(SeedFile {
@@ -92,7 +99,7 @@ pub(super) fn select_files(contents: &SetContents) -> Vec<SeedFile> {
     });
 
     let outputs = output_files(&contents.cluster).into_iter();
-    let outputs = outputs.filter(|path| !contents.files.contains_key(path.as_str()));
+    let outputs = outputs.filter(|path| !contents.unpacked.files.contains_key(path.as_str()));
     let outputs = outputs.map(|path| SeedFile {
         path,
         content: Secret::new(Vec::new()),
@@ -221,25 +228,27 @@ fn named_files(cluster: &RecordedCluster) -> Vec<(&str, String)> {
 
 /// Refuses if a file that a flag of the API server names is neither in the set nor on all new
 /// control-plane machines. Older sets may lack such files, and then the operator must supply them.
-pub(super) async fn require_named_files(
-    site: &ClusterSite,
+pub(super) fn require_named_files(
     spec: &ClusterSpec,
     contents: &SetContents,
-) -> Result<(), StepFailure> {
-    for (flag, path) in named_files(&contents.cluster) {
-        if contents.files.contains_key(&path) {
-            continue;
-        }
-        for host in &spec.control_plane_hosts {
-            if site.host(host).await?.stat(&path).await?.is_none() {
-                return Err(StepFailure::new(format!(
-                    "the API server needs {path} for --{flag}, but neither the backup set nor {host} has it"
-                ))
-                .hint("copy the file to all new control-plane machines, then run this command again"));
-            }
-        }
-    }
-    Ok(())
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let mut named = named_files(&contents.cluster);
+    named.retain(|(_, path)| !contents.unpacked.files.contains_key(path));
+
+    let hosts = &spec.control_plane_hosts;
+    let checks = named.iter().map(|(flag, path)| {
+        let answers = collect_all(hosts.iter().map(|host| state.host(host).has_path(path)))?;
+        let Some((host, _)) = hosts.iter().zip(answers).find(|(_, has_file)| !has_file) else {
+            return Ok(());
+        };
+        Err(StepFailure::new(format!(
+            "the API server needs {path} for --{flag}, but neither the backup set nor {host} has it"
+        ))
+        .hint("copy the file to all new control-plane machines, then run this command again")
+        .into())
+    });
+    collect_all(checks).map(drop)
 }
 
 /// Returns notes about what the old control-plane nodes had and the new ones do not get.

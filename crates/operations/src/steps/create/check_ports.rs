@@ -2,10 +2,11 @@
 
 use super::create_context::{CreateContext, PlannedNode};
 use crate::engine::StepFailure;
+use crate::facts::ports::{PortListener, PortProbe};
 use crate::facts::spec::ApiEndpoint;
-use crate::steps::closed_ports::{self, ClosedPort, ETCD_PORTS, KUBELET_PORT, can_connect};
+use crate::state::{ClusterState, PlanResult, collect_all};
+use crate::steps::closed_ports::{self, ClosedPort, ETCD_PORTS, KUBELET_PORT};
 use crate::steps::machine_rules;
-use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::kube::PORT;
 
 fn list_ports(node: &PlannedNode) -> Vec<u16> {
@@ -18,29 +19,25 @@ fn list_ports(node: &PlannedNode) -> Vec<u16> {
     ports
 }
 
-/// A script that prints the listening ports in hexadecimal. An empty machine may lack `ss`.
-const LIST_LISTENERS: &str = r#"cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | awk '$4 == "0A" {sub(/.*:/, "", $2); print $2}'"#;
-
 /// Refuses a machine on which a needed port is in use. kubeadm checks that too, but only after the
 /// packages are installed.
-async fn refuse_used_ports(node: &PlannedNode) -> Result<(), StepFailure> {
-    let text = node.remote.script(LIST_LISTENERS).await?;
+fn refuse_used_ports(node: &PlannedNode, state: &ClusterState) -> PlanResult<()> {
+    let used = state.host(&node.host).listening_ports()?;
     let ignored = node.registration.ignored_errors.join(",");
     let is_ignored = |port: u16| machine_rules::ignores_check(&ignored, &format!("Port-{port}"));
-    let is_used =
-        |port: &u16| text.lines().any(|line| line == format!("{port:04X}")) && !is_ignored(*port);
-    list_ports(node)
-        .into_iter()
-        .find(is_used)
-        .map_or(Ok(()), |port| {
-            let why = format!(
-                "{}: another program listens on port {port}, which Kubernetes needs",
-                node.host()
-            );
-            Err(StepFailure::new(why).hint(format!(
-                "stop it, or give it another port; to find it there: ss -ltnp sport = :{port}"
-            )))
-        })
+    let mut needed = list_ports(node).into_iter();
+    let Some(port) = needed.find(|port| used.contains(port) && !is_ignored(*port)) else {
+        return Ok(());
+    };
+
+    Err(StepFailure::new(format!(
+        "{}: another program listens on port {port}, which Kubernetes needs",
+        node.host
+    ))
+    .hint(format!(
+        "stop it, or give it another port; to find it there: ss -ltnp sport = :{port}"
+    ))
+    .into())
 }
 
 /// Checks the ports between the machines, and returns notes for the plan. Call it only for machines
@@ -48,58 +45,74 @@ async fn refuse_used_ports(node: &PlannedNode) -> Result<(), StepFailure> {
 ///
 /// # Errors
 /// A port is in use, a control-plane machine can't reach a port of another machine, or a worker can't reach an API server's.
-pub(super) async fn check_ports(creation: &CreateContext) -> Result<Vec<String>, StepFailure> {
-    let checks: Vec<_> = creation.nodes.iter().map(refuse_used_ports).collect();
-    try_join_all(checks).await?;
+pub(super) fn check_ports(
+    creation: &CreateContext,
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
+    let nodes = &creation.nodes;
+    collect_all(nodes.iter().map(|node| refuse_used_ports(node, state)))?;
 
-    let mut probes = Vec::new();
-    for plane in creation.control_plane_hosts() {
-        for other in creation
-            .nodes
-            .iter()
-            .filter(|other| other.host() != plane.host())
-        {
-            let outbound = list_ports(other)
-                .into_iter()
-                .map(|port| (plane, other, port));
-            let inbound = (!other.registration.is_control_plane).then_some((other, plane, PORT));
-            probes.extend(outbound.chain(inbound).map(|(from, to, port)| async move {
-                let is_open = can_connect(&from.remote, &to.registration.address, port).await;
-                (!is_open).then(|| ClosedPort {
-                    from: from.host().to_owned(),
-                    to: to.remote.clone(),
-                    port,
-                })
-            }));
-        }
+    let listeners = nodes.iter().map(|node| PortListener {
+        host: node.host.clone(),
+        ports: list_ports(node),
+    });
+    let connections = list_connections(creation);
+    let endpoint = find_endpoint_probe(creation);
+    let probes = connections.iter().map(|(probe, _)| probe).chain(&endpoint);
+    let probes: Vec<_> = probes.cloned().collect();
+    let failing = state.failing_probes(&listeners.collect::<Vec<_>>(), &probes)?;
+
+    let closed = connections
+        .into_iter()
+        .filter(|(probe, _)| failing.contains(probe))
+        .map(|(probe, to)| ClosedPort {
+            from: probe.from,
+            to: to.host.clone(),
+            port: probe.port,
+        });
+    closed_ports::refuse_closed(&closed.collect::<Vec<_>>(), state)?;
+
+    let hosts: Vec<_> = nodes.iter().map(|node| node.host.as_str()).collect();
+    let mut notes = closed_ports::warn_of_firewalls(&hosts, creation.networking()[0], state)?;
+    // This is not a refusal: a load balancer may accept no connection until it has seen a healthy
+    // API server.
+    if endpoint.is_some_and(|probe| failing.contains(&probe)) {
+        notes.push(format!(
+            "nothing answers at the API endpoint {} now, and kopsrun starts nothing there; the cluster can't start without it",
+            creation.spec.endpoint.host_and_port()
+        ));
     }
-
-    let machines: Vec<_> = creation
-        .nodes
-        .iter()
-        .map(|node| (&node.remote, list_ports(node)))
-        .collect();
-    let probe = async { tokio::join!(join_all(probes), warn_of_silent_endpoint(creation)) };
-    let (closed, endpoint) = closed_ports::while_listening(&machines, probe).await?;
-    let closed: Vec<_> = closed.into_iter().flatten().collect();
-    closed_ports::refuse_closed(&closed).await?;
-
-    let remotes: Vec<_> = machines.iter().map(|(remote, _)| *remote).collect();
-    let mut notes = closed_ports::warn_of_firewalls(&remotes, creation.networking()[0]).await;
-    notes.extend(endpoint);
     Ok(notes)
 }
 
-/// Returns a note if the external API endpoint is unreachable. This is not a refusal: a load
-/// balancer may accept no connection until it has seen a healthy API server.
-async fn warn_of_silent_endpoint(creation: &CreateContext) -> Option<String> {
+/// Returns the connections that the machines need, each with the machine to which it leads.
+fn list_connections(creation: &CreateContext) -> Vec<(PortProbe, &PlannedNode)> {
+    let probe = |from: &PlannedNode, to: &PlannedNode, port| {
+        PortProbe::new(&from.host, &to.registration.address, port)
+    };
+
+    let mut connections = Vec::new();
+    for server in creation.control_plane_hosts() {
+        let others = creation
+            .nodes
+            .iter()
+            .filter(|node| node.host != server.host);
+        for other in others {
+            for port in list_ports(other) {
+                connections.push((probe(server, other, port), other));
+            }
+            if !other.registration.is_control_plane {
+                connections.push((probe(other, server, PORT), server));
+            }
+        }
+    }
+    connections
+}
+
+/// Returns the connection to the external API endpoint, or `None` if there is no such endpoint.
+fn find_endpoint_probe(creation: &CreateContext) -> Option<PortProbe> {
     let ApiEndpoint::External { host, port, .. } = &creation.spec.endpoint else {
         return None;
     };
-    (!can_connect(&creation.init_node().remote, host, *port).await).then(|| {
-        format!(
-            "nothing answers at the API endpoint {} now, and kopsrun starts nothing there; the cluster can't start without it",
-            creation.spec.endpoint.host_and_port()
-        )
-    })
+    Some(PortProbe::new(&creation.init_node().host, host, *port))
 }

@@ -2,16 +2,17 @@
 
 use super::STEP_FILE;
 use super::kubeadm_config::{KubeadmDocuments, NodeRegistration};
-use super::machine_state::{CreationMark, CreationState, DIR};
 use super::{ClusterSeed, SeedFile};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::configuration::declared::DeclaredNodeFiles;
+use crate::facts::creation::{CreationMark, CreationState, DIR};
 use crate::facts::node::{self, api};
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::urls::url_host;
+use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::labels_taints::NodeMarks;
 use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::ReleaseVersion;
@@ -24,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// A machine that will become a node of the new cluster.
 pub(super) struct PlannedNode {
-    pub(super) remote: RemoteHost,
+    pub(super) host: String,
     pub(super) registration: NodeRegistration,
     pub(super) marks: NodeMarks,
     pub(super) files: DeclaredNodeFiles,
@@ -44,7 +45,12 @@ pub(super) struct CreateContext {
 }
 
 impl PlannedNode {
-    async fn new(site: &ClusterSite, spec: &ClusterSpec, host: &str) -> Result<Self, StepFailure> {
+    fn new(
+        site: &ClusterSite,
+        spec: &ClusterSpec,
+        host: &str,
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
         let address = node::address(site, host).ok_or_else(|| {
             StepFailure::new(format!("the IP address of {host} is unknown"))
                 .hint("set `ip` for it in the inventory")
@@ -71,9 +77,9 @@ impl PlannedNode {
                 ))
             })?;
 
-        let files = DeclaredNodeFiles::read(site, spec, host)?;
+        let files = state.host(host).declared_files(spec)?.clone();
         Ok(Self {
-            remote: site.host(host).await?,
+            host: host.to_owned(),
             registration: NodeRegistration {
                 name: host.to_lowercase(),
                 address,
@@ -86,62 +92,40 @@ impl PlannedNode {
             files,
         })
     }
-
-    pub(super) fn host(&self) -> &str {
-        &self.remote.name
-    }
-
-    pub(super) async fn read_state(&self) -> Result<CreationState, StepFailure> {
-        CreationState::read(&self.remote).await
-    }
-
-    /// Writes a file into the directory of the mark, so that it is deleted with the mark. Returns
-    /// the path.
-    pub(super) async fn write_file(&self, name: &str, text: &str) -> Result<String, StepFailure> {
-        let path = format!("{DIR}/{name}");
-        let rights = ["0600", "root", "root"];
-        self.remote
-            .write(&path, text.as_bytes(), rights, false)
-            .await?;
-        Ok(path)
-    }
 }
 
 impl CreateContext {
-    pub(super) async fn new(
+    pub(super) fn new(
         cx: &RunContext,
         spec: &ClusterSpec,
         seed: Option<ClusterSeed>,
         init_host: &str,
-        states: &[CreationState],
         patience: Duration,
-    ) -> Result<Self, StepFailure> {
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
         let version = spec.require_version()?;
-        let init = states
-            .iter()
-            .find(|state| state.host == init_host && spec.is_control_plane(init_host));
-        let init = init.ok_or_else(|| {
-            StepFailure::new(format!(
-                "{init_host} is not a control-plane host of the inventory"
-            ))
-        })?;
+        if !spec.is_control_plane(init_host) {
+            let why = format!("{init_host} is not a control-plane host of the inventory");
+            return Err(StepFailure::new(why).into());
+        }
+        let init_machine = state.host(init_host).creation_state()?;
 
         let mut hosts = spec.hosts();
         hosts.sort_by_key(|host| host != init_host);
         let nodes = hosts
             .iter()
-            .map(|host| PlannedNode::new(&cx.site, spec, host));
+            .map(|host| PlannedNode::new(&cx.site, spec, host, state));
         let origin = seed.as_ref().map(|seed| seed.origin.clone());
         let seed = seed.unwrap_or_default();
         Ok(Self {
-            nodes: try_join_all(nodes).await?,
+            nodes: collect_all(nodes)?,
             cx: cx.clone(),
             spec: spec.clone(),
             patience,
             version,
             mark: CreationMark {
                 init_host: init_host.to_owned(),
-                init_machine: init.machine_id().to_owned(),
+                init_machine: init_machine.machine_id().to_owned(),
                 origin,
             },
             documents: KubeadmDocuments::new(spec, version, &seed),
@@ -210,10 +194,43 @@ impl CreateContext {
         )
     }
 
+    pub(super) async fn connect_node(&self, node: &PlannedNode) -> Result<RemoteHost, StepFailure> {
+        Ok(self.cx.site.host(&node.host).await?)
+    }
+
+    pub(super) async fn read_state(
+        &self,
+        node: &PlannedNode,
+    ) -> Result<CreationState, StepFailure> {
+        CreationState::read(&self.connect_node(node).await?).await
+    }
+
+    pub(super) async fn read_states(
+        &self,
+        nodes: Vec<&PlannedNode>,
+    ) -> Result<Vec<CreationState>, StepFailure> {
+        try_join_all(nodes.into_iter().map(|node| self.read_state(node))).await
+    }
+
+    /// Writes a file into the directory of the mark, so that it is deleted with the mark. Returns
+    /// the path.
+    pub(super) async fn write_file(
+        &self,
+        node: &PlannedNode,
+        name: &str,
+        text: &str,
+    ) -> Result<String, StepFailure> {
+        let path = format!("{DIR}/{name}");
+        let rights = ["0600", "root", "root"];
+        let remote = self.connect_node(node).await?;
+        remote.write(&path, text.as_bytes(), rights, false).await?;
+        Ok(path)
+    }
+
     pub(super) async fn open_kube(&self) -> Result<KubeClient, StepFailure> {
         let probe = async || {
             Ok(
-                api::connect_control_plane(&self.cx.site, self.init_node().host())
+                api::connect_control_plane(&self.cx.site, &self.init_node().host)
                     .await
                     .map_err(|why| why.message),
             )
@@ -256,7 +273,7 @@ impl CreateContext {
         ]);
         self.cx
             .step_file(STEP_FILE)
-            .run(node.host(), tag, variables)
+            .run(&node.host, tag, variables)
             .await
     }
 
@@ -289,10 +306,4 @@ where
     F: Future<Output = Result<(), StepFailure>>,
 {
     join_all(futures).await.into_iter().collect()
-}
-
-pub(super) async fn read_states(
-    nodes: Vec<&PlannedNode>,
-) -> Result<Vec<CreationState>, StepFailure> {
-    try_join_all(nodes.into_iter().map(PlannedNode::read_state)).await
 }

@@ -2,34 +2,28 @@
 //! [`crate::steps::route::balancers`] keeps it up to date and `add-node` copies it.
 
 use crate::engine::StepFailure;
-use crate::facts::host::has_path;
+use crate::facts::nginx::{SETTINGS, has_other_nginx};
 use crate::facts::urls::url_host;
+use crate::state::{ClusterHost, PlanResult};
 use constcat::concat;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::PORT;
 use kopsrun_cluster::machine::layout::MANIFESTS;
 use serde_json::json;
 
-const SETTINGS: &str = "/etc/nginx/nginx.conf";
 const MANIFEST: &str = concat!(MANIFESTS, "/nginx-proxy.yml");
 
-/// Returns true if the machine has an nginx configuration for another purpose.
-pub(super) async fn has_other_nginx(remote: &RemoteHost) -> Result<bool, StepFailure> {
-    Ok(has_path(remote, SETTINGS).await?
-        && !remote
-            .query(&["grep", "-q", "kube_apiserver", SETTINGS])
-            .await?
-            .is_success)
-}
-
-pub(crate) async fn refuse_other_nginx(remote: &RemoteHost) -> Result<(), StepFailure> {
-    if has_other_nginx(remote).await? {
-        return Err(StepFailure::new(format!(
-            "{}: the local load balancer needs {SETTINGS}, but another nginx uses that file",
-            remote.name
-        )));
+pub(crate) fn refuse_other_nginx(host: ClusterHost<'_>) -> PlanResult<()> {
+    if host.has_other_nginx()? {
+        return Err(describe_other_nginx(host.name).into());
     }
     Ok(())
+}
+
+fn describe_other_nginx(host: &str) -> StepFailure {
+    StepFailure::new(format!(
+        "{host}: the local load balancer needs {SETTINGS}, but another nginx uses that file"
+    ))
 }
 
 fn format_settings(addresses: &[String]) -> String {
@@ -91,7 +85,10 @@ pub(crate) async fn write_files(
     image: &str,
     addresses: &[String],
 ) -> Result<(), StepFailure> {
-    refuse_other_nginx(remote).await?;
+    if has_other_nginx(remote).await? {
+        return Err(describe_other_nginx(&remote.name));
+    }
+
     remote
         .make_directories(&["/etc/nginx", MANIFESTS], "755")
         .await?;

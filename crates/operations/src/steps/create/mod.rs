@@ -9,7 +9,6 @@ mod check_ports;
 mod create_context;
 pub(crate) mod kubeadm_config;
 pub(crate) mod local_balancer;
-mod machine_state;
 mod plan_notes;
 mod preconditions;
 pub(crate) mod prepare;
@@ -18,11 +17,12 @@ mod ranges;
 mod steps;
 
 pub(crate) use prepare::prepare_machines;
-pub use presence::{ClusterPresence, find_cluster};
+pub(crate) use presence::{ClusterPresence, find_cluster};
 
-use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::engine::{PlanPart, RunContext};
 use crate::facts::inventory_names::check_variable_names;
 use crate::facts::spec::ClusterSpec;
+use crate::state::{ClusterState, PlanChecks, PlanResult};
 use crate::steps::readiness::ReadyTimeout;
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion};
 use create_context::CreateContext;
@@ -99,35 +99,32 @@ pub(crate) struct CreationFindings {
     preparation: Option<Arc<MachinePreparation>>,
 }
 
-/// Reads the machines. Refuses where a cluster exists.
+/// Decides whether the machines can become a cluster. Refuses where a cluster exists.
 /// The caller holds the locks on the controller; there is no etcd for a cluster lock.
-pub(crate) async fn observe(
+pub(crate) fn decide(
     cx: &RunContext,
     spec: &ClusterSpec,
     seed: Option<ClusterSeed>,
     ready_timeout: ReadyTimeout,
-) -> Result<CreationFindings, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<CreationFindings> {
     // In a rebuild, a name that looks misspelt is only a note: the lost cluster worked with this
     // inventory, and a guess must not delay its return.
     let misspelt = match check_variable_names(&cx.site, &spec.hosts()) {
-        Err(why) if seed.is_none() => return Err(why),
+        Err(why) if seed.is_none() => return Err(why.into()),
         checked => checked.err().map(|why| format!("IGNORED: {}", why.message)),
     };
-    preconditions::check_inventory(&cx.site, spec, seed.is_some())?;
-
-    let states = presence::read_machines(&cx.site).await?;
-    let presence = presence::classify(&states)?;
+    preconditions::check_inventory(&cx.site, spec, seed.is_some(), state)?;
+    let presence = find_cluster(&cx.site, state)?;
     preconditions::check_origin(&presence, seed.as_ref())?;
+
     let init_host = match &seed {
         Some(seed) => seed.init_host.clone(),
         None => choose_init_host(spec, &presence),
     };
-    let creation = CreateContext::new(cx, spec, seed, &init_host, &states, ready_timeout.0).await?;
+    let creation = CreateContext::new(cx, spec, seed, &init_host, ready_timeout.0, state)?;
     let creation = Arc::new(creation);
-
-    let is_verified =
-        |state: &machine_state::CreationState| state.host == init_host && state.is_verified();
-    if states.iter().any(is_verified) {
+    if state.host(&init_host).creation_state()?.is_verified() {
         return Ok(CreationFindings {
             context: creation,
             notes: Vec::new(),
@@ -135,7 +132,21 @@ pub(crate) async fn observe(
         });
     }
 
-    let inspections = preconditions::check_machines(&creation, &states).await?;
+    preconditions::check_machines(&creation, state)?;
+    let wanted = creation.version.to_string();
+    let bundles = BundleSupply::find(cx, &spec.hosts(), BundleVersion::Required(&wanted), state)?;
+    let preparation = MachinePreparation::for_creation(&creation, bundles);
+    let rules = preconditions::check_rules(&creation, &preparation, state);
+    PlanChecks::default()
+        .and(&preparation.check_step_file(state))
+        .and(&rules)
+        .finish()?;
+    // The ports come last and alone: a busy machine would miss the time limit of a probe.
+    let ports = match presence {
+        ClusterPresence::Absent => check_ports::check_ports(&creation, state)?,
+        _ => Vec::new(),
+    };
+
     let mut notes = plan_notes::describe_cluster(&creation);
     notes.extend(misspelt);
     if presence != ClusterPresence::Absent {
@@ -143,16 +154,7 @@ pub(crate) async fn observe(
             "an earlier run began this cluster on {init_host}; this run continues it, and resets nothing"
         ));
     }
-
-    let wanted = creation.version.to_string();
-    let bundles = BundleSupply::find(cx, &spec.hosts(), BundleVersion::Required(&wanted)).await?;
-    notes.extend(bundles.notes());
-    let preparation = MachinePreparation::for_creation(&creation, bundles);
-    preparation.check_step_file()?;
-    notes.extend(preconditions::check_rules(&creation, &preparation, &inspections).await?);
-    if states.iter().all(|state| state.traces.is_empty()) {
-        notes.extend(check_ports::check_ports(&creation).await?);
-    }
+    notes.extend([preparation.bundles.notes(), rules?, ports].concat());
     Ok(CreationFindings {
         context: creation,
         notes,

@@ -2,8 +2,6 @@
 
 use super::create_context::{CreateContext, PlannedNode};
 use super::kubeadm_config::OLDEST_MINOR;
-use super::local_balancer::has_other_nginx;
-use super::machine_state::CreationState;
 use super::prepare::MachinePreparation;
 use super::ranges::{AddressRange, check_add_on, check_overlap, read_ranges, refuse_dual_stack};
 use super::{ClusterPresence, ClusterSeed, RESET};
@@ -11,31 +9,41 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::kubespray_variables;
-use crate::facts::manifests::read_manifests;
+use crate::facts::name_resolution::PodResolver;
 use crate::facts::node::kubeconfig::is_plain;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
-use crate::steps::inspect_new_machine::NewMachineInspection;
+use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use crate::steps::machine_rules;
-use futures::future::try_join_all;
-use kopsrun_cluster::quote;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 pub(super) fn check_inventory(
     site: &ClusterSite,
     spec: &ClusterSpec,
     has_seed: bool,
-) -> Result<(), StepFailure> {
-    check_layout(spec, &groups::require_etcd_hosts(site).unwrap_or_default())?;
-    kubespray_variables::refuse_unsupported(site, &spec.hosts())?;
-    if has_seed {
-        return Ok(());
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let members = groups::require_etcd_hosts(site).unwrap_or_default();
+    let mut checks = PlanChecks::default()
+        .and(&check_layout(spec, &members))
+        .and(&kubespray_variables::refuse_unsupported(
+            site,
+            &spec.hosts(),
+        ));
+    // A restored cluster has its add-ons already.
+    if !has_seed {
+        checks = checks.and(&check_manifests(spec, state));
     }
+    checks.finish()
+}
+
+fn check_manifests(spec: &ClusterSpec, state: &ClusterState) -> PlanResult<()> {
     if spec.network_manifests.is_empty() {
         return Err(StepFailure::new("the inventory has no `kube_network_manifest`, and no node becomes Ready without a network add-on")
-            .hint("download the manifest of flannel, Calico or Cilium, put it beside the inventory, and set: kube_network_manifest: FILE"));
+            .hint("download the manifest of flannel, Calico or Cilium, put it beside the inventory, and set: kube_network_manifest: FILE")
+            .into());
     }
-    read_manifests(spec.manifests()).map(drop)
+    state.declared_manifests(spec).map(drop)
 }
 
 fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailure> {
@@ -112,21 +120,44 @@ pub(super) fn check_origin(
     }
 }
 
-/// Checks all machines, and reports all their problems in one error. Returns, by host, the
-/// inspections of the machines that have not joined yet.
-pub(super) async fn check_machines(
-    creation: &CreateContext,
-    states: &[CreationState],
-) -> Result<BTreeMap<String, NewMachineInspection>, StepFailure> {
-    if !creation.documents.cluster["etcd"]["external"].is_null() {
-        return Err(StepFailure::new(
-            "kubeadm's configuration has `etcd.external`, but etcd runs on the control-plane nodes of a new cluster",
-        ));
-    }
+/// Checks the settings and all machines. The problems of the machines are one refusal.
+pub(super) fn check_machines(creation: &CreateContext, state: &ClusterState) -> PlanResult<()> {
+    let ranges = list_ranges(creation, state);
+    PlanChecks::default()
+        .and(&refuse_external_etcd(creation))
+        .and(&check_fixed_settings(creation, state))
+        .and(&ranges)
+        .finish()?;
 
-    let state_of = |node: &PlannedNode| states.iter().find(|state| state.host == node.host());
-    let init = state_of(creation.init_node()).filter(|state| state.has_joined());
-    if let Some(begun) = init.and_then(|state| state.stage("joined"))
+    let ranges = ranges?;
+    let new_nodes = list_unjoined(creation, state)?.into_iter();
+    let problems = new_nodes.map(|node| list_problems(creation, node, &ranges, state));
+    let mut problems = collect_all(problems)?.concat();
+    problems.extend(list_twins(creation, state)?);
+    if problems.is_empty() {
+        return Ok(());
+    }
+    Err(StepFailure {
+        message: "the machines can't form a cluster yet".to_owned(),
+        hints: problems,
+    }
+    .into())
+}
+
+fn refuse_external_etcd(creation: &CreateContext) -> Result<(), StepFailure> {
+    if creation.documents.cluster["etcd"]["external"].is_null() {
+        return Ok(());
+    }
+    Err(StepFailure::new(
+        "kubeadm's configuration has `etcd.external`, but etcd runs on the control-plane nodes of a new cluster",
+    ))
+}
+
+/// Refuses a change of the settings that `kubeadm init` has made final.
+fn check_fixed_settings(creation: &CreateContext, state: &ClusterState) -> PlanResult<()> {
+    let init = state.host(&creation.init_node().host).creation_state()?;
+    if init.has_joined()
+        && let Some(begun) = init.stage("joined")
         && begun != creation.describe_fixed_settings()
     {
         return Err(StepFailure::new(format!(
@@ -135,131 +166,109 @@ pub(super) async fn check_machines(
         .hint("restore these in the inventory until the cluster is finished")
         .hint(format!(
             "to discard it instead, run on all its machines: {RESET}"
-        )));
+        ))
+        .into());
     }
+    Ok(())
+}
 
+/// Returns the ranges in which no node may have its address. Refuses ranges that don't fit together.
+fn list_ranges<'a>(
+    creation: &'a CreateContext,
+    state: &'a ClusterState,
+) -> PlanResult<Vec<(&'static str, AddressRange<'a>)>> {
     let mut ranges = read_ranges(&creation.documents.cluster["networking"])?;
     // A restored cluster keeps its ranges, good or bad, so they are not checked.
-    let mut manifests = Vec::new();
-    if !creation.has_seed() {
-        manifests = read_manifests(creation.spec.manifests())?;
-        check_overlap(&ranges)?;
-        refuse_dual_stack(&ranges)?;
+    if creation.has_seed() {
+        return Ok(ranges);
     }
-    for manifest in &manifests {
+
+    check_overlap(&ranges)?;
+    refuse_dual_stack(&ranges)?;
+    for manifest in state.declared_manifests(&creation.spec)? {
         let add_on_ranges = check_add_on(&ranges, manifest)?;
         ranges.extend(add_on_ranges);
     }
+    Ok(ranges)
+}
 
-    let mut open: Vec<_> = creation.nodes.iter().collect();
-    open.retain(|node| !state_of(node).is_some_and(CreationState::has_joined));
-    let found = try_join_all(
-        open.iter()
-            .map(|node| list_problems(creation, node, &ranges)),
-    )
-    .await?;
-    let mut inspections = BTreeMap::new();
+/// Returns the machines that have not joined yet.
+fn list_unjoined<'a>(
+    creation: &'a CreateContext,
+    state: &ClusterState,
+) -> PlanResult<Vec<&'a PlannedNode>> {
+    let nodes = creation.nodes.iter().map(|node| {
+        let has_joined = state.host(&node.host).creation_state()?.has_joined();
+        Ok((!has_joined).then_some(node))
+    });
+    Ok(collect_all(nodes)?.into_iter().flatten().collect())
+}
+
+/// Returns a problem for each two machines that have the same address or machine ID.
+fn list_twins(creation: &CreateContext, state: &ClusterState) -> PlanResult<Vec<String>> {
+    let nodes = creation.nodes.iter();
+    let machines = collect_all(nodes.map(|node| state.host(&node.host).creation_state()))?;
+    let ids: Vec<_> = machines.iter().map(|one| one.machine_id()).collect();
+
     let mut problems = Vec::new();
-    for (node, (inspection, node_problems)) in open.iter().zip(found) {
-        inspections.insert(node.host().to_owned(), inspection);
-        problems.extend(node_problems);
-    }
-
     for (index, node) in creation.nodes.iter().enumerate() {
-        let id = state_of(node).map(CreationState::machine_id);
-        for other in &creation.nodes[..index] {
-            let both = format!("{} and {}", other.host(), node.host());
+        for (other, other_id) in creation.nodes[..index].iter().zip(&ids) {
+            let both = || format!("{} and {}", other.host, node.host);
             if other.registration.address == node.registration.address {
                 problems.push(format!(
-                    "{both} have the same address: set `ip` for each in the inventory"
+                    "{} have the same address: set `ip` for each in the inventory",
+                    both()
                 ));
-            } else if id == state_of(other).map(CreationState::machine_id) {
-                problems.push(format!("{both} have the same machine ID (a cloned disk?); to fix it: rm /etc/machine-id; systemd-machine-id-setup; reboot"));
+            } else if ids[index] == *other_id {
+                problems.push(format!("{} have the same machine ID (a cloned disk?); to fix it: rm /etc/machine-id; systemd-machine-id-setup; reboot", both()));
             }
         }
     }
-
-    if problems.is_empty() {
-        Ok(inspections)
-    } else {
-        Err(StepFailure {
-            message: "the machines can't form a cluster yet".to_owned(),
-            hints: problems,
-        })
-    }
+    Ok(problems)
 }
 
 /// Checks the package sources and the rules for a kubelet's machine. Returns notes for the plan.
 ///
 /// # Errors
 /// A machine can't get its packages, or its kubelet wouldn't start.
-pub(super) async fn check_rules(
+pub(super) fn check_rules(
     creation: &CreateContext,
     preparation: &MachinePreparation,
-    inspections: &BTreeMap<String, NewMachineInspection>,
-) -> Result<Vec<String>, StepFailure> {
-    let runtimes = preparation.check_sources().await?;
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
+    let runtimes = preparation.check_sources(state)?;
     let settings = creation.documents.kubelet.to_string();
-    let machines = creation.nodes.iter().filter_map(|node| {
+    let machines = list_unjoined(creation, state)?.into_iter().map(|node| {
         let ignored = node.registration.ignored_errors.join(",");
         let allows_cgroup_v1 = machine_rules::allows_cgroup_v1(&settings, Some(&ignored));
-        let containerd = runtimes.get(node.host()).copied();
-        Some(inspections.get(node.host())?.for_rules(
-            node.host(),
-            creation.version,
-            containerd,
-            allows_cgroup_v1,
-        ))
+        let containerd = runtimes.get(&node.host).copied();
+        let inspection = state.host(&node.host).inspection()?;
+        Ok(inspection.for_rules(&node.host, creation.version, containerd, allows_cgroup_v1))
     });
-    let machines: Vec<_> = machines.collect();
-    let mut notes = machine_rules::apply(&machines, creation.version)?;
+
+    let mut notes = machine_rules::apply(&collect_all(machines)?, creation.version)?;
     notes.extend(machine_rules::warn_of_ipvs(&creation.documents.proxy));
     Ok(notes)
 }
 
-async fn list_problems(
+fn list_problems(
     creation: &CreateContext,
     node: &PlannedNode,
     ranges: &[(&str, AddressRange<'_>)],
-) -> Result<(NewMachineInspection, Vec<String>), StepFailure> {
-    let registration = &node.registration;
-    let address = &registration.address;
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
+    let host = state.host(&node.host);
+    let address = &node.registration.address;
+    let inspection = host.inspection();
+    let others = collect_all([
+        find_address_problem(host, address),
+        find_endpoint_problem(creation, node, host),
+        find_resolver_problem(creation, host),
+    ]);
+
     let accepts_swap = creation.documents.kubelet["failSwapOn"] == false;
-    let inspection = NewMachineInspection::read_from(&node.remote).await?;
-    let mut problems = inspection.problems(&registration.name, &[], accepts_swap);
-
-    let remote = &node.remote;
-    // A failure of `ip` is not a problem: an empty machine may lack that program.
-    let interfaces = remote
-        .query(&["ip", "-o", "addr", "show", "to", address])
-        .await?;
-    let is_malformed = address.parse::<IpAddr>().is_err();
-    if (interfaces.is_success || is_malformed) && interfaces.output.is_empty() {
-        problems.push(format!("no network interface has {address}: set `ip` in the inventory to its address in the cluster"));
-    }
-
-    match &creation.spec.endpoint {
-        ApiEndpoint::External { host, .. }
-            if host.parse::<IpAddr>().is_err()
-                && !remote
-                    .query(&["getent", "ahosts", "--", host])
-                    .await?
-                    .is_success =>
-        {
-            problems.push(format!("it can't resolve the API endpoint {host}"));
-        }
-        ApiEndpoint::LocalBalancer { .. }
-            if !registration.is_control_plane && has_other_nginx(remote).await? =>
-        {
-            problems.push("the local load balancer needs /etc/nginx/nginx.conf, but another nginx uses it: remove that, or set `loadbalancer_apiserver`".to_owned());
-        }
-        _ => {}
-    }
-
-    // A restored cluster has its own Corefile.
-    if !creation.has_seed() {
-        problems.extend(check_resolver(creation, node).await?);
-    }
+    let mut problems = inspection?.problems(&node.registration.name, &[], accepts_swap);
+    problems.extend(others?.into_iter().flatten());
     for (variable, range) in ranges {
         if address.parse().is_ok_and(|address| range.contains(address)) {
             problems.push(format!(
@@ -271,42 +280,77 @@ async fn list_problems(
 
     let problems = problems
         .iter()
-        .map(|problem| format!("{}: {problem}", node.host()));
-    Ok((inspection, problems.collect()))
+        .map(|problem| format!("{}: {problem}", node.host));
+    Ok(problems.collect())
 }
 
-/// A script that prints the path of the `resolv.conf` that the kubelet will give to pods, and its
-/// name servers. kubeadm avoids the stub of systemd-resolved by itself.
-const READ_RESOLVER: &str = r#"[ -n "$file" ] || { file=/etc/resolv.conf; ! systemctl -q is-active systemd-resolved || file=/run/systemd/resolve/resolv.conf; }
-echo "$file"; awk '$1 == "nameserver" {print $2}' "$file" 2>/dev/null || true"#;
+/// Returns a problem if the machine doesn't have the address that its node will get.
+fn find_address_problem(host: ClusterHost<'_>, address: &str) -> PlanResult<Option<String>> {
+    let is_missing = match address.parse::<IpAddr>() {
+        // Unknown addresses are not a problem: an empty machine may lack the program `ip`.
+        Ok(wanted) => {
+            let addresses = host.addresses().attempt()?;
+            addresses.is_ok_and(|all| !all.contains(&wanted.to_string()))
+        }
+        Err(_) => true,
+    };
+    Ok(is_missing.then(|| {
+        format!("no network interface has {address}: set `ip` in the inventory to its address in the cluster")
+    }))
+}
 
-/// Returns a problem if CoreDNS can't forward to the node's name servers. It doesn't start without
-/// one, and a loopback address would be CoreDNS itself.
-/// <https://coredns.io/plugins/loop/#troubleshooting-loops-in-kubernetes-clusters>
-async fn check_resolver(
+/// Returns a problem if the node couldn't use the API endpoint.
+fn find_endpoint_problem(
     creation: &CreateContext,
     node: &PlannedNode,
-) -> Result<Option<String>, StepFailure> {
+    host: ClusterHost<'_>,
+) -> PlanResult<Option<String>> {
+    Ok(match &creation.spec.endpoint {
+        ApiEndpoint::External { host: name, .. }
+            if name.parse::<IpAddr>().is_err() && !host.can_resolve(name)? =>
+        {
+            Some(format!("it can't resolve the API endpoint {name}"))
+        }
+        ApiEndpoint::LocalBalancer { .. }
+            if !node.registration.is_control_plane && host.has_other_nginx()? =>
+        {
+            Some("the local load balancer needs /etc/nginx/nginx.conf, but another nginx uses it: remove that, or set `loadbalancer_apiserver`".to_owned())
+        }
+        _ => None,
+    })
+}
+
+/// Returns a problem if CoreDNS can't forward to the node's name servers.
+fn find_resolver_problem(
+    creation: &CreateContext,
+    host: ClusterHost<'_>,
+) -> PlanResult<Option<String>> {
     let own = creation.documents.kubelet["resolvConf"].as_str();
-    if own == Some("") || creation.documents.cluster["dns"]["disabled"] == true {
+    let is_disabled = creation.documents.cluster["dns"]["disabled"] == true;
+    // A restored cluster has its own Corefile.
+    if creation.has_seed() || own == Some("") || is_disabled {
         return Ok(None);
     }
+    Ok(describe_resolver(
+        host.pod_resolver(own.unwrap_or_default())?,
+    ))
+}
 
-    let script = format!("file={}\n{READ_RESOLVER}", quote(own.unwrap_or_default()));
-    let text = node.remote.script(&script).await?;
-    let mut lines = text.lines();
-    let file = lines.next().unwrap_or_default();
-    let servers: Vec<_> = lines.collect();
-
-    let is_loopback = |server: &&&str| server.parse::<IpAddr>().is_ok_and(|one| one.is_loopback());
-    let fault = match servers.iter().find(is_loopback) {
+/// Returns the problem of a resolver, or `None` if it has none. CoreDNS doesn't start without a name
+/// server, and a loopback address would be CoreDNS itself.
+/// <https://coredns.io/plugins/loop/#troubleshooting-loops-in-kubernetes-clusters>
+fn describe_resolver(resolver: &PodResolver) -> Option<String> {
+    let PodResolver { file, name_servers } = resolver;
+    let is_loopback =
+        |server: &&String| server.parse::<IpAddr>().is_ok_and(|one| one.is_loopback());
+    let fault = match name_servers.iter().find(is_loopback) {
         Some(server) => format!("the name server {server}, which pods can't reach"),
-        None if servers.is_empty() => "no name server".to_owned(),
-        None => return Ok(None),
+        None if name_servers.is_empty() => "no name server".to_owned(),
+        None => return None,
     };
-    Ok(Some(format!(
+    Some(format!(
         "{file:.200} has {fault}, so CoreDNS wouldn't start: correct it, or name another file in `kubelet_configuration: {{resolvConf: FILE}}`"
-    )))
+    ))
 }
 
 #[cfg(test)]
@@ -327,6 +371,19 @@ mod tests {
         assert_eq!(check_layout(&spec, &spec.control_plane_hosts), Ok(()));
         spec.workers.push("w_2".to_owned());
         assert!(refusal(&spec, &spec.control_plane_hosts).contains("w_2"));
+    }
+
+    #[test]
+    fn coredns_needs_a_name_server_that_pods_reach() {
+        let describe = |servers: &[&str]| {
+            describe_resolver(&PodResolver {
+                file: "/etc/resolv.conf".to_owned(),
+                name_servers: servers.iter().map(ToString::to_string).collect(),
+            })
+        };
+        assert_eq!(describe(&["10.0.0.53"]), None);
+        assert!(describe(&[]).is_some_and(|why| why.contains("no name server")));
+        assert!(describe(&["10.0.0.53", "::1"]).is_some_and(|why| why.contains("::1")));
     }
 
     #[test]

@@ -4,19 +4,20 @@
 use super::STEP_FILE;
 use super::create_context::{CreateContext, finish_all};
 use super::local_balancer;
-use super::machine_state::{CreationMark, CreationState};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::step::StepDefinition;
-use crate::engine::tagged_playbook::{StepFileRun, vars};
+use crate::engine::tagged_playbook::vars;
 use crate::engine::variables::{self, Variable};
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
-use crate::facts::host::{PREPARED, has_path};
+use crate::facts::creation::{CreationMark, CreationState};
+use crate::facts::host::PREPARED;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
-use crate::facts::{api_route, node, package_manager, proxy};
+use crate::facts::{node, package_manager, proxy};
+use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use crate::tools::bundle::supply::{BundleSupply, BundleVersion, HostBundle};
 use crate::wording::{count_of, list_some};
-use futures::future::{join_all, try_join_all};
+use futures::future::try_join_all;
 use kopsrun_cluster::ReleaseVersion;
 use serde_json::{Value as Json, json};
 use sha2::{Digest, Sha256};
@@ -48,28 +49,33 @@ pub(crate) struct MachinePreparation {
 /// Plans one step that installs containerd and the packages of `version` on all these machines at
 /// once, so that `add-node` can join them. A machine with any trace of a cluster is left
 /// unchanged: `add-node` decides about it.
-pub(crate) async fn prepare_machines(
+pub(crate) fn prepare_machines(
     cx: &RunContext,
     spec: &ClusterSpec,
     hosts: &[String],
     version: ReleaseVersion,
-) -> Result<Arc<MachinePreparation>, StepFailure> {
+    state: &ClusterState,
+) -> PlanResult<Arc<MachinePreparation>> {
     // If another tool created the cluster, the inventory may omit an endpoint that the cluster has.
-    let kube = node::open(&cx.site).await?;
-    let has_balancers = api_route::cluster_endpoint(&kube).await?.is_none();
+    let endpoint = state.api_endpoint();
+    let wanted = version.to_string();
+    let bundles = BundleSupply::find(cx, hosts, BundleVersion::Required(&wanted), state);
+    PlanChecks::default()
+        .and(&endpoint)
+        .and(&bundles)
+        .finish()?;
 
-    let creation = MachinePreparation {
+    let preparation = MachinePreparation {
         cx: cx.clone(),
         spec: spec.clone(),
         hosts: hosts.to_vec(),
         version,
-        has_balancers,
+        has_balancers: endpoint?.is_none(),
         mark: None,
-        bundles: BundleSupply::find(cx, hosts, BundleVersion::Required(&version.to_string()))
-            .await?,
+        bundles: bundles?,
     };
-    creation.check_step_file()?;
-    Ok(Arc::new(creation))
+    preparation.check_step_file(state)?;
+    Ok(Arc::new(preparation))
 }
 
 /// Returns true if kopsrun creates the cluster from this inventory, so that its nodes have the
@@ -111,17 +117,20 @@ impl MachinePreparation {
     ///
     /// # Errors
     /// A machine that needs packages can't get them.
-    pub(crate) async fn check_sources(
+    pub(crate) fn check_sources(
         &self,
-    ) -> Result<BTreeMap<String, ReleaseVersion>, StepFailure> {
-        let checks: Vec<_> = self
+        state: &ClusterState,
+    ) -> PlanResult<BTreeMap<String, ReleaseVersion>> {
+        // The hosts share their sources, so one refusal is enough, and names the other hosts.
+        let checks = self
             .hosts
             .iter()
-            .map(|host| self.check_sources_of(host))
-            .collect();
+            .map(|host| self.check_sources_of(host, state).attempt());
+        let results = collect_all(checks)?;
+
         let mut versions = BTreeMap::new();
         let mut failures = Vec::new();
-        for (host, result) in self.hosts.iter().zip(join_all(checks).await) {
+        for (host, result) in self.hosts.iter().zip(results) {
             match result {
                 Ok(version) => versions.extend(version.map(|version| (host.clone(), version))),
                 Err(why) => failures.push((host, why)),
@@ -138,30 +147,36 @@ impl MachinePreparation {
                 .hints
                 .push(format!("these can't get their packages either: {others}"));
         }
-        Err(first)
+        Err(first.into())
     }
 
-    async fn check_sources_of(&self, host: &str) -> Result<Option<ReleaseVersion>, StepFailure> {
-        if !self.needs_work(host).await? {
+    fn check_sources_of(
+        &self,
+        host: &str,
+        state: &ClusterState,
+    ) -> PlanResult<Option<ReleaseVersion>> {
+        let machine = state.host(host);
+        if !self.needs_work(machine.creation_state()?)? {
             return Ok(None);
         }
 
-        let site = &self.cx.site;
-        let remote = &site.host(host).await?;
-        if !has_path(remote, "/usr/bin/apt-get").await? && !has_path(remote, "/usr/bin/dnf").await?
-        {
+        let managers = ["/usr/bin/apt-get", "/usr/bin/dnf"].map(|path| machine.has_path(path));
+        if !collect_all(managers)?.contains(&true) {
             return Err(StepFailure::new(format!(
                 "{host}: it has neither apt nor dnf, and this cluster's nodes get packages"
             ))
-            .hint("use a machine with Debian, Ubuntu or a system of Red Hat's family"));
+            .hint("use a machine with Debian, Ubuntu or a system of Red Hat's family")
+            .into());
         }
         if self.bundles.for_host(host).is_some() {
             return Ok(None);
         }
 
-        package_manager::check_repository(site, remote, self.version).await?;
-        package_manager::check_own_sources(site, remote).await?;
-        package_manager::find_containerd(site, remote).await
+        // One after the other: without a network, each would wait and then say the same.
+        let site = &self.cx.site;
+        machine.check_repository(site, self.version)?;
+        machine.check_own_sources()?;
+        machine.find_containerd(site)
     }
 
     pub(crate) fn step(self: &Arc<Self>) -> SharedStep {
@@ -179,16 +194,20 @@ impl MachinePreparation {
             .bind_context(self)
     }
 
-    fn step_file(&self) -> StepFileRun<'_> {
-        self.cx.step_file(STEP_FILE)
-    }
-
-    pub(super) fn check_step_file(&self) -> Result<(), StepFailure> {
+    /// Refuses if the step file doesn't load with the variables that it will get.
+    pub(super) fn check_step_file(&self, state: &ClusterState) -> PlanResult<()> {
         let Some(host) = self.hosts.first() else {
             return Ok(());
         };
-        self.step_file()
-            .check(host, TAG, vars(self.list_variables()))
+
+        let variables = self.list_variables();
+        let key = ["preparation", host, &json!(variables).to_string()];
+        let host = host.clone();
+        let checked = state.read_input(&key, move |reader| {
+            let step_file = reader.require_run()?.step_file(STEP_FILE);
+            step_file.check(&host, TAG, vars(variables))
+        });
+        checked.copied()
     }
 
     fn list_variables(&self) -> [(&'static str, Json); 3] {
@@ -207,7 +226,7 @@ impl MachinePreparation {
         };
         let control_plane_hosts = self.spec.control_plane_hosts.iter();
         let mut addresses: Vec<_> = control_plane_hosts
-            .filter_map(|plane| node::address(&self.cx.site, plane))
+            .filter_map(|server| node::address(&self.cx.site, server))
             .collect();
         // Sorted, so that a reordered inventory doesn't prepare the machine again.
         addresses.sort();
@@ -238,8 +257,8 @@ impl MachinePreparation {
 
     /// Returns true if the machine is not prepared with the current settings, and is not in use
     /// by a cluster other than the one that is being created.
-    async fn needs_work(&self, host: &str) -> Result<bool, StepFailure> {
-        let state = CreationState::read(&self.cx.site.host(host).await?).await?;
+    fn needs_work(&self, state: &CreationState) -> Result<bool, StepFailure> {
+        let host = &state.host;
         let is_in_use =
             !state.traces.is_empty() && (self.mark.is_none() || state.mark() != self.mark);
         // `kubeadm reset` removes the balancer, but not the file with the hash.
@@ -249,8 +268,13 @@ impl MachinePreparation {
         Ok(!is_in_use && !is_prepared)
     }
 
+    /// Reads the machine again, and returns true if it [needs work](Self::needs_work).
+    async fn is_pending(&self, host: &str) -> Result<bool, StepFailure> {
+        self.needs_work(&CreationState::read(&self.cx.site.host(host).await?).await?)
+    }
+
     async fn check_all(&self) -> Result<StepCheck, StepFailure> {
-        let pending = try_join_all(self.hosts.iter().map(|host| self.needs_work(host))).await?;
+        let pending = try_join_all(self.hosts.iter().map(|host| self.is_pending(host))).await?;
         let done = format!("containerd and Kubernetes {} are installed", self.version);
         Ok(StepCheck::done_if(!pending.contains(&true), done))
     }
@@ -260,7 +284,7 @@ impl MachinePreparation {
     }
 
     async fn prepare_one(&self, host: &str) -> Result<(), StepFailure> {
-        if !self.needs_work(host).await? {
+        if !self.is_pending(host).await? {
             return Ok(());
         }
 
@@ -269,7 +293,7 @@ impl MachinePreparation {
         package_manager::wait_until_free(&remote, self.cx.wait()).await?;
         let bundle = self.bundles.for_host(host);
         if let Some(bundle) = bundle {
-            bundle.copy_packages().await?;
+            bundle.copy_packages(site).await?;
         }
 
         let host_variables = [
@@ -278,10 +302,13 @@ impl MachinePreparation {
             proxy::step_variable(site, [host])?,
         ];
         let variables = vars(self.list_variables().into_iter().chain(host_variables));
-        self.step_file().run(host, TAG, variables).await?;
+        self.cx
+            .step_file(STEP_FILE)
+            .run(host, TAG, variables)
+            .await?;
 
         if let Some(bundle) = bundle {
-            bundle.import_images().await?;
+            bundle.import_images(site).await?;
         }
         if let Some((image, addresses)) = self.balancer_of(host) {
             local_balancer::write_files(&remote, image, &addresses).await?;

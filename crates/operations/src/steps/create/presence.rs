@@ -1,15 +1,15 @@
 //! Finds out if the inventory's machines hold a cluster. It reads their disks and asks no API
 //! server, because a cluster that is down still exists.
 
-use super::machine_state::{CreationState, DIR};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
-use futures::future::join_all;
+use crate::facts::creation::{CreationState, DIR};
+use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 
 /// The state of the cluster on the inventory's machines.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClusterPresence {
+pub(crate) enum ClusterPresence {
     /// Every machine was asked, and none has a trace of Kubernetes or etcd.
     Absent,
     /// The machines carry the mark of an unfinished creation, which `build_steps` finishes.
@@ -27,13 +27,20 @@ pub enum ClusterPresence {
 ///
 /// # Errors
 /// An unreachable machine may hold the cluster, or the machines don't belong to the same cluster.
-pub async fn find_cluster(site: &ClusterSite) -> Result<ClusterPresence, StepFailure> {
-    // Read the control plane first: if a cluster exists, there is no need to wait for its workers.
-    let control_plane_hosts = read_hosts(site, &list_control_planes(site)).await;
-    let reachable: Vec<CreationState> = control_plane_hosts.into_iter().flatten().collect();
-    match classify(&reachable) {
+pub(crate) fn find_cluster(
+    site: &ClusterSite,
+    state: &ClusterState,
+) -> PlanResult<ClusterPresence> {
+    // Ask the control plane first: if a cluster exists, there is no need to wait for its workers.
+    // One machine is enough to show that, so the unreachable ones are left out.
+    let servers = list_control_planes(site);
+    let answers = servers
+        .iter()
+        .map(|host| state.host(host).creation_state().cloned().attempt());
+    let reachable: Vec<_> = collect_all(answers)?.into_iter().flatten().collect();
+    match classify(&reachable, &servers) {
         Ok(found @ ClusterPresence::Exists { .. }) => Ok(found),
-        _ => classify(&read_machines(site).await?),
+        _ => Ok(classify(&list_machines(site, state)?, &servers)?),
     }
 }
 
@@ -46,29 +53,19 @@ fn list_control_planes(site: &ClusterSite) -> Vec<String> {
     control_plane_hosts
 }
 
-/// Reads the state of all nodes and etcd members of the inventory. Fails if one is unreachable.
-pub(super) async fn read_machines(site: &ClusterSite) -> Result<Vec<CreationState>, StepFailure> {
+/// Returns the state of all nodes and etcd members of the inventory. Refuses if one is unreachable.
+fn list_machines(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<CreationState>> {
     let mut hosts = list_control_planes(site);
     let mut workers = groups::workers(site);
     workers.retain(|worker| !hosts.contains(worker));
     hosts.extend(workers);
-    let states = read_hosts(site, &hosts).await.into_iter();
-    states.collect::<Result<_, _>>().map_err(|why| {
+
+    let machines = hosts
+        .iter()
+        .map(|host| state.host(host).creation_state().cloned());
+    collect_all(machines).map_refusals(|why| {
         why.hint("a cluster is created only when all machines are reachable, because any of them may hold an existing one")
     })
-}
-
-async fn read_hosts(
-    site: &ClusterSite,
-    hosts: &[String],
-) -> Vec<Result<CreationState, StepFailure>> {
-    let control_plane_hosts = list_control_planes(site);
-    let reads = hosts.iter().map(async |host| {
-        let mut state = CreationState::read(&site.host(host).await?).await?;
-        state.is_control_plane = control_plane_hosts.contains(host);
-        Ok(state)
-    });
-    join_all(reads).await
 }
 
 fn describe_trace(machine: &CreationState) -> String {
@@ -85,7 +82,12 @@ fn refuse_machine(machine: &CreationState, why: &str) -> StepFailure {
         ))
 }
 
-pub(super) fn classify(machines: &[CreationState]) -> Result<ClusterPresence, StepFailure> {
+/// Finds out what the `machines` hold. `servers` are the hosts of the control plane and of etcd.
+fn classify(
+    machines: &[CreationState],
+    servers: &[String],
+) -> Result<ClusterPresence, StepFailure> {
+    let is_server = |machine: &CreationState| servers.contains(&machine.host);
     let used = || machines.iter().filter(|machine| !machine.traces.is_empty());
     let Some(any) = used().next() else {
         return Ok(ClusterPresence::Absent);
@@ -94,7 +96,7 @@ pub(super) fn classify(machines: &[CreationState]) -> Result<ClusterPresence, St
     // A mark counts only while the machine of `kubeadm init`, which it names, has it too.
     let begun = used().filter_map(CreationState::mark).find_map(|mark| {
         let init = machines.iter().find(|machine| {
-            machine.is_control_plane
+            is_server(machine)
                 && machine.host == mark.init_host
                 && machine.machine_id() == mark.init_machine
                 && machine.mark().as_ref() == Some(&mark)
@@ -102,9 +104,9 @@ pub(super) fn classify(machines: &[CreationState]) -> Result<ClusterPresence, St
         Some((init, mark))
     });
     let Some((init, mark)) = begun else {
-        return match used().find(|machine| machine.is_control_plane && machine.mark().is_none()) {
-            Some(plane) => Ok(ClusterPresence::Exists {
-                evidence: describe_trace(plane),
+        return match used().find(|machine| is_server(machine) && machine.mark().is_none()) {
+            Some(server) => Ok(ClusterPresence::Exists {
+                evidence: describe_trace(server),
             }),
             None => Err(refuse_machine(
                 any,
@@ -155,12 +157,10 @@ mod tests {
             .into_iter()
             .zip(lines)
             .map(|(host, lines)| {
-                let mut state =
-                    CreationState::parse(host, &format!("id id-{host}\n{}", lines.join("\n")));
-                state.is_control_plane = host != "w1";
-                state
+                CreationState::parse(host, &format!("id id-{host}\n{}", lines.join("\n")))
             });
-        classify(&machines.collect::<Vec<_>>())
+        let servers = ["cp1", "cp2"].map(str::to_owned);
+        classify(&machines.collect::<Vec<_>>(), &servers)
     }
 
     #[test]

@@ -1,8 +1,8 @@
 use super::create_context::PlannedNode;
 use super::kubeadm_config::{KubeadmDocuments, NodeRegistration};
-use super::machine_state::CreationMark;
 use super::*;
 use crate::engine::OperationPlan;
+use crate::facts::creation::CreationMark;
 use crate::test_cluster::{TestCluster, assert_plan, draw_plan};
 
 #[test]
@@ -11,7 +11,7 @@ fn network_is_installed_before_other_nodes_join() {
     let spec = ClusterSpec::read(&cluster.cx.site).expect("a spec");
     let version = spec.require_version().expect("a version");
     let nodes = spec.hosts().into_iter().map(|host| PlannedNode {
-        remote: cluster.remote(&host),
+        host: host.clone(),
         registration: NodeRegistration {
             address: host.replace("node", "10.0.0."),
             is_control_plane: spec.is_control_plane(&host),

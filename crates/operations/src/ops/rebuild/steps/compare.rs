@@ -19,7 +19,7 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
 }
 
 async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
-    let recorded = &rebuild_context.contents.software;
+    let recorded = &rebuild_context.contents.unpacked.software;
     let Some(usual) = recorded.get(&rebuild_context.contents.source_node) else {
         return Ok("the backup set has nothing to compare with".to_owned());
     };

@@ -90,7 +90,11 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
 
     let file = format!("{staging}/snapshot.db");
     remote
-        .send(&file, rebuild_context.contents.snapshot.path(), "0600")
+        .send(
+            &file,
+            rebuild_context.contents.unpacked.snapshot.path(),
+            "0600",
+        )
         .await?;
     let revision = snapshot.summary.revision;
     let bump = raised_revision(revision, jiff::Timestamp::now().as_second()) - revision;

@@ -11,7 +11,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::facts::node;
 use crate::facts::settings::merge_over;
 use crate::facts::spec::ClusterSpec;
-use crate::ops::rebuild::set_contents::parse_mapping;
+use crate::tools::backup::unpacked_set::parse_mapping;
 use kopsrun_cluster::kube::{self, ConfigMap, KubeClient, Node};
 use kopsrun_journal::EventSink;
 use serde_json::{Value as Json, json};

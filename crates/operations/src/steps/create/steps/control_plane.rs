@@ -3,10 +3,10 @@
 use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::facts::creation::{CreationState, DIR};
 use crate::facts::spec::ApiEndpoint;
 use crate::steps::create::SeedFile;
-use crate::steps::create::create_context::{CreateContext, PlannedNode, finish_all, read_states};
-use crate::steps::create::machine_state::{CreationState, DIR};
+use crate::steps::create::create_context::{CreateContext, PlannedNode, finish_all};
 use futures::future::try_join_all;
 use std::sync::Arc;
 
@@ -24,7 +24,9 @@ fn has_passed(state: &CreationState) -> bool {
 }
 
 async fn check_preflight(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let states = read_states(creation.control_plane_hosts().collect()).await?;
+    let states = creation
+        .read_states(creation.control_plane_hosts().collect())
+        .await?;
     Ok(StepCheck::done_if(
         states.iter().all(has_passed),
         "the checks passed, and the images are there",
@@ -34,7 +36,7 @@ async fn check_preflight(creation: &CreateContext) -> Result<StepCheck, StepFail
 async fn run_preflight(creation: &CreateContext) -> Result<(), StepFailure> {
     let checks = creation.control_plane_hosts().map(async |node| {
         let text = creation.documents.init_text(&node.registration);
-        node.write_file("preflight.yaml", &text).await?;
+        creation.write_file(node, "preflight.yaml", &text).await?;
         creation.run_tag(node, "preflight").await.map_err(|why| {
             why.hint("to accept a failed check, list its name in `kubeadm_ignore_preflight_errors`")
         })
@@ -55,7 +57,7 @@ async fn list_missing<'a>(
     node: &PlannedNode,
 ) -> Result<Vec<&'a SeedFile>, StepFailure> {
     // Once the node has joined, its files belong to the cluster and must stay as they are.
-    if node.read_state().await?.has_joined() {
+    if creation.read_state(node).await?.has_joined() {
         return Ok(Vec::new());
     }
 
@@ -64,7 +66,8 @@ async fn list_missing<'a>(
         .iter()
         .map(|file| file.path.as_str())
         .collect();
-    let existing = host_files::files(&node.remote, &paths).await?;
+    let remote = creation.connect_node(node).await?;
+    let existing = host_files::files(&remote, &paths).await?;
 
     let is_missing = |file: &&SeedFile| {
         let content = file.content.expose();
@@ -90,14 +93,13 @@ async fn check_seed_files(creation: &CreateContext) -> Result<StepCheck, StepFai
 
 async fn write_seed_files(creation: &CreateContext) -> Result<(), StepFailure> {
     let writes = creation.control_plane_hosts().map(async |node| {
+        let remote = creation.connect_node(node).await?;
         for file in list_missing(creation, node).await? {
             let path = file.path.as_str();
             let directory = path.rsplit_once('/').map(|(directory, _)| directory);
-            node.remote
-                .make_directories(directory.as_slice(), "755")
-                .await?;
+            remote.make_directories(directory.as_slice(), "755").await?;
             let mode = format!("{:04o}", file.mode & 0o777);
-            node.remote
+            remote
                 .write(path, file.content.expose(), [&mode, "root", "root"], false)
                 .await?;
         }
@@ -108,14 +110,14 @@ async fn write_seed_files(creation: &CreateContext) -> Result<(), StepFailure> {
 
 pub(super) fn init_step(creation: &Arc<CreateContext>) -> SharedStep {
     StepDefinition::new("kubeadm-init", check_init, run_init)
-        .title(format!("Start the control plane on {}", creation.init_node().host()))
+        .title(format!("Start the control plane on {}", creation.init_node().host))
         .sentence(if creation.has_seed() { "run kubeadm init on the restored data: leaf certificates, etcd, API server, controllers" } else { "run kubeadm init: certificates, etcd, API server, controllers, kube-proxy and CoreDNS" })
         .point_of_no_return()
         .bind_context(creation)
 }
 
 async fn check_init(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let state = creation.init_node().read_state().await?;
+    let state = creation.read_state(creation.init_node()).await?;
     Ok(StepCheck::done_if(
         state.has_joined(),
         "kubeadm init has succeeded",
@@ -124,11 +126,13 @@ async fn check_init(creation: &CreateContext) -> Result<StepCheck, StepFailure> 
 
 async fn run_init(creation: &CreateContext) -> Result<(), StepFailure> {
     let node = creation.init_node();
-    node.write_file(
-        "init.yaml",
-        &creation.documents.init_text(&node.registration),
-    )
-    .await?;
+    creation
+        .write_file(
+            node,
+            "init.yaml",
+            &creation.documents.init_text(&node.registration),
+        )
+        .await?;
 
     let settings = creation.describe_fixed_settings();
     creation
@@ -139,12 +143,12 @@ async fn run_init(creation: &CreateContext) -> Result<(), StepFailure> {
                 let endpoint = creation.describe_endpoint();
                 why = why.hint(format!(
                     "{endpoint} must lead to port 6443 of {}, also from that machine",
-                    node.host()
+                    node.host
                 ));
             }
             why.hint(format!(
                 "on {}, read {DIR}/kubeadm.log and: journalctl -u kubelet",
-                node.host()
+                node.host
             ))
         })
 }
@@ -157,7 +161,7 @@ pub(super) fn upload_step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
 }
 
 async fn check_upload(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let state = creation.init_node().read_state().await?;
+    let state = creation.read_state(creation.init_node()).await?;
     Ok(StepCheck::done_if(
         state.stage("uploaded").is_some(),
         "they name the new endpoint",

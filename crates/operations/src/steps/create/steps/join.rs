@@ -5,11 +5,11 @@ use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::facts::api_route;
+use crate::facts::creation::{CreationState, DIR};
 use crate::facts::etcd::status;
 use crate::facts::node::kubeconfig::KubeconfigCluster;
 use crate::facts::urls::host_and_port;
-use crate::steps::create::create_context::{CreateContext, PlannedNode, read_states};
-use crate::steps::create::machine_state::{CreationState, DIR};
+use crate::steps::create::create_context::{CreateContext, PlannedNode};
 use crate::wording::count_of;
 use base64::Engine as _;
 use futures::{StreamExt, stream};
@@ -47,7 +47,9 @@ pub(super) fn step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
 }
 
 async fn check_joined(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let states = read_states(creation.nodes.iter().collect()).await?;
+    let states = creation
+        .read_states(creation.nodes.iter().collect())
+        .await?;
     Ok(StepCheck::done_if(
         states.iter().all(CreationState::has_joined),
         "all have joined",
@@ -62,16 +64,13 @@ struct NodeJoins<'a> {
 
 async fn join_all_nodes(creation: &CreateContext) -> Result<(), StepFailure> {
     let paths = SHARED.map(|name| format!("{KUBEADM_PKI}/{name}"));
-    let mut shared = host_files::files(
-        &creation.init_node().remote,
-        &paths.each_ref().map(String::as_str),
-    )
-    .await?;
+    let first = creation.connect_node(creation.init_node()).await?;
+    let mut shared = host_files::files(&first, &paths.each_ref().map(String::as_str)).await?;
     shared.retain(|path, _| paths.contains(path));
     if let Some(missing) = paths.iter().find(|path| !shared.contains_key(*path)) {
         return Err(StepFailure::new(format!(
             "{}: {missing} is missing",
-            creation.init_node().host()
+            creation.init_node().host
         )));
     }
 
@@ -97,8 +96,11 @@ impl NodeJoins<'_> {
     async fn join_control_planes(&self) -> Result<(), StepFailure> {
         let mut control_plane_hosts: Vec<&PlannedNode> =
             self.creation.control_plane_hosts().collect();
-        let etcd =
-            status::open_through(std::slice::from_ref(&self.creation.init_node().remote)).await?;
+        let first = self
+            .creation
+            .connect_node(self.creation.init_node())
+            .await?;
+        let etcd = status::open_through(&[first]).await?;
         for learner in etcd.members().await?.iter().filter(|member| member.learner) {
             let is_learner = |node: &PlannedNode| {
                 let mut hosts = learner
@@ -125,7 +127,7 @@ impl NodeJoins<'_> {
         let name = &node.registration.name;
         creation.cx.check_cancelled()?;
         creation.run_tag(node, "wait").await?;
-        let state = node.read_state().await?;
+        let state = creation.read_state(node).await?;
         if state.has_joined() {
             return Ok(());
         }
@@ -138,12 +140,12 @@ impl NodeJoins<'_> {
         joined.and(revoked).map_err(|why| {
             why.hint(format!(
                 "on {}, read {DIR}/kubeadm.log and: journalctl -u kubelet",
-                node.host()
+                node.host
             ))
         })?;
 
         self.switch_to_endpoint(node).await?;
-        creation.cx.progress(format!("{} has joined", node.host()));
+        creation.cx.progress(format!("{} has joined", node.host));
         Ok(())
     }
 
@@ -180,16 +182,15 @@ impl NodeJoins<'_> {
         let creation = self.creation;
         let registration = &node.registration;
         if registration.is_control_plane {
-            node.remote
-                .make_directories(&[KUBEADM_ETCD_PKI], "755")
-                .await?;
+            let remote = creation.connect_node(node).await?;
+            remote.make_directories(&[KUBEADM_ETCD_PKI], "755").await?;
             for (path, file) in &self.shared {
                 let mode = if path.ends_with(".crt") {
                     "0644"
                 } else {
                     "0600"
                 };
-                node.remote
+                remote
                     .write(path, file.bytes.expose(), [mode, "root", "root"], false)
                     .await?;
             }
@@ -210,8 +211,9 @@ impl NodeJoins<'_> {
         let token = creation.wait_until("the API server", create).await?;
 
         let access = cluster.kubeconfig("joining", &[format!("token: {}", token.expose())]);
-        let access = node.write_file("join.conf", &access).await?;
-        node.write_file("join.yaml", &registration.join_text(&access))
+        let access = creation.write_file(node, "join.conf", &access).await?;
+        creation
+            .write_file(node, "join.yaml", &registration.join_text(&access))
             .await?;
         creation.run_tag(node, "join").await
     }
@@ -224,14 +226,15 @@ impl NodeJoins<'_> {
         if !node.registration.is_control_plane
             && let Some((host, port)) = host_and_port(&endpoint)
         {
+            let remote = creation.connect_node(node).await?;
             let probe = async || {
-                let answers = api_route::is_ready(&node.remote, &host, port).await;
+                let answers = api_route::is_ready(&remote, &host, port).await;
                 Ok(answers
                     .then_some(())
                     .ok_or_else(|| format!("no API server answers at {endpoint}")))
             };
             creation
-                .wait_until(&format!("the API endpoint of {}", node.host()), probe)
+                .wait_until(&format!("the API endpoint of {}", node.host), probe)
                 .await?;
         }
         creation.run_tag(node, "endpoint").await

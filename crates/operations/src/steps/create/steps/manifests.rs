@@ -74,7 +74,7 @@ impl ManifestBatch {
     }
 
     async fn check_hash(&self) -> Result<StepCheck, StepFailure> {
-        let state = self.creation.init_node().read_state().await?;
+        let state = self.creation.read_state(self.creation.init_node()).await?;
         Ok(StepCheck::done_if(
             state.stage(self.stage) == Some(&self.hash_files()),
             "applied",
@@ -85,13 +85,15 @@ impl ManifestBatch {
         let creation = &self.creation;
         let node = creation.init_node();
         for file in &self.files {
-            node.write_file("manifest.yaml", file.text.expose()).await?;
+            creation
+                .write_file(node, "manifest.yaml", file.text.expose())
+                .await?;
             let what = format!("the manifest {}", file.path.display());
             let apply = async || {
                 let applied = creation.run_tag(node, "manifest").await;
                 applied
                     .map_err(|why| StepFailure::new(format!("{what} can't be applied: {why}")))?;
-                let state = node.read_state().await?;
+                let state = creation.read_state(node).await?;
                 Ok(state
                     .stage("pending")
                     .map_or(Ok(()), |why| Err(why.to_owned())))

@@ -2,8 +2,8 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
-use crate::steps::create::create_context::{CreateContext, finish_all, read_states};
-use crate::steps::create::machine_state::DIR;
+use crate::facts::creation::DIR;
+use crate::steps::create::create_context::{CreateContext, finish_all};
 use crate::wording::count_of;
 use std::sync::Arc;
 
@@ -27,7 +27,9 @@ pub(in crate::steps::create) fn remove_step(creation: &Arc<CreateContext>) -> Sh
 }
 
 async fn count_marks(creation: &CreateContext) -> Result<usize, StepFailure> {
-    let states = read_states(creation.nodes.iter().collect()).await?;
+    let states = creation
+        .read_states(creation.nodes.iter().collect())
+        .await?;
     let is_ours = |mark: &_| *mark == creation.mark;
     Ok(states
         .iter()

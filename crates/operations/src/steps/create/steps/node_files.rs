@@ -6,7 +6,8 @@ use crate::engine::{SharedStep, StepFailure};
 use crate::facts::configuration::declared::DeclaredNodeFiles;
 use crate::facts::configuration::kubeadm;
 use crate::facts::encryption::{EncryptionFile, EncryptionKey, OWN_FILE};
-use crate::steps::create::create_context::{CreateContext, PlannedNode, finish_all};
+use crate::steps::create::create_context::{CreateContext, finish_all};
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::KUBEADM_PATCHES;
 use kopsrun_safe_types::secret::Secret;
@@ -23,7 +24,7 @@ pub(super) fn step(creation: &Arc<CreateContext>) -> SharedStep {
 /// Returns the file with the keys that encrypt Secrets, and creates it if it is missing. A file of
 /// an earlier attempt is kept, because Secrets may have been written with its key.
 async fn find_keys(creation: &CreateContext) -> Result<Secret<Vec<u8>>, StepFailure> {
-    let first = &creation.init_node().remote;
+    let first = creation.connect_node(creation.init_node()).await?;
     let found = first.read(OWN_FILE).await;
     if let Some(keys) = found.map_err(|error| StepFailure::from_host_io(&first.name, error))? {
         return Ok(keys);
@@ -31,19 +32,17 @@ async fn find_keys(creation: &CreateContext) -> Result<Secret<Vec<u8>>, StepFail
     let keys =
         EncryptionFile::for_secrets(vec![EncryptionKey::generate(1), EncryptionKey::identity()]);
     let keys = Secret::new(keys.to_bytes());
-    write_file(creation.init_node(), OWN_FILE, keys.expose()).await?;
+    write_file(&first, OWN_FILE, keys.expose()).await?;
     Ok(keys)
 }
 
-async fn write_file(node: &PlannedNode, path: &str, content: &[u8]) -> Result<(), StepFailure> {
+async fn write_file(remote: &RemoteHost, path: &str, content: &[u8]) -> Result<(), StepFailure> {
     let directory = path
         .rsplit_once('/')
         .map(|parts| parts.0)
         .filter(|dir| !dir.is_empty());
-    node.remote
-        .make_directories(directory.as_slice(), "755")
-        .await?;
-    node.remote
+    remote.make_directories(directory.as_slice(), "755").await?;
+    remote
         .write(path, content, ["0600", "0", "0"], false)
         .await?;
     Ok(())
@@ -55,13 +54,8 @@ async fn run(creation: &CreateContext) -> Result<String, StepFailure> {
     // need no check: they have worked before.
     if !creation.has_seed() {
         let others = [&documents.kubelet, &documents.proxy];
-        kubeadm::validate(
-            &creation.init_node().remote,
-            &documents.cluster,
-            &Json::Null,
-            &others,
-        )
-        .await?;
+        let first = creation.connect_node(creation.init_node()).await?;
+        kubeadm::validate(&first, &documents.cluster, &Json::Null, &others).await?;
     }
 
     let keys = &if documents.has_new_key {
@@ -71,21 +65,22 @@ async fn run(creation: &CreateContext) -> Result<String, StepFailure> {
     };
 
     let writes = creation.nodes.iter().map(async |node| {
-        if node.read_state().await?.has_joined() {
+        if creation.read_state(node).await?.has_joined() {
             return Ok(());
         }
 
         let DeclaredNodeFiles { patches, files } = &node.files;
-        node.remote.remove(KUBEADM_PATCHES).await?;
+        let remote = creation.connect_node(node).await?;
+        remote.remove(KUBEADM_PATCHES).await?;
         for (path, text) in patches {
-            write_file(node, path, text.as_bytes()).await?;
+            write_file(&remote, path, text.as_bytes()).await?;
         }
         for file in files {
-            write_file(node, &file.path, file.content.expose()).await?;
+            write_file(&remote, &file.path, file.content.expose()).await?;
         }
         match keys.as_ref() {
             Some(keys) if node.registration.is_control_plane => {
-                write_file(node, OWN_FILE, keys.expose()).await
+                write_file(&remote, OWN_FILE, keys.expose()).await
             }
             _ => Ok(()),
         }

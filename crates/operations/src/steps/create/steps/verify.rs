@@ -60,7 +60,7 @@ pub(super) fn step(creation: &Arc<CreateContext>) -> SharedStep {
 }
 
 async fn check_verified(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
-    let state = creation.init_node().read_state().await?;
+    let state = creation.read_state(creation.init_node()).await?;
     Ok(StepCheck::done_if(
         state.is_verified(),
         "all nodes are Ready",
@@ -101,7 +101,7 @@ async fn verify_cluster(creation: &CreateContext) -> Result<(), StepFailure> {
         creation
             .nodes
             .iter()
-            .map(|node| probe.verify_node(node.host(), creation.patience, must_work)),
+            .map(|node| probe.verify_node(&node.host, creation.patience, must_work)),
     )
     .await?;
 
@@ -121,7 +121,7 @@ async fn wait_for_node(
     if node.registration.is_control_plane {
         api::wait_for_apiserver(
             &creation.cx.site,
-            node.host(),
+            &node.host,
             creation.patience,
             creation.cx.wait(),
         )
@@ -133,10 +133,11 @@ async fn wait_for_node(
 /// Checks that etcd has one healthy voter for each control-plane node, and no other member. The
 /// inner error says why not.
 async fn check_members(creation: &CreateContext) -> Result<Result<(), String>, StepFailure> {
-    let remotes: Vec<_> = creation
-        .control_plane_hosts()
-        .map(|node| node.remote.clone())
-        .collect();
+    let mut remotes = Vec::new();
+    for node in creation.control_plane_hosts() {
+        remotes.push(creation.connect_node(node).await?);
+    }
+
     let view = status::open_through(&remotes).await?.cluster_view().await;
     Ok(view.map_err(|error| error.to_string()).and_then(|view| {
         let healthy = view
