@@ -88,7 +88,7 @@ impl OperationArgs {
         let site = has_inventory.then(|| self.site(context)).transpose()?;
         let places = self.places(context)?;
         super::block_on(context, async {
-            Ok(backup_locations::find_latest(&places, site.as_ref(), &StderrProgress).await?)
+            Ok(backup_locations::require_latest(&places, site.as_ref(), &StderrProgress).await?)
         })
     }
 

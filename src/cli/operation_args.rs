@@ -168,7 +168,10 @@ impl OperationArgs {
         context: &CommandContext,
     ) -> Result<u8, CliFailure> {
         let request = &request.into();
-        let sources = context.sources(&self.hosts)?;
+        let sources = match site.recording {
+            Some(_) => Vec::new(),
+            None => context.sources(&self.hosts)?,
+        };
         let mut meta = RunMeta::new(
             request.command(),
             &context.command_line,
@@ -285,6 +288,7 @@ impl OperationArgs {
             pending: Default::default(),
             down: Default::default(),
             is_for_report: false,
+            recording: None,
             etcd_cluster: kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind::Main,
             inventory,
             pool,

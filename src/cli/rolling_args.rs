@@ -5,6 +5,7 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs, duration};
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::plan_args::PlanArgs;
 use crate::language::inventory::UnknownNamePolicy;
 use crate::operations::engine::RunMode;
 use crate::operations::engine::cluster_site::ClusterSite;
@@ -17,12 +18,8 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct RollingArgs {
-    /// Show the plan without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     /// How many worker nodes may be unavailable at once, such as 2 or 10%
     #[arg(long = "max-unavailable", value_name = "N|P%", default_value = "1")]
     max_unavailable: BudgetShare,
@@ -65,10 +62,11 @@ pub(crate) struct RollingArgs {
 
 impl RollingArgs {
     pub(crate) fn mode(&self) -> RunMode {
-        RunMode {
-            plan_only: self.plan,
-            yes: self.yes,
-        }
+        self.planning.mode()
+    }
+
+    pub(crate) fn site(&self, context: &CommandContext) -> Result<ClusterSite, CliFailure> {
+        self.planning.site(&self.operation, context)
     }
 
     pub(crate) fn options(

@@ -4,8 +4,8 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::plan_args::PlanArgs;
 use crate::cli::warnings;
-use crate::operations::engine::RunMode;
 use crate::operations::ops::add_node::AddOptions;
 use clap::Args;
 
@@ -30,12 +30,8 @@ pub(crate) struct AddNode {
     /// Inventory names of the new nodes
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
-    /// Show the plan without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     #[command(flatten)]
     patience: ReadyTimeoutArg,
     #[command(flatten)]
@@ -45,17 +41,14 @@ pub(crate) struct AddNode {
 }
 
 pub(super) fn run(args: &AddNode, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
+    let site = args.planning.site(&args.operation, context)?;
     let options = AddOptions {
         nodes: args.nodes.clone(),
         hooks: args.guards.hooks(context),
         backup_age: args.guards.backup_age(),
         ready_timeout: args.patience.limit(),
     };
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
-    };
+    let mode = args.planning.mode();
     let runs = options.split_into_runs(&site);
 
     let mut first_site = Some(site);
@@ -63,7 +56,7 @@ pub(super) fn run(args: &AddNode, context: &CommandContext) -> Result<u8, CliFai
         // Each run needs a new site: what an earlier run read from the cluster is out of date.
         let site = match first_site.take() {
             Some(site) => site,
-            None => args.operation.site(context)?,
+            None => args.planning.site(&args.operation, context)?,
         };
         let exit_code = args
             .operation

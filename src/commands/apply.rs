@@ -66,7 +66,7 @@ pub(crate) struct ApplyArgs {
 
 pub(super) fn run(args: &ApplyArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let operation = &args.rolling.operation;
-    let site = operation.site(context)?;
+    let site = args.rolling.site(context)?;
     let mut options = ApplyOptions {
         prune: args.prune.then_some(args.max_prune),
         fenced: args.fenced.clone(),

@@ -45,7 +45,7 @@ pub(crate) struct PatchArgs {
 
 pub(super) fn run(args: &PatchArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let operation = &args.rolling.operation;
-    let site = operation.site(context)?;
+    let site = args.rolling.site(context)?;
     let options = PatchOptions {
         security: args.security,
         packages: args.packages.clone(),

@@ -4,7 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::duration;
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::engine::RunMode;
+use crate::cli::plan_args::PlanArgs;
 use crate::operations::ops::rebuild::RebuildOptions;
 use crate::operations::steps::readiness::ReadyTimeout;
 use clap::Args;
@@ -29,15 +29,12 @@ You can interrupt this command at any time. To continue, run it again.";
 /// Rebuild a lost cluster on empty machines from a backup
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("plan", |plan| plan.help("Show the plan and the data loss without changing anything")))]
 pub(crate) struct RebuildArgs {
     /// Name of the backup set (see `kopsrun backup list`)
     set: String,
-    /// Show the plan and the data loss without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     /// Confirm that the new machines are in an isolated network
     ///
     /// Allows a test while the old cluster runs. The copy starts all workloads, with their credentials. It must not reach your databases, storage or cloud.
@@ -51,15 +48,12 @@ pub(crate) struct RebuildArgs {
 }
 
 pub(super) fn run(args: &RebuildArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
+    let site = args.planning.site(&args.operation, context)?;
     let options = RebuildOptions {
         set: args.operation.resolve_set(&args.set, context)?,
         isolated: args.isolated,
         workload_timeout: ReadyTimeout(args.workload_timeout),
     };
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
-    };
+    let mode = args.planning.mode();
     args.operation.execute(options, mode, &site, context)
 }

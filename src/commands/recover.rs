@@ -4,7 +4,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::engine::RunMode;
+use crate::cli::plan_args::PlanArgs;
 use crate::operations::ops::recovery::RecoverOptions;
 use clap::Args;
 use std::path::PathBuf;
@@ -33,13 +33,10 @@ run the same command again.";
 /// Recover etcd and the control plane with the least data loss
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("plan", |plan| plan.help("Show the surviving data and the plan without changing anything")))]
 pub(crate) struct RecoverClusterArgs {
-    /// Show the surviving data and the plan without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     /// Confirm that this unreachable host is powered off
     ///
     /// The host is left out. It must not come back with its old etcd data. Can be repeated.
@@ -68,10 +65,7 @@ pub(super) fn run(args: &RecoverClusterArgs, context: &CommandContext) -> Result
             .variable("PATH")
             .map_or_else(Vec::new, |path| std::env::split_paths(path).collect()),
     };
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
-    };
-    let site = args.operation.site(context)?;
+    let mode = args.planning.mode();
+    let site = args.planning.site(&args.operation, context)?;
     args.operation.execute(options, mode, &site, context)
 }

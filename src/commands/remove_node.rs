@@ -5,8 +5,7 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::SafetyArgs;
 use crate::cli::operation_args::OperationArgs;
-use crate::cli::report_args::FromReportArgs;
-use crate::operations::engine::RunMode;
+use crate::cli::plan_args::PlanArgs;
 use crate::operations::steps::remove::{RemoveGoal, RemoveOptions};
 use clap::Args;
 
@@ -28,20 +27,14 @@ With --fenced, no access to the machine is needed.";
 pub(crate) struct RemoveNode {
     /// Inventory name of the node
     node: String,
-    /// Show the plan without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     /// Confirm that the unreachable machine is powered off
     #[arg(long)]
     fenced: bool,
     /// Give up local and hostPath volumes that have their data on the machine
     #[arg(long)]
     abandon_volumes: bool,
-    #[command(flatten)]
-    report: FromReportArgs,
     #[command(flatten)]
     draining: DrainFlags,
     #[command(flatten)]
@@ -62,9 +55,7 @@ pub(super) fn run(args: &RemoveNode, context: &CommandContext) -> Result<u8, Cli
         backup_age: args.guards.backup_age(),
         ..RemoveOptions::default()
     };
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
-    };
-    args.report.execute(options, mode, &args.operation, context)
+    let mode = args.planning.mode();
+    let site = args.planning.site(&args.operation, context)?;
+    args.operation.execute(options, mode, &site, context)
 }

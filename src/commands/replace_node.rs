@@ -5,7 +5,7 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::engine::RunMode;
+use crate::cli::plan_args::PlanArgs;
 use crate::operations::ops::replace_node::ReplaceOptions;
 use clap::Args;
 
@@ -27,20 +27,15 @@ previous labels and taints. Certificates come from the newest backup
 /// Replace a node, including its etcd member
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("plan", |plan| plan.help("Show the plan without changing anything").long_help("Show the plan without changing anything\n\nThe plan includes etcd's failure tolerance after each step.")))]
 pub(crate) struct ReplaceNode {
     /// Inventory name of the node
     node: String,
     /// Replace the node with this other inventory host
     #[arg(long, value_name = "NODE")]
     with: Option<String>,
-    /// Show the plan without changing anything
-    ///
-    /// The plan includes etcd's failure tolerance after each step.
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     /// Rebuild a healthy node on the same machine
     ///
     /// The node leaves the cluster before it rejoins. If it is an etcd member, etcd has one member fewer meanwhile.
@@ -101,10 +96,7 @@ pub(super) fn run(args: &ReplaceNode, context: &CommandContext) -> Result<u8, Cl
         ready_timeout: args.patience.limit(),
     };
 
-    let site = operation.site(context)?;
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
-    };
+    let site = args.planning.site(&operation, context)?;
+    let mode = args.planning.mode();
     args.operation.execute(options, mode, &site, context)
 }

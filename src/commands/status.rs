@@ -9,7 +9,6 @@ use crate::cli::slow_hosts;
 use crate::cluster::common_cause::shorten_list;
 use crate::cluster::kube::NodeTaint;
 use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::facts::api_route;
 use crate::operations::facts::etcd::status::EtcdStatus;
 use crate::operations::reports::cluster_status::{
     self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
@@ -19,7 +18,6 @@ use crate::output::color::LineTone;
 use crate::output::report::{ReportText, TextSpan};
 use crate::output::table::TextTable;
 use clap::Args;
-use futures::future::join;
 use jiff::{SignedDuration, Timestamp};
 use std::io::{self, Write};
 use std::time::Duration;
@@ -80,7 +78,7 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
             }
         }
 
-        let is_healthy = overview.problems.is_empty();
+        let is_healthy = overview.findings.is_empty();
         Ok(if is_healthy {
             0
         } else {
@@ -94,9 +92,7 @@ async fn read_overview(
     site: &ClusterSite,
     context: &CommandContext,
 ) -> Result<(ClusterOverview, Vec<String>), CliFailure> {
-    let site = &site.for_report();
-    let read = join(cluster_status::read_cluster(site), api_route::summary(site));
-    slow_hosts::with_notice(site, context, read).await
+    slow_hosts::with_notice(site, context, cluster_status::read_cluster(site)).await
 }
 
 /// Redraws the overview after each pause, and returns only with an error. The old overview stays on
@@ -189,14 +185,16 @@ fn draw(
         }
     }
 
+    let problems = cluster_status::list_problems(&overview.findings);
+    let advice = cluster_status::list_advice(&overview.findings);
     for (name, tone, lines) in [
-        ("PROBLEM", LineTone::Bad, &overview.problems),
-        ("hint", LineTone::Plain, &overview.advice),
+        ("PROBLEM", LineTone::Bad, problems),
+        ("hint", LineTone::Plain, advice),
     ] {
         let lines = if all {
-            lines.clone()
+            lines
         } else {
-            shorten_list(lines.clone()).collect()
+            shorten_list(lines).collect()
         };
         for line in lines {
             report.field(name, tone, &line);
@@ -399,7 +397,6 @@ mod tests {
             taints: Vec::new(),
         };
         let kubernetes = KubernetesOverview {
-            client: None,
             version: "v1.34.3".to_owned(),
             through: None,
             nodes: (0..5000).map(node).collect(),

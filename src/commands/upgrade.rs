@@ -67,7 +67,7 @@ pub(crate) struct UpgradeArgs {
 
 pub(super) fn run(args: &UpgradeArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let operation = &args.rolling.operation;
-    let site = operation.site(context)?;
+    let site = args.rolling.site(context)?;
     let options = UpgradeOptions {
         to: args.to.clone(),
         via: args.via.clone(),

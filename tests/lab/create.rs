@@ -64,8 +64,16 @@ fn six_empty_machines_become_a_cluster() {
     let server = "grep -o 'https://.*' /etc/kubernetes/kubelet.conf";
     assert_eq!(lab.sh("node6", server), "https://127.0.0.1:6443");
     assert_no_mark(lab);
+    assert_like_first_node(lab, "node2");
     lab.kopsrun(&["apply", "--plan"]).says(0, &[]);
     lab.has_nothing_to_do(&APPLY, &[]);
+}
+
+/// `apply` joins the control-plane nodes of a new cluster with kubeadm, and `add-node` copies a later
+/// one. Both kinds must be like the node of `kubeadm init`, and so like each other.
+#[track_caller]
+fn assert_like_first_node(lab: &TestLab, host: &str) {
+    assert_eq!(lab.succeed(&["node", "diff", host, "node1"]).stdout, "");
 }
 
 fn assert_no_mark(lab: &TestLab) {
@@ -227,6 +235,7 @@ fn the_other_commands_work_on_a_created_cluster() {
     run(&lab, &["add-node", "node4", "--yes"]);
     lab.declare(&PLANES, &["node4"]);
     run(&lab, &["apply", "--yes", "--without-backup"]);
+    assert_like_first_node(&lab, "node2");
     lab.declare(&PLANES, &["node4", "node5"]);
     run(&lab, &["replace-node", "node4", "--with", "node5", "--yes"]);
     lab.declare(&PLANES, &["node5"]);

@@ -1,14 +1,12 @@
-//! Finds the certificates and their keys in a node's tar archive, in PEM files and in kubeconfigs.
-//! Nothing is written to disk.
+//! Finds the certificates and their keys in a node's tar archive. Nothing is written to disk.
 
 use super::api_server_references::clean_path;
 use super::certificate::CertificateInfo;
 use super::public_key::public_key;
-use base64::Engine as _;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::foreign::HostPath;
 use kopsrun_safe_types::secret::Secret;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Read};
 use tar::{Archive, EntryType};
@@ -18,7 +16,7 @@ use x509_parser::pem::Pem;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// The result of the search for a certificate's private key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KeyState {
     /// The key exists and belongs to the certificate.
@@ -225,69 +223,6 @@ pub fn damaged_files(files: &BTreeMap<String, HostFile>) -> impl Iterator<Item =
     damaged.map(|(path, _)| path)
 }
 
-/// Returns all certificates in the tar, ordered by path.
-///
-/// # Errors
-/// The tar is malformed.
-pub fn certificates(tar: &[u8]) -> io::Result<Vec<FoundCertificate>> {
-    let files = files(tar)?;
-    let mut found = Vec::new();
-    for (path, content) in &files {
-        collect_from_file(path, content, &files, &mut found);
-    }
-    Ok(found)
-}
-
-/// Adds the certificates of one PEM file or kubeconfig to `found`.
-fn collect_from_file(
-    path: &str,
-    content: &HostFile,
-    files: &BTreeMap<String, HostFile>,
-    found: &mut Vec<FoundCertificate>,
-) {
-    let text = String::from_utf8_lossy(content.bytes.expose());
-    if path.ends_with(".conf")
-        || path.ends_with("/.kube/config")
-        || text.contains("client-certificate-data:")
-    {
-        collect_from_kubeconfig(path, content.mode, &text, found);
-        return;
-    }
-    if !text.contains("-----BEGIN CERTIFICATE-----") {
-        return;
-    }
-
-    let key_file = key_names(path)
-        .into_iter()
-        .find_map(|name| files.get(&name))
-        .unwrap_or(content);
-    let all = CertificateInfo::all(content.bytes.expose());
-    // In a chain the key belongs to the first certificate. In a CA bundle it may belong to any.
-    let is_bundle = all.len() > 1 && all.iter().all(|(certificate, _)| certificate.ca);
-    let fits = |(_, bits): &(_, Vec<u8>)| {
-        compare_key(key_file.bytes.expose(), bits, 0).0 == KeyState::Match
-    };
-    let key_owner = if is_bundle {
-        all.iter().position(fits).unwrap_or(0)
-    } else {
-        0
-    };
-
-    for (index, (certificate, bits)) in all.into_iter().enumerate() {
-        let (key, mode) = if index == key_owner {
-            compare_key(key_file.bytes.expose(), &bits, key_file.mode)
-        } else {
-            (KeyState::None, None)
-        };
-        found.push(FoundCertificate {
-            place: path.to_owned(),
-            certificate,
-            key,
-            key_mode: mode,
-        });
-    }
-}
-
 /// Returns the usual paths of a certificate's key: `x-key.pem` for `x.pem` (kubespray), and `x.key`
 /// for `x.crt` (kubeadm).
 pub fn key_names(path: &str) -> Vec<String> {
@@ -300,59 +235,15 @@ pub fn key_names(path: &str) -> Vec<String> {
 /// Checks whether `key` belongs to the first certificate in `certificate`. Both are PEM texts.
 pub fn key_of(certificate: &[u8], key: &[u8]) -> KeyState {
     let first = CertificateInfo::all(certificate).into_iter().next();
-    first.map_or(KeyState::None, |(_, bits)| compare_key(key, &bits, 0).0)
-}
-
-/// Compares the private key in `pem` with the public key `bits`. If `pem` has a private key, `mode`
-/// is also returned, in octal.
-fn compare_key(pem: &[u8], bits: &[u8], mode: u32) -> (KeyState, Option<String>) {
-    let Some(block) = private_key_block(pem) else {
-        return (KeyState::None, None);
+    let (Some((_, bits)), Some(block)) = (first, private_key_block(key)) else {
+        return KeyState::None;
     };
+
     let contents = Secret::new(block.contents);
-    let state = match public_key(&block.label, contents.expose()) {
+    match public_key(&block.label, contents.expose()) {
         None => KeyState::Unread,
         Some(key) if key == bits => KeyState::Match,
         Some(_) => KeyState::Mismatch,
-    };
-    (state, Some(format!("{mode:04o}")))
-}
-
-/// Collects the certificates embedded in a kubeconfig. Files that it refers to are found separately.
-fn collect_from_kubeconfig(path: &str, mode: u32, text: &str, found: &mut Vec<FoundCertificate>) {
-    let values = |name: &str| -> Vec<Secret<Vec<u8>>> {
-        text.lines()
-            .filter_map(|line| {
-                let line = line.trim().trim_start_matches("- ");
-                let value = line.strip_prefix(name)?.strip_prefix(':')?;
-                let value = value.trim().trim_matches(['"', '\'']);
-                let engine = base64::engine::general_purpose::STANDARD;
-                engine.decode(value).ok().map(Secret::new)
-            })
-            .collect()
-    };
-
-    let keys = values("client-key-data");
-    for (name, of_client) in [
-        ("certificate-authority-data", false),
-        ("client-certificate-data", true),
-    ] {
-        for (index, pem) in values(name).iter().enumerate() {
-            let all = CertificateInfo::all(pem.expose());
-            let Some((certificate, bits)) = all.into_iter().next() else {
-                continue;
-            };
-            let client_key = if of_client { keys.get(index) } else { None };
-            let (key, key_mode) = client_key.map_or((KeyState::None, None), |key| {
-                compare_key(key.expose(), &bits, mode)
-            });
-            found.push(FoundCertificate {
-                place: format!("{path}#{name}"),
-                certificate,
-                key,
-                key_mode,
-            });
-        }
     }
 }
 
@@ -372,7 +263,7 @@ mod tests {
             .expect("taken");
         let sample = tar.into_inner().expect("whole");
         fuzz_support::feed("archive", &[&sample], |input| {
-            drop(certificates(input));
+            drop(files(input).map(|files| find_authorities(&files)));
             drop(links(input));
         });
     }

@@ -176,7 +176,10 @@ impl LiveEnvironment {
         let ages = self.settings.rules.iter().map(|rule| rule.backup_age);
         let age = ages.min().unwrap_or(SignedDuration::from_hours(24));
         let age = Duration::try_from(age).unwrap_or_default();
-        recent_backup::recent_backup_of(self.prober.site(), Some(&identity), age)
+        let backup = recent_backup::recent_backup_of(self.prober.site(), Some(&identity), age);
+        timeout(ETCD_LIMIT, backup)
+            .await
+            .map_err(|_| "the controller has no recent verified backup, and a store is too slow")?
             .map(drop)
             .map_err(|why| why.message)
     }

@@ -10,7 +10,7 @@ pub const INODES: f64 = 0.05;
 /// Below this share nothing can be relied on.
 pub const FULL: f64 = 0.02;
 
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct DiskUse {
     pub device: u64,
     pub free_mib: u64,

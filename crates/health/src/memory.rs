@@ -3,7 +3,7 @@
 /// Below this kubelets evict pods.
 pub const LIMIT_MIB: u64 = 100;
 
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct MemoryUse {
     pub free_mib: u64,
     /// The available share, from 0 to 1.

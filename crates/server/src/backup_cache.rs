@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use kopsrun_backup::{BackupSet, DrillVerification};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::tools::backup::backup_locations;
+use kopsrun_operations::facts::backup_catalog;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -108,7 +108,7 @@ impl BackupCache {
         {
             return Ok(Arc::clone(found));
         }
-        let (listings, closed) = backup_locations::list_locations(places)
+        let (listings, closed) = backup_catalog::list_locations(places)
             .await
             .map_err(|why| why.message)?;
         for why in closed {

@@ -5,8 +5,9 @@ use jiff::Timestamp;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_healing::state_store::{HealingStateStore, HealingStatus};
 use kopsrun_operations::engine::cluster_site::ClusterSite;
+use kopsrun_operations::engine::own_thread::run_on_own_thread;
 use kopsrun_operations::facts::certs::list_certs::CertificateListing;
-use kopsrun_operations::reports::cluster_status::{self, ClusterOverview};
+use kopsrun_operations::reports::cluster_status::{ClusterOverview, survey_cluster};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,6 +26,9 @@ pub struct ClusterSnapshot {
     pub healing_hidden: Option<String>,
     #[serde(skip)]
     pub certificates: CertificateListing,
+    /// The open client for pages that read more, or `None` if Kubernetes has not answered.
+    #[serde(skip)]
+    pub kube: Option<KubeClient>,
     /// How long looking took.
     pub seconds: f64,
     /// The same as JSON, made once: it may be asked for often, and a thousand nodes are long.
@@ -89,31 +93,23 @@ impl ClusterCache {
     }
 
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
-        let workers = kopsrun_operations::engine::groups::plain_workers(&self.site);
         let looking = async {
             loop {
                 let begin = Instant::now();
-                let (overview, certificates) = cluster_status::with_certificates(
-                    &self.site,
-                    &workers,
-                    cluster_status::WORKER_LIMIT,
-                )
-                .await;
-                let kube = overview
-                    .kubernetes
-                    .as_ref()
-                    .and_then(|seen| seen.client.clone());
-                let healing = self.read_healing(kube).await;
+                let site = self.site.clone();
+                let survey = run_on_own_thread(async move || survey_cluster(&site).await).await;
+                let healing = self.read_healing(survey.kube.clone()).await;
                 let (healing, healing_hidden) = match healing {
                     Ok(fleet) => (Some(fleet), None),
                     Err(why) => (None, Some(why)),
                 };
                 let mut seen = ClusterSnapshot {
                     at: Timestamp::now(),
-                    overview,
+                    overview: survey.overview,
                     healing,
                     healing_hidden,
-                    certificates,
+                    certificates: survey.certificates,
+                    kube: survey.kube,
                     seconds: begin.elapsed().as_secs_f64(),
                     json: Bytes::new(),
                 };

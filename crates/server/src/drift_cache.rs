@@ -3,6 +3,7 @@
 use super::inventory_checkout;
 use jiff::Timestamp;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
+use kopsrun_operations::engine::own_thread::run_on_own_thread;
 use kopsrun_operations::ops::apply::{self, ClusterDrift};
 use serde::Serialize;
 use std::path::PathBuf;
@@ -85,7 +86,8 @@ impl DriftCache {
             inventory.map_err(|fault| format!("the inventory can't be read: {}", fault.message))?;
         let site = self.site.with_inventory(Arc::new(inventory));
         let site = site.map_err(|why| why.message)?;
-        apply::find_drift(&site).await.map_err(|why| why.message)
+        let drift = run_on_own_thread(async move || apply::find_drift(&site).await);
+        drift.await.map_err(|why| why.message)
     }
 
     pub async fn run(self: Arc<Self>, cancel: CancellationToken) {

@@ -133,7 +133,7 @@ fn cluster(page: &mut MetricsPage, seen: &ClusterSnapshot) {
     page.add_gauge(
         "problems",
         "Problems found by the last cluster check, including parts that could not be checked",
-        overview.problems.len() as f64,
+        overview.findings.len() as f64,
     );
     let waiting = overview.runs.iter().filter(|run| run.waits).count();
     page.add_gauge(

@@ -9,6 +9,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::facts::backup_catalog;
 use crate::operations::tools::backup;
 use crate::operations::wording::count_of;
 use clap::Args;
@@ -88,7 +89,7 @@ pub(super) fn run(args: &CreateBackupArgs, context: &CommandContext) -> Result<u
 /// Returns whether a store has encrypted sets. If the key is new, that indicates a job that loses
 /// its key after each run. Unreadable sets count too, such as those that another controller signed.
 async fn has_sets_of_other_keys(site: &ClusterSite) -> bool {
-    let listed = backup::backup_locations::list_locations(&site.places()).await;
+    let listed = backup_catalog::list_locations(&site.places()).await;
     let listings = listed.map(|(listings, _)| listings).unwrap_or_default();
     listings
         .iter()

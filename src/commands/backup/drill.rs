@@ -75,11 +75,15 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         .map(|name| args.operation.resolve_set(name, context))
         .transpose()?;
     let set = block_on(context, async {
-        let found = match &name {
-            Some(name) => backup_locations::find_set(&site.places(), name, &StderrProgress).await?,
-            None => drill::newest(&site, &StderrProgress).await?,
+        let places = site.places();
+        let name = match name {
+            Some(name) => Some(name),
+            None => backup_locations::find_latest(&places, Some(&site), &StderrProgress).await?,
         };
-        Ok(found)
+        let Some(name) = name else {
+            return Ok(None);
+        };
+        Ok(backup_locations::find_set(&places, &name, &StderrProgress).await?)
     })?;
     let set = set.ok_or_else(|| match &args.set {
         Some(name) => set_not_found(name),

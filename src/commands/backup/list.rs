@@ -8,7 +8,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
-use crate::operations::tools::backup::backup_locations::{self, LocationListing};
+use crate::operations::facts::backup_catalog::{self, LocationListing};
 use crate::operations::tools::backup::fetch;
 use crate::operations::wording::{count_of, format_duration};
 use crate::output::color::LineTone;
@@ -106,7 +106,7 @@ fn document(entry: &CatalogueEntry<'_>) -> Result<serde_json::Value, CliFailure>
 pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let places = args.operation.places(context)?;
     let (listings, listing_errors) = block_on(context, async {
-        Ok(backup_locations::list_locations(&places).await?)
+        Ok(backup_catalog::list_locations(&places).await?)
     })?;
     let entries = entries(&listings);
 
@@ -224,7 +224,7 @@ fn of_snapshot(set: &BackupSet, figure: impl Fn(&SnapshotManifest) -> String) ->
 pub(super) fn show(args: &ShowBackupArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let places = args.operation.places(context)?;
     let (listings, listing_errors) = block_on(context, async {
-        Ok(backup_locations::list_locations(&places).await?)
+        Ok(backup_catalog::list_locations(&places).await?)
     })?;
     let entries = entries(&listings);
 

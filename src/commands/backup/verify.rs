@@ -7,6 +7,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::operations::facts::backup_catalog;
 use crate::operations::tools::backup::backup_locations;
 use crate::operations::tools::backup::snapshot::{self, SnapshotVerdict};
 use clap::Args;
@@ -41,7 +42,7 @@ pub(super) fn run(args: &VerifyBackupArgs, context: &CommandContext) -> Result<u
     let wanted = |name: &str| sets.is_empty() || sets.iter().any(|set| set == name);
 
     let (lines, damaged, listing_errors) = block_on(context, async {
-        let (listings, mut listing_errors) = backup_locations::list_locations(&places).await?;
+        let (listings, mut listing_errors) = backup_catalog::list_locations(&places).await?;
         let mut lines = Vec::new();
         let mut damaged = Vec::new();
         for location_listing in listings {

@@ -12,6 +12,7 @@ use crate::language::inventory::UnknownNamePolicy;
 use crate::operations::facts::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
+use crate::operations::reports::list_certs::list_certificates;
 use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
@@ -77,8 +78,8 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
     };
 
     block_on(context, async {
-        let read = list_certs::list(&site, &hosts, &args.paths, limits);
-        let mut listing = slow_hosts::with_notice(&site, context, read).await?;
+        let read = list_certificates(&site, &hosts, &args.paths, limits);
+        let mut listing = slow_hosts::with_notice(&site, context, read).await??;
         let code = if listing.needs_attention() {
             ExitKind::Failed.code()
         } else {

@@ -3,8 +3,8 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::plan_args::PlanArgs;
 use crate::language::inventory::UnknownNamePolicy;
-use crate::operations::engine::RunMode;
 use crate::operations::ops::renew_certs::{CertificateUse, RenewOptions};
 use crate::operations::ops::rotate_certs::{
     DEFAULT_CA_DAYS, KeyPurpose, RotateCertsOptions, RotationGoal,
@@ -41,6 +41,7 @@ enum RenewScope {
 /// Renew leaf certificates, one node at a time
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("plan", |plan| plan.help("Show what would be renewed without changing anything")))]
 pub(super) struct RenewCertsArgs {
     /// Renew the CAs instead, with the same keys, for 3650 days or --days
     ///
@@ -59,22 +60,15 @@ pub(super) struct RenewCertsArgs {
     /// Also renew certificates in this file or directory (can be repeated)
     #[arg(long = "path", value_name = "PATH")]
     paths: Vec<String>,
-    /// Show what would be renewed without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
 pub(super) fn run(args: &RenewCertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
-    };
+    let site = args.planning.site(&args.operation, context)?;
+    let mode = args.planning.mode();
 
     if args.ca {
         let options = RotateCertsOptions {

@@ -4,7 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::{BackupAgeArgs, DrainFlags};
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::engine::RunMode;
+use crate::cli::plan_args::PlanArgs;
 use crate::operations::ops::rotate_certs::{
     DEFAULT_CA_DAYS, KeyPurpose, RotateCertsOptions, RotationGoal,
 };
@@ -70,12 +70,8 @@ pub(super) struct RotateCertsArgs {
     /// Write signing requests here, for a CA whose key stays elsewhere
     #[arg(long, value_name = "DIR")]
     requests: Option<PathBuf>,
-    /// Show the plan without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     #[command(flatten)]
     backup: BackupAgeArgs,
     #[command(flatten)]
@@ -85,7 +81,7 @@ pub(super) struct RotateCertsArgs {
 }
 
 pub(super) fn run(args: &RotateCertsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
+    let site = args.planning.site(&args.operation, context)?;
     let locate = |path: &Option<PathBuf>| path.as_ref().map(|path| context.absolute_path(path));
     let purpose = |scope: &RotationScope| match scope {
         RotationScope::Kubernetes => KeyPurpose::Kubernetes,
@@ -114,13 +110,6 @@ pub(super) fn run(args: &RotateCertsArgs, context: &CommandContext) -> Result<u8
         },
     };
 
-    args.operation.execute(
-        options,
-        RunMode {
-            plan_only: args.plan,
-            yes: args.yes,
-        },
-        &site,
-        context,
-    )
+    args.operation
+        .execute(options, args.planning.mode(), &site, context)
 }

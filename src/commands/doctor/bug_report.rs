@@ -7,8 +7,10 @@ use crate::cli::{run_record, slow_hosts};
 use crate::journal::{self, RecordedRun, RunEvent, RunMeta, RunSummary};
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::{RunContext, RunMode};
-use crate::operations::ops::recorded_plans;
-use crate::operations::reports::doctor::{CLUSTER, DoctorFinding, FindingState};
+use crate::operations::reports::doctor::{
+    DoctorFinding, FindingCheck, FindingSeverity, FindingSubject,
+};
+use crate::operations::reports::recorded_plans;
 use crate::operations::state::StateRecording;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -19,7 +21,11 @@ use std::sync::Arc;
 /// The number of most recent runs in the report.
 const MAX_RUNS: usize = 10;
 /// When one of these checks fails, its message quotes variables: a user, an address, options of ssh.
-const ACCESS_CHECKS: [&str; 3] = ["inventory", "ssh", "root"];
+const ACCESS_CHECKS: [FindingCheck; 3] = [
+    FindingCheck::Inventory,
+    FindingCheck::Ssh,
+    FindingCheck::Root,
+];
 
 /// Writes the report to a file that only its owner can read. Fails if the file exists.
 pub(super) fn write_report(
@@ -78,17 +84,17 @@ fn build_report(
     variables.retain(|name| !name.contains(|c: char| !matches!(c, 'a'..='z' | '0'..='9' | '_')));
 
     let closed = findings.iter().filter(|finding| {
-        ACCESS_CHECKS.contains(&finding.what) && finding.state != FindingState::Fine
+        ACCESS_CHECKS.contains(&finding.check) && finding.severity != FindingSeverity::Fine
     });
-    let mut closed: BTreeSet<_> = closed.map(|finding| finding.about.as_str()).collect();
+    let mut closed: BTreeSet<_> = closed.map(|finding| &finding.subject).collect();
     // Findings about the whole cluster repeat why hosts were unreachable.
     if !closed.is_empty() {
-        closed.insert(CLUSTER);
+        closed.insert(&FindingSubject::Cluster);
     }
     let findings = findings.iter().map(|finding| {
-        let message = (finding.what != "fence" && !closed.contains(finding.about.as_str()))
+        let message = (finding.check != FindingCheck::Fence && !closed.contains(&finding.subject))
             .then(|| journal::scrub(std::slice::from_ref(&finding.message)).concat());
-        json!({ "about": finding.about, "what": finding.what, "state": finding.state, "message": message })
+        json!({ "about": finding.subject, "what": finding.check, "state": finding.severity, "message": message })
     });
 
     let runs = journal::list(&site.runs).unwrap_or_default();

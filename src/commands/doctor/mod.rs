@@ -6,10 +6,13 @@ use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::plan_args::build_recorded_site;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
 use crate::cluster::common_cause::{group_by_cause, merge_hints};
-use crate::operations::reports::doctor::{self, DoctorFinding, FindingState};
+use crate::operations::reports::doctor::{
+    self, DoctorFinding, FindingCheck, FindingSeverity, FindingSubject,
+};
 use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
@@ -36,16 +39,28 @@ pub(crate) struct DoctorArgs {
     /// Also write a new file for a bug report
     ///
     /// It has the findings, the names of hosts, groups and variables, how the last runs ended, and the state from which plans are
-    /// made (see --from-report). It leaves out login errors, options of runs, task output, the environment and arguments of pods, and
-    /// the values of variables other than addresses. Names, labels, addresses and paths are not hidden.
+    /// made (see --from-report). It leaves out login errors, options of runs, task output, the environment and arguments of pods, keys,
+    /// the content of files, and the values of most variables. Names, labels, addresses, paths, versions and the settings of the
+    /// components are not hidden.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
+    /// Check the cluster in a file of --report, without connecting to it
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with = "report",
+        hide_short_help = true
+    )]
+    from_report: Option<PathBuf>,
     #[command(flatten)]
     operation: OperationArgs,
 }
 
 pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site_with_hosts(context)?;
+    let site = match &args.from_report {
+        Some(path) => build_recorded_site(path, &args.operation, context)?,
+        None => args.operation.site_with_hosts(context)?,
+    };
     block_on(context, async {
         let checks = doctor::run_checks(&site);
         let findings = slow_hosts::with_notice(&site, context, checks).await?;
@@ -80,7 +95,7 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
 
         let bad = findings
             .iter()
-            .any(|finding| finding.state == FindingState::Bad);
+            .any(|finding| finding.severity == FindingSeverity::Bad);
         Ok(if bad { ExitKind::Failed.code() } else { 0 })
     })
 }
@@ -101,7 +116,7 @@ fn draw_short(findings: &[DoctorFinding]) -> ReportText {
     let room = MAX_LINES.saturating_sub(head.lines.len());
     let problems = findings
         .iter()
-        .filter(|finding| finding.state > FindingState::Fine);
+        .filter(|finding| finding.severity > FindingSeverity::Fine);
     let problems: Vec<_> = problems.cloned().collect();
     for (most_causes, most_hints) in [(10, 3), (10, 1), (10, 0), (3, 0), (1, 0)] {
         report = draw_checks(&problems, false, most_causes, most_hints);
@@ -128,13 +143,16 @@ fn draw_checks(
     most_causes: usize,
     most_hints: usize,
 ) -> ReportText {
-    let mut checks: IndexMap<(&str, bool, FindingState), Vec<&DoctorFinding>> = IndexMap::new();
+    let mut checks: IndexMap<(&str, bool, FindingSeverity), Vec<&DoctorFinding>> = IndexMap::new();
     for finding in findings {
-        if with_passed || finding.state > FindingState::Fine || finding.what == doctor::LAYOUT {
+        if with_passed
+            || finding.severity > FindingSeverity::Fine
+            || finding.check == FindingCheck::Layout
+        {
             let key = (
-                finding.what,
-                finding.about == doctor::CLUSTER,
-                finding.state,
+                finding.check.name(),
+                finding.subject == FindingSubject::Cluster,
+                finding.severity,
             );
             checks.entry(key).or_default().push(finding);
         }
@@ -146,12 +164,12 @@ fn draw_checks(
     let mut advice_given = BTreeSet::new();
     for ((check, is_of_cluster, state), same_check) in checks {
         let (tone, state) = match state {
-            FindingState::Fine => (LineTone::Good, "ok"),
-            FindingState::Warning => (LineTone::ATTENTION, "warning"),
-            FindingState::Bad => (LineTone::Bad, "BAD"),
+            FindingSeverity::Fine => (LineTone::Good, "ok"),
+            FindingSeverity::Warning => (LineTone::ATTENTION, "warning"),
+            FindingSeverity::Bad => (LineTone::Bad, "BAD"),
         };
 
-        let mut causes = group_by_cause(same_check.iter().map(|f| (&*f.about, &*f.message)));
+        let mut causes = group_by_cause(same_check.iter().map(|f| (f.subject.name(), &*f.message)));
         let mut more = Vec::new();
         if causes.len() > most_causes {
             causes.sort_by_key(|cause| std::cmp::Reverse(cause.hosts.len()));
@@ -184,15 +202,15 @@ fn draw_checks(
 }
 
 fn summarize(findings: &[DoctorFinding]) -> String {
-    let count = |state| findings.iter().filter(|f| f.state == state).count();
-    let mut hosts: BTreeSet<&str> = findings.iter().map(|f| f.about.as_str()).collect();
-    hosts.remove(doctor::CLUSTER);
+    let count = |severity| findings.iter().filter(|f| f.severity == severity).count();
+    let mut hosts: BTreeSet<_> = findings.iter().map(|f| &f.subject).collect();
+    hosts.remove(&FindingSubject::Cluster);
     format!(
         "{} and the cluster: {} bad, {}, {} ok",
         count_of(hosts.len(), "host"),
-        count(FindingState::Bad),
-        count_of(count(FindingState::Warning), "warning"),
-        count(FindingState::Fine)
+        count(FindingSeverity::Bad),
+        count_of(count(FindingSeverity::Warning), "warning"),
+        count(FindingSeverity::Fine)
     )
 }
 
@@ -203,15 +221,15 @@ mod tests {
 
     #[test]
     fn many_findings_of_one_check_hide_no_other_check() {
-        let finding = |number: usize, what| DoctorFinding {
-            about: format!("w{number}"),
-            what,
-            state: FindingState::Bad,
+        let finding = |number: usize, check| DoctorFinding {
+            subject: FindingSubject::Host(format!("w{number}")),
+            check,
+            severity: FindingSeverity::Bad,
             message: format!("{number} s behind"),
             advice: vec![format!("repair w{number}")],
         };
-        let clocks = (0..2000).map(|number| finding(number, "clock"));
-        let findings: Vec<_> = clocks.chain([finding(7, "disk")]).collect();
+        let clocks = (0..2000).map(|number| finding(number, FindingCheck::Clock));
+        let findings: Vec<_> = clocks.chain([finding(7, FindingCheck::Disk)]).collect();
         let text = draw_short(&findings).paint(AnsiPainter { on: false });
         assert!(text.lines().count() <= MAX_LINES, "{text}");
         assert!(
@@ -226,36 +244,45 @@ mod tests {
 
     #[test]
     fn each_cause_and_each_hint_is_shown_once() {
-        let finding = |about: &str, what, state, message: &str, advice: &str| DoctorFinding {
-            about: about.to_owned(),
-            what,
-            state,
+        let finding = |about: &str, check, severity, message: &str, advice: &str| DoctorFinding {
+            subject: match about {
+                "cluster" => FindingSubject::Cluster,
+                host => FindingSubject::Host(host.to_owned()),
+            },
+            check,
+            severity,
             message: message.to_owned(),
             advice: vec![advice.to_owned()],
         };
         let findings = [
             finding(
                 "node2",
-                "ssh",
-                FindingState::Bad,
+                FindingCheck::Ssh,
+                FindingSeverity::Bad,
                 "10.0.0.2:22 refused the connection",
                 "is sshd running?",
             ),
             finding(
                 "node3",
-                "ssh",
-                FindingState::Bad,
+                FindingCheck::Ssh,
+                FindingSeverity::Bad,
                 "10.0.0.3:22 refused the connection",
                 "is sshd running?",
             ),
             finding(
                 "cluster",
-                "backup",
-                FindingState::Warning,
+                FindingCheck::Backup,
+                FindingSeverity::Warning,
                 "none was ever proven",
                 "kopsrun backup drill",
             ),
-            finding("node1", "disk", FindingState::Fine, "there is space", ""),
+            finding(
+                "node1",
+                FindingCheck::Disk,
+                FindingSeverity::Fine,
+                "there is space",
+                "",
+            ),
         ];
         insta::assert_snapshot!(draw(&findings, false).paint(AnsiPainter { on: false }), @r"
         BAD      ssh     node2, node3: the address refused the connection

@@ -3,19 +3,15 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::engine::RunMode;
+use crate::cli::plan_args::PlanArgs;
 use crate::operations::steps::members::MemberChange;
 use clap::Args;
 
 /// What every change takes.
 #[derive(Debug, Args)]
 pub(crate) struct MemberChangeArgs {
-    /// Show the plan without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -128,11 +124,8 @@ pub(super) fn disarm(args: &DisarmArgs, context: &CommandContext) -> Result<u8, 
 
 impl MemberChangeArgs {
     fn execute(&self, change: MemberChange, context: &CommandContext) -> Result<u8, CliFailure> {
-        let mode = RunMode {
-            plan_only: self.plan,
-            yes: self.yes,
-        };
-        let site = self.operation.site(context)?;
+        let mode = self.planning.mode();
+        let site = self.planning.site(&self.operation, context)?;
         self.operation.execute(change, mode, &site, context)
     }
 }

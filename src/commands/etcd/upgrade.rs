@@ -4,7 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::duration;
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::engine::RunMode;
+use crate::cli::plan_args::PlanArgs;
 use crate::operations::ops::upgrade_etcd::EtcdUpgradeOptions;
 use crate::operations::steps::readiness::ReadyTimeout;
 use clap::Args;
@@ -46,12 +46,8 @@ pub(super) struct EtcdUpgradeArgs {
     /// How long to wait for a member to become healthy
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = duration)]
     ready_timeout: Duration,
-    /// Show the plan without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -63,10 +59,7 @@ pub(super) fn run(args: &EtcdUpgradeArgs, context: &CommandContext) -> Result<u8
         images: args.images.clone(),
         ready_timeout: ReadyTimeout(args.ready_timeout),
     };
-    let site = args.operation.site(context)?;
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
-    };
+    let site = args.planning.site(&args.operation, context)?;
+    let mode = args.planning.mode();
     args.operation.execute(options, mode, &site, context)
 }

@@ -4,8 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::DrainFlags;
 use crate::cli::operation_args::OperationArgs;
-use crate::cli::report_args::FromReportArgs;
-use crate::operations::engine::RunMode;
+use crate::cli::plan_args::PlanArgs;
 use crate::operations::steps::remove::{RemoveGoal, RemoveOptions};
 use clap::Args;
 
@@ -23,17 +22,12 @@ workload are reported.";
 /// Cordon a node and evict its pods
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("plan", |plan| plan.help("Show which pods would be evicted without changing anything")))]
 pub(crate) struct DrainArgs {
     /// Node name, from the inventory or from Kubernetes
     node: String,
-    /// Show which pods would be evicted without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
     #[command(flatten)]
-    report: FromReportArgs,
+    planning: PlanArgs,
     #[command(flatten)]
     draining: DrainFlags,
     #[command(flatten)]
@@ -48,9 +42,7 @@ pub(crate) fn run(args: &DrainArgs, context: &CommandContext) -> Result<u8, CliF
         despite_others: args.draining.despite_others,
         ..RemoveOptions::default()
     };
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
-    };
-    args.report.execute(options, mode, &args.operation, context)
+    let mode = args.planning.mode();
+    let site = args.planning.site(&args.operation, context)?;
+    args.operation.execute(options, mode, &site, context)
 }

@@ -3,8 +3,8 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::plan_args::PlanArgs;
 use crate::operations::OperationRequest;
-use crate::operations::engine::RunMode;
 use crate::operations::ops::fence_node::FenceOptions;
 use crate::operations::ops::unfence_node::UnfenceOptions;
 use clap::Args;
@@ -24,15 +24,12 @@ A device that does not answer, stays on or has another UUID gives exit code 2.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("plan", |plan| plan.help("Ask the device and show the plan without changing anything")))]
 pub(crate) struct FenceArgs {
     /// Inventory name of the node
     node: String,
-    /// Ask the device and show the plan without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     #[command(flatten)]
     operation: OperationArgs,
 }
@@ -43,7 +40,7 @@ pub(super) fn run(
     is_fence: bool,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
+    let site = args.planning.site(&args.operation, context)?;
     let node = args.node.clone();
     if !site.inventory.has_host(&node) {
         return Err(CliFailure::unknown_host(&node, &site.inventory));
@@ -58,13 +55,6 @@ pub(super) fn run(
     } else {
         UnfenceOptions { node }.into()
     };
-    args.operation.execute(
-        request,
-        RunMode {
-            plan_only: args.plan,
-            yes: args.yes,
-        },
-        &site,
-        context,
-    )
+    args.operation
+        .execute(request, args.planning.mode(), &site, context)
 }

@@ -4,10 +4,10 @@ use crate::cli::block_on;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::plan_args::PlanArgs;
 use crate::cli::run_record;
 use crate::cli::stderr_progress;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
-use crate::operations::engine::RunMode;
 use crate::operations::ops::restore_etcd::{self, OldData, RestoreEtcdOptions, RestoreOverrides};
 use crate::operations::tools::backup::backup_locations;
 use clap::Args;
@@ -30,15 +30,12 @@ You can interrupt this command at any time. To continue, run it again or use
 /// Restore etcd from a verified backup after quorum loss
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("plan", |plan| plan.help("Show the plan and the data loss without changing anything")))]
 pub(super) struct RestoreEtcdArgs {
     /// Name of the backup set (see `kopsrun backup list`)
     set: String,
-    /// Show the plan and the data loss without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     /// Confirm that this unreachable host is powered off
     ///
     /// The host is left out. It must not come back with its old etcd data. Can be repeated.
@@ -90,7 +87,7 @@ pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8
             .map_or_else(Vec::new, |path| std::env::split_paths(path).collect()),
     };
 
-    let site = args.operation.site(context)?;
+    let site = args.planning.site(&args.operation, context)?;
     block_on(context, async {
         Ok(backup_locations::fetch(
             &site,
@@ -101,10 +98,7 @@ pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8
         .await?)
     })?;
 
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
-    };
+    let mode = args.planning.mode();
     args.operation.execute(options, mode, &site, context)
 }
 

@@ -4,10 +4,10 @@ use crate::backup::BackupSet;
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
+use crate::cli::plan_args::PlanArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::stderr_progress::StderrProgress;
 use crate::cli::{block_on, set_objects, slow_hosts};
-use crate::operations::engine::RunMode;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::ops::restore_objects::RestoreObjectsOptions;
 use crate::operations::tools::backup::backup_locations;
@@ -65,12 +65,8 @@ pub(super) struct RestoreObjectsArgs {
     /// Print the objects for kubectl apply, with Secrets, and change nothing
     #[arg(long, conflicts_with_all = ["plan", "yes", "overwrite", "empty_volumes", "trust_namespace", "skip"])]
     print: bool,
-    /// Show the plan without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     /// Directory with etcd, etcdutl and kube-apiserver to read the set
     ///
     /// By default the binaries come from PATH, or else from a node.
@@ -90,7 +86,7 @@ impl RestoreObjectsArgs {
         let is_object = |word: &&String| matches!(word.split('/').collect::<Vec<_>>()[..], [kind, name] if !kind.is_empty() && !name.is_empty());
         let only_lists = self.deleted
             && !(self.print
-                || self.yes
+                || self.planning.yes
                 || self.overwrite
                 || self.empty_volumes
                 || self.trust_namespace)
@@ -121,7 +117,7 @@ impl RestoreObjectsArgs {
 
 pub(super) fn run(args: &RestoreObjectsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     let (typed, names) = args.split_words()?;
-    let site = args.operation.site(context)?;
+    let site = args.planning.site(&args.operation, context)?;
     let name = typed
         .map(|typed| args.operation.resolve_set(typed, context))
         .transpose()?;
@@ -166,15 +162,8 @@ pub(super) fn run(args: &RestoreObjectsArgs, context: &CommandContext) -> Result
         programs: programs.configured,
         path: programs.path,
     };
-    args.operation.execute(
-        options,
-        RunMode {
-            plan_only: args.plan,
-            yes: args.yes,
-        },
-        &site,
-        context,
-    )
+    args.operation
+        .execute(options, args.planning.mode(), &site, context)
 }
 
 /// Prints the deletions in the etcd history of `set`. With `namespace`, prints only that namespace

@@ -4,7 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::node_args::{ReadyTimeoutArg, duration};
 use crate::cli::operation_args::OperationArgs;
-use crate::operations::engine::RunMode;
+use crate::cli::plan_args::PlanArgs;
 use crate::operations::ops::rotate_secrets::RotateOptions;
 use crate::operations::steps::rolling::RollingOptions;
 use clap::Args;
@@ -26,12 +26,8 @@ To turn the encryption on, see kube_encrypt_secret_data in docs/settings.md.";
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct RotateSecretsArgs {
-    /// Show the plan without changing anything
-    #[arg(long)]
-    plan: bool,
-    /// Do not ask for confirmation
-    #[arg(short, long)]
-    yes: bool,
+    #[command(flatten)]
+    planning: PlanArgs,
     /// How long to watch a restarted API server before the next one
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
     soak: Duration,
@@ -42,7 +38,7 @@ pub(super) struct RotateSecretsArgs {
 }
 
 pub(super) fn run(args: &RotateSecretsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let site = args.operation.site(context)?;
+    let site = args.planning.site(&args.operation, context)?;
     let options = RotateOptions {
         only_turns_on: false,
         rolling: RollingOptions {
@@ -53,9 +49,6 @@ pub(super) fn run(args: &RotateSecretsArgs, context: &CommandContext) -> Result<
             ..RollingOptions::default()
         },
     };
-    let mode = RunMode {
-        plan_only: args.plan,
-        yes: args.yes,
-    };
+    let mode = args.planning.mode();
     args.operation.execute(options, mode, &site, context)
 }

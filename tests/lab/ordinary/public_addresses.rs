@@ -137,6 +137,10 @@ fn a_member_is_found_without_its_address_in_the_inventory() {
 #[ignore = "make test-full"]
 fn dead_nodes_are_replaced_without_their_addresses_in_the_inventory() {
     let mut cluster = start_cloud_cluster("publicreplace");
+    // In a cluster that has just been started, the controllers may not have a leader yet.
+    cluster.until("the cluster is healthy", || {
+        cluster.0.kopsrun(&["status"]).code == 0
+    });
     let status = cluster.0.succeed(&["status"]).text();
     assert!(!status.contains("external load balancer"), "{status}");
 

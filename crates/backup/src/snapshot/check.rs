@@ -2,6 +2,7 @@
 
 use super::bbolt::{BoltError, BoltFile};
 use super::keyspace::{KeyspaceReader, SnapshotSummary};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::fs::File;
 use std::io::Read;
@@ -78,7 +79,7 @@ impl ChecksumPass {
 }
 
 /// The state that is stored in a member's database.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredDatabase {
     pub revision: i64,
     /// The raft index up to which entries were applied. Membership changes raise this index, but

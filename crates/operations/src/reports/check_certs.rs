@@ -3,21 +3,25 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::groups::is_member;
+use crate::engine::groups::{etcd_hosts, is_member};
 use crate::engine::host_files::files;
-use crate::facts::addresses;
-use crate::facts::certs::etcd_member_certs::{self, FileVerdict};
+use crate::facts::certs::credential_paths::locate_api_certificate;
+use crate::facts::certs::etcd_member_certs::{self, FileVerdict, LiveAuthorities};
 use crate::facts::cluster_identity::newest;
 use crate::facts::machine::is_in_usual_directory;
+use crate::state::{
+    ClusterHost, ClusterState, PlanOutcome, PlanResult, StateReader, UnpackedHostArchive,
+    collect_all,
+};
 use constcat::concat;
 use futures::future::join_all;
 use jiff::Timestamp;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::BEFORE;
 use kopsrun_backup::manifest::{EntryKind, NodeArchive};
-use kopsrun_backup::{ArchivedHost, BackupSet, PATHS};
-use kopsrun_cluster::etcd::etcd_settings::{self, EtcdSettings};
-use kopsrun_cluster::host_access::HostAccess;
+use kopsrun_backup::{BackupSet, PATHS};
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
+use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::machine::layout::{KUBEADM_PKI, KUBESPRAY_ETCD_PKI, KUBESPRAY_PKI};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -25,8 +29,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Names by which pods call the API server.
 const API_NAMES: &[&str] = &["kubernetes", "kubernetes.default", "kubernetes.default.svc"];
-/// The paths of the API server's certificate. On nodes of kubespray, the second directory is a link
-/// to the first.
+/// The usual paths of the API server's certificate. On nodes of kubespray, the second directory is a
+/// link to the first.
 const API_SERVER: &[&str] = &[
     concat!(KUBESPRAY_PKI, "/apiserver.crt"),
     concat!(KUBEADM_PKI, "/apiserver.crt"),
@@ -54,61 +58,125 @@ pub async fn check(
     node: &str,
     set: Option<&str>,
 ) -> Result<NodeCertificateCheck, StepFailure> {
-    addresses::observe(site, None).await;
-    let remote = match set {
-        Some(_) => None,
-        None => site.host(node).await.ok(),
+    super::observe_addresses(site).await;
+    let mut reader = StateReader::without_run(site);
+    let checked = reader.decide(|state| check_node(site, node, set, state));
+    Ok(checked.await?)
+}
+
+fn check_node(
+    site: &ClusterSite,
+    node: &str,
+    set: Option<&str>,
+    state: &ClusterState,
+) -> PlanResult<NodeCertificateCheck> {
+    let host = state.host(node);
+    let archive = if set.is_none() && host.why_unreachable()?.is_none() {
+        None
+    } else {
+        Some(host.unpacked_archive(set)?)
     };
-    let (host_access, from): (Box<dyn HostAccess>, String) = match remote {
-        Some(remote) => (Box::new(remote), "the node itself".to_owned()),
-        None => {
-            let set = newest(site, node, set).await?;
-            let archived = ArchivedHost::open(&set, node, &site.backup_keys)?;
-            (Box::new(archived), set.manifest.set.clone())
-        }
-    };
+    let from = archive.map_or("the node itself", |archive| archive.set_name.as_str());
 
-    let failed = |error: std::io::Error| StepFailure::new(format!("{node}: {error}"));
-    let settings = etcd_settings::settings(host_access.as_ref())
-        .await
-        .map_err(failed)?;
-    let addresses = site.addresses(node).for_etcd();
-    // If a host of the group `etcd` has no settings, assume kubespray's layout.
-    let settings = settings.or_else(|| is_member(site, node).then(|| kubespray(node)));
-    let mut certificates = Vec::new();
-    if let Some(settings) = settings {
-        let live = etcd_member_certs::live_authorities(site, node).await;
-        let host_access = host_access.as_ref();
-        certificates =
-            etcd_member_certs::check_member_certificates(host_access, &settings, &addresses, &live)
-                .await?;
-    }
-
-    let names = API_NAMES.iter().map(|&name| name.to_owned());
-    let names = names.chain(addresses).collect();
-    for &path in API_SERVER {
-        let content = host_access.read(path).await.map_err(failed)?;
-        if let Some(info) = content.and_then(|c| CertificateInfo::read(c.expose())) {
-            certificates.push(FileVerdict {
-                path: path.to_owned(),
-                wrong: etcd_member_certs::faults(&info, &names, Timestamp::now()),
-                sans: info.sans,
-                absent: false,
-            });
-            break;
-        }
-    }
-
+    let certificates = collect_all([
+        check_member(site, host, archive, state),
+        check_api_server(site, host, archive, state),
+    ])?
+    .concat();
     if certificates.is_empty() {
-        return Err(StepFailure::new(format!(
+        let why = format!(
             "nothing to check: {from} has no certificate for {node} in the kubespray or kubeadm directories"
-        )));
+        );
+        return Err(StepFailure::new(why).into());
     }
     Ok(NodeCertificateCheck {
         node: node.to_owned(),
-        from,
+        from: from.to_owned(),
         certificates,
     })
+}
+
+/// Checks the certificates of the host's etcd member: in `archive` or, with `None`, on the host.
+fn check_member(
+    site: &ClusterSite,
+    host: ClusterHost<'_>,
+    archive: Option<&UnpackedHostArchive>,
+    state: &ClusterState,
+) -> PlanResult<Vec<FileVerdict>> {
+    let settings = match archive {
+        Some(archive) => archive.etcd_settings.clone(),
+        None => find_etcd_settings(host)?,
+    };
+    // If a host of the group `etcd` has no settings, assume kubespray's layout.
+    let settings = settings.or_else(|| is_member(site, host.name).then(|| kubespray(host.name)));
+    let Some(settings) = settings else {
+        return Ok(Vec::new());
+    };
+
+    let addresses = site.addresses(host.name).for_etcd();
+    let live = find_live_authorities(site, host.name, state)?;
+    match archive {
+        Some(archive) => host.member_certificates_in(archive, &settings, &addresses, &live),
+        None => host.member_certificates(&settings, &addresses, &live),
+    }
+}
+
+fn find_etcd_settings(host: ClusterHost<'_>) -> PlanResult<Option<EtcdSettings>> {
+    let member = host.etcd_instances(EtcdClusterKind::Main)?.into_member();
+    let member = member.map_err(|error| StepFailure::from_host_io(host.name, error))?;
+    Ok(member.map(|member| member.settings))
+}
+
+/// Returns the CAs that the other members trust now, from the first etcd host other than `node`
+/// that can be read. Empty if there is none, because the other checks work without them.
+fn find_live_authorities(
+    site: &ClusterSite,
+    node: &str,
+    state: &ClusterState,
+) -> PlanResult<LiveAuthorities> {
+    for other in etcd_hosts(site).iter().filter(|host| *host != node) {
+        let other = state.host(other);
+        if let Ok(Some(settings)) = find_etcd_settings(other).attempt()?
+            && let Ok(live) = other.etcd_authorities(&settings).attempt()?
+            && !live.is_empty()
+        {
+            return Ok(live.clone());
+        }
+    }
+    Ok(LiveAuthorities::default())
+}
+
+/// Checks the certificate of the host's API server, if it has one: in `archive` or, with `None`, on
+/// the host.
+fn check_api_server(
+    site: &ClusterSite,
+    host: ClusterHost<'_>,
+    archive: Option<&UnpackedHostArchive>,
+    state: &ClusterState,
+) -> PlanResult<Vec<FileVerdict>> {
+    let names = API_NAMES.iter().map(|&name| name.to_owned());
+    let names = names.chain(site.addresses(host.name).for_etcd()).collect();
+
+    let configured = match archive {
+        Some(_) => None,
+        None => locate_api_certificate(host.machine()?),
+    };
+    let usual = API_SERVER.iter().copied();
+    for path in configured.as_deref().into_iter().chain(usual) {
+        let certificate = match archive {
+            Some(archive) => host.archived_certificate_at(archive, path)?,
+            None => host.certificate_at(path)?,
+        };
+        if let Some(info) = certificate {
+            return Ok(vec![FileVerdict {
+                path: path.to_owned(),
+                wrong: etcd_member_certs::faults(info, &names, state.now()),
+                sans: info.sans.clone(),
+                absent: false,
+            }]);
+        }
+    }
+    Ok(Vec::new())
 }
 
 /// Returns the etcd settings with the certificate paths that kubespray uses for `node`.

@@ -4,4 +4,17 @@ pub mod check_certs;
 pub mod cluster_status;
 pub mod discover;
 pub mod doctor;
+pub mod finding;
+pub mod list_certs;
+pub mod recorded_plans;
 pub mod secrets_status;
+
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::addresses;
+
+/// Finds the hosts' addresses in the cluster. A recording has them already.
+async fn observe_addresses(site: &ClusterSite) {
+    if site.recording.is_none() {
+        addresses::observe(site, None).await;
+    }
+}

@@ -2,14 +2,13 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::engine::groups;
 use crate::facts::configuration::group_by_text;
-use crate::facts::encryption::{NodeEncryption, REGISTRY, SECRETS, describe_key};
+use crate::facts::encryption::{NodeEncryption, REGISTRY, SECRETS, ValueCount, describe_key};
 use crate::facts::encryption_faults;
-use crate::facts::etcd::status;
+use crate::state::{ClusterState, PlanResult, StateReader};
 use crate::wording::count_of;
 use indexmap::IndexSet;
-use kopsrun_backup::key_of_value;
-use kopsrun_backup::snapshot::resource;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -42,62 +41,69 @@ pub struct SecretsStatus {
 /// # Errors
 /// etcd or a control-plane node can't be read.
 pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, StepFailure> {
-    let (nodes, (etcd, _)) = tokio::try_join!(NodeEncryption::read_all(site), status::open(site))?;
-    let files = nodes.iter().flat_map(|node| &node.file);
-    let entries = files.flat_map(|file| file.content.meant_entries());
-    let meant: Vec<_> = entries.flat_map(|entry| &entry.resources).collect();
+    let mut reader = StateReader::without_run(site);
+    Ok(reader.decide(|state| build_status(site, state)).await?)
+}
 
-    let mut counts = BTreeMap::<_, u64>::new();
-    let count = |key: &[u8], value: &[u8]| {
-        let resource = resource(key);
-        let key = key_of_value(value);
-        if key.is_some() || resource == SECRETS || meant.contains(&&resource) {
-            *counts
-                .entry((resource, describe_key(key.as_ref())))
-                .or_default() += 1;
-        }
-    };
-    etcd.scan(REGISTRY, count).await?;
+fn build_status(site: &ClusterSite, state: &ClusterState) -> PlanResult<SecretsStatus> {
+    let hosts = groups::control_plane_hosts(site);
+    // The scan of all values is slow, so it begins only when all nodes have been read.
+    let nodes = state.encryption_of(&hosts)?;
+    let counts = state.stored_values(REGISTRY)?;
+    let is_unfinished = state.is_rotation_unfinished(&nodes)?;
 
-    let list_keys = |node: &NodeEncryption| {
-        let entries = node
-            .file
-            .iter()
-            .flat_map(|file| file.content.meant_entries());
-        let mut keys: IndexSet<String> = entries
-            .flat_map(|entry| &entry.keys)
-            .map(|key| describe_key(Some(&key.id())))
-            .collect();
-        if keys.is_empty() {
-            keys.insert(describe_key(None));
-        }
-        ApiServerKeys {
-            host: node.remote.name.clone(),
-            keys: keys.into_iter().collect(),
-        }
-    };
     let mut found = SecretsStatus {
-        stored: counts
-            .into_iter()
-            .map(|((resource, key), values)| StoredValues {
-                resource,
-                key,
-                values,
-            })
-            .collect(),
-        api_servers: nodes.iter().map(list_keys).collect(),
+        stored: select_values(counts, &nodes),
+        api_servers: nodes.iter().copied().map(list_keys).collect(),
         problems: Vec::new(),
     };
-
     let disagreement = encryption_faults::check_nodes(&nodes).err();
     found.problems.extend(disagreement.map(|why| why.to_line()));
     let faults = encryption_faults::list_file_faults(&nodes);
     found.problems.extend(group_by_text(
         faults.iter().map(|(host, text)| (&**host, text.clone())),
     ));
-    let is_unfinished = encryption_faults::is_rotation_unfinished(&nodes, &etcd).await?;
     found.problems.extend(found.list_problems(is_unfinished));
     Ok(found)
+}
+
+/// Returns the counts of Secrets, and of other values that are encrypted or are meant to be.
+fn select_values(counts: &[ValueCount], nodes: &[&NodeEncryption]) -> Vec<StoredValues> {
+    let files = nodes.iter().flat_map(|node| &node.file);
+    let entries = files.flat_map(|file| file.content.meant_entries());
+    let meant: Vec<_> = entries.flat_map(|entry| &entry.resources).collect();
+
+    let mut selected = BTreeMap::<_, u64>::new();
+    for count in counts {
+        if count.key.is_some() || count.resource == SECRETS || meant.contains(&&count.resource) {
+            let key = describe_key(count.key.as_ref());
+            *selected.entry((count.resource.clone(), key)).or_default() += count.values;
+        }
+    }
+
+    let rows = selected.into_iter();
+    rows.map(|((resource, key), values)| StoredValues {
+        resource,
+        key,
+        values,
+    })
+    .collect()
+}
+
+fn list_keys(node: &NodeEncryption) -> ApiServerKeys {
+    let files = node.file.iter();
+    let entries = files.flat_map(|file| file.content.meant_entries());
+    let mut keys: IndexSet<String> = entries
+        .flat_map(|entry| &entry.keys)
+        .map(|key| describe_key(Some(&key.id())))
+        .collect();
+    if keys.is_empty() {
+        keys.insert(describe_key(None));
+    }
+    ApiServerKeys {
+        host: node.host.clone(),
+        keys: keys.into_iter().collect(),
+    }
 }
 
 impl SecretsStatus {

@@ -52,10 +52,7 @@ async fn read_node(
 pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Response {
     let site = &page.service.site;
     let seen = page.service.cluster_cache.latest();
-    let read = match seen
-        .as_ref()
-        .and_then(|seen| seen.overview.kubernetes.as_ref()?.client.as_ref())
-    {
+    let read = match seen.as_ref().and_then(|seen| seen.kube.as_ref()) {
         Some(api) => match tokio::time::timeout(PATIENCE, read_node(site, api, &name)).await {
             Ok(read) => read.map_err(|error| error.to_string()),
             Err(_) => Err("the API server does not answer".to_owned()),

@@ -1,294 +1,190 @@
 //! Checks of the cluster as a whole: etcd, Kubernetes, certificates, backups and unfinished runs.
 
-use super::{CLUSTER, DoctorFinding, FindingState, without_host};
+use super::FindingSeverity::{Bad, Fine, Warning};
+use super::etcd::RECOVER;
+use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
-use crate::engine::groups::etcd_hosts;
 use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
 use crate::facts::certs::list_certs::{
     CertificateLine, CertificateListing, CertificateState as Ending,
 };
-use crate::facts::etcd::host_members::find_member_host;
-use crate::facts::etcd::status::{EtcdStatus, SPLIT_ADVICE};
 use crate::facts::node;
 use crate::ops::upgrade::is_supported_skew;
-use crate::reports::cluster_status::{
-    BackupOverview, ClusterOverview, KubernetesOverview, NO_CLUSTER, api_hosts, renew_kubelet_hint,
-};
+use crate::reports::cluster_status::overview::list_unreadable_backups;
+use crate::reports::cluster_status::problems::{NO_CLUSTER, renew_kubelet_hint};
+use crate::reports::cluster_status::{BackupOverview, KubernetesOverview, api_hosts};
+use crate::reports::finding::{join_lines, without_host};
+use crate::state::{PlanOutcome, PlanResult, collect_all};
 use crate::tools::backup::schedule::JobOverview;
 use crate::wording::count_of;
 use jiff::Timestamp;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_cluster::{MemberHealth, ObservedMember};
 use std::collections::{BTreeMap, BTreeSet};
 
-const RECOVER: &str = "recover with the least data loss: kopsrun recover";
-
-fn of_all(what: &'static str, state: FindingState, message: impl Into<String>) -> DoctorFinding {
-    DoctorFinding::new(CLUSTER, what, state, message)
-}
-
-/// Turns the overview into findings. `entered` returns true for hosts on which tasks run as root;
-/// the problems of the other hosts are reported already.
-pub(super) fn check_cluster(
-    site: &ClusterSite,
-    overview: &ClusterOverview,
-    certificates: &CertificateListing,
-    entered: impl Fn(&str) -> bool,
-) -> Vec<DoctorFinding> {
-    let mut findings = Vec::new();
-    let is_cut_off = |hosts: Vec<String>| !hosts.is_empty() && !hosts.iter().any(|h| entered(h));
-    let mut unchecked = Vec::new();
-    match &overview.etcd {
-        Some(etcd) => findings.extend(members(site, etcd, &entered)),
-        None if is_cut_off(etcd_hosts(site)) => unchecked.push("etcd"),
-        None if !etcd_hosts(site).is_empty() => findings.push(
-            of_all(
-                "etcd",
-                FindingState::Bad,
-                unavailable_reason(overview, "etcd"),
-            )
-            .advise(RECOVER),
-        ),
-        None => findings.push(
-            of_all(
-                "etcd",
-                FindingState::Warning,
-                "the inventory has no host in the group etcd",
-            )
-            .advise("add the etcd hosts to that group, as in kubespray: otherwise kopsrun can't check etcd"),
-        ),
+impl ClusterCheckup<'_> {
+    pub(super) fn check_cluster(&self) -> PlanResult<Vec<DoctorFinding>> {
+        let checks = collect_all([
+            self.check_etcd(),
+            self.check_kubernetes(),
+            Ok(self.list_unchecked().into_iter().collect()),
+            Ok(self.check_certificates()),
+            self.check_backups(),
+            Ok(self.check_jobs()),
+            Ok(self.check_runs()),
+        ]);
+        Ok(checks?.concat())
     }
 
-    match &overview.kubernetes {
-        Some(kubernetes) => findings.extend(nodes_of(site, kubernetes, certificates)),
-        None if is_cut_off(api_hosts(site)) => unchecked.push("Kubernetes"),
-        None if !groups::control_plane_hosts(site).is_empty() || site.kubeconfig.is_some() => findings.push(
-            of_all(
-                "kubernetes",
-                FindingState::Bad,
-                unavailable_reason(overview, "Kubernetes"),
-            )
-            .advise("check that an API server is running: journalctl -u kube-apiserver (for a static pod: crictl logs)"),
-        ),
-        None => findings.push(
-            of_all(
-                "kubernetes",
-                FindingState::Warning,
-                "the inventory has no host in the group kube_control_plane",
-            )
-            .advise("add the control-plane nodes to that group, as in kubespray, or specify a kubeconfig: --kubeconfig FILE"),
-        ),
+    /// Returns true if there are `hosts`, but tasks run as root on none of them.
+    fn is_cut_off(&self, hosts: &[String]) -> bool {
+        !hosts.is_empty() && !hosts.iter().any(|host| self.hosts.has_root(host))
     }
 
-    if overview.is_unidentified {
-        findings.push(
-            of_all(
-                "backup",
-                FindingState::Warning,
-                "not checked: without etcd, it is unknown which sets are of this cluster",
-            )
-            .advise("see the sets of all clusters: kopsrun backup list"),
-        );
-    }
-    if !unchecked.is_empty() {
-        let message = format!(
-            "not checked, because no host is usable: {}",
-            unchecked.join(", ")
-        );
-        findings.push(of_all("access", FindingState::Warning, message));
+    /// Returns why the overview lacks a part, given the fact of which that part is made.
+    fn explain_missing<T>(&self, fact: PlanResult<T>) -> PlanResult<String> {
+        Ok(match fact.attempt()? {
+            _ if self.overview.has_no_cluster => NO_CLUSTER.to_owned(),
+            Err(why) => join_lines(&why.message),
+            Ok(_) => "it can't be checked".to_owned(),
+        })
     }
 
-    findings.extend(expiry_findings(certificates));
-    for (host, why) in certificates.unread.iter().filter(|(host, _)| entered(host)) {
-        findings.push(
-            DoctorFinding::new(
-                host,
-                "certificates",
-                FindingState::Warning,
-                format!(
-                    "the certificates can't be read: {}",
-                    without_host(host, why)
-                ),
-            )
-            .advise("see the details: kopsrun certs list"),
-        );
+    fn check_etcd(&self) -> PlanResult<Vec<DoctorFinding>> {
+        let hosts = groups::etcd_hosts(self.site);
+        let finding = match &self.overview.etcd {
+            Some(etcd) => return self.check_members(etcd),
+            None if self.is_cut_off(&hosts) => return Ok(Vec::new()),
+            None if hosts.is_empty() => FindingCheck::Etcd
+                .on_cluster(Warning, "the inventory has no host in the group etcd")
+                .advise("add the etcd hosts to that group, as in kubespray: otherwise kopsrun can't check etcd"),
+            None => FindingCheck::Etcd
+                .on_cluster(Bad, self.explain_missing(self.state.etcd_status())?)
+                .advise(RECOVER),
+        };
+        Ok(vec![finding])
     }
 
-    findings.extend(find_unreadable_backups(overview).or_else(|| {
-        let newest = overview.backup.as_ref();
-        let job = overview.jobs.first();
-        (!overview.is_unidentified).then(|| backup(newest, job, Timestamp::now()))
-    }));
-    findings.extend(overview.jobs.iter().map(|job| {
-        match job.last_error {
-            None if !job.missing_hosts.is_empty() => {
-                of_all("schedule", FindingState::Warning, job.describe())
-                    .advise("repair or replace those hosts, or remove them from the inventory")
+    fn check_kubernetes(&self) -> PlanResult<Vec<DoctorFinding>> {
+        let site = self.site;
+        let hosts = api_hosts(site);
+        let finding = match &self.overview.kubernetes {
+            Some(kubernetes) => return Ok(check_nodes(site, kubernetes, &self.certificates)),
+            None if self.is_cut_off(&hosts) => return Ok(Vec::new()),
+            None if hosts.is_empty() && site.kubeconfig.is_none() => FindingCheck::Kubernetes
+                .on_cluster(Warning, "the inventory has no host in the group kube_control_plane")
+                .advise("add the control-plane nodes to that group, as in kubespray, or specify a kubeconfig: --kubeconfig FILE"),
+            None => {
+                let nodes = self.state.answering_server().and(self.state.nodes());
+                FindingCheck::Kubernetes
+                    .on_cluster(Bad, self.explain_missing(nodes)?)
+                    .advise("check that an API server is running: journalctl -u kube-apiserver (for a static pod: crictl logs)")
             }
-            None => of_all("schedule", FindingState::Fine, job.describe()),
-            Some(_) => of_all("schedule", FindingState::Bad, job.describe()).advise(run_job(job)),
+        };
+        Ok(vec![finding])
+    }
+
+    /// Returns a finding if etcd or Kubernetes has no usable host. Each host's reason is reported
+    /// already.
+    fn list_unchecked(&self) -> Option<DoctorFinding> {
+        let mut unchecked = Vec::new();
+        if self.overview.etcd.is_none() && self.is_cut_off(&groups::etcd_hosts(self.site)) {
+            unchecked.push("etcd");
         }
-    }));
+        if self.overview.kubernetes.is_none() && self.is_cut_off(&api_hosts(self.site)) {
+            unchecked.push("Kubernetes");
+        }
 
-    findings.extend(overview.runs.iter().filter(|run| run.waits).map(|run| {
-        let message = format!("kopsrun {} was started and has not finished", run.command);
-        of_all("runs", FindingState::Warning, message)
-            .advise(format!("resume it: kopsrun resume {}", run.id))
-    }));
-    findings
-}
-
-/// Returns a finding if the backup sets or scheduled jobs can't be read. They are stored on the
-/// controller, so they matter even without a cluster.
-pub(super) fn find_unreadable_backups(overview: &ClusterOverview) -> Option<DoctorFinding> {
-    let finding = of_all("backup", FindingState::Bad, problem(overview, "backups")?);
-    Some(finding.advise(
-        "check that file or directory on the controller: its owner, permissions and content",
-    ))
-}
-
-/// Returns a finding if the controller has damaged backup sets. It is only a warning, because the
-/// cluster of such a set is unknown.
-pub(super) fn find_damaged_sets(site: &ClusterSite) -> Option<DoctorFinding> {
-    let damaged = kopsrun_backup::list(&site.backups).ok()?.damaged;
-    let (first, _) = damaged.first()?;
-    let message = format!(
-        "{} on the controller can't be restored, such as {first}",
-        count_of(damaged.len(), "backup set")
-    );
-    Some(of_all("backup", FindingState::Warning, message).advise("see why: kopsrun backup list"))
-}
-
-/// Returns the text of the first problem that begins with `what` and a colon, without that prefix.
-fn problem<'a>(overview: &'a ClusterOverview, what: &str) -> Option<&'a str> {
-    let mut problems = overview.problems.iter();
-    problems.find_map(|problem| problem.strip_prefix(what)?.strip_prefix(": "))
-}
-
-/// Returns the reason why the part `what` of the cluster couldn't be checked.
-fn unavailable_reason(overview: &ClusterOverview, what: &str) -> String {
-    if overview.has_no_cluster {
-        return NO_CLUSTER.to_owned();
-    }
-    let why = problem(overview, what).unwrap_or("it can't be checked");
-    why.trim().replace('\n', " ")
-}
-
-fn members(
-    site: &ClusterSite,
-    etcd: &EtcdStatus,
-    entered: impl Fn(&str) -> bool,
-) -> Vec<DoctorFinding> {
-    let view = &etcd.view;
-    let voters = view.voters();
-    // If the cluster is split, advice for one side would harm the other.
-    if let Some(split) = &etcd.split {
-        return vec![of_all("etcd", FindingState::Bad, split.clone()).advise(SPLIT_ADVICE)];
+        (!unchecked.is_empty()).then(|| {
+            let parts = unchecked.join(", ");
+            let message = format!("not checked, because no host is usable: {parts}");
+            FindingCheck::Access.on_cluster(Warning, message)
+        })
     }
 
-    let mut findings = Vec::new();
-    for seen in view.failed_members() {
-        let label = seen.member.label();
-        let host = find_member_host(site, view, seen.member.id);
-        let start = format!(
-            "start it on its host: systemctl restart etcd; if its machine or data is lost: kopsrun replace-node {}",
-            host.as_deref().unwrap_or("NODE")
-        );
-        let (message, advice) = match &seen.health {
-            MemberHealth::Sick { .. } | MemberHealth::Unstarted if seen.member.learner => (
-                "is a learner that doesn't answer".to_owned(),
-                format!(
-                    "if nobody is working on it: kopsrun etcd remove {:x}",
-                    seen.member.id
-                ),
-            ),
-            MemberHealth::Sick { reason } => (format!("is unhealthy: {reason}"), start),
-            MemberHealth::Unstarted => ("has never started".to_owned(), start),
-            MemberHealth::Learning | MemberHealth::Healthy { .. } => (
-                "is a learner that was never promoted to a voter".to_owned(),
-                format!("if nobody is working on it: kopsrun etcd promote {label}"),
-            ),
+    fn check_certificates(&self) -> Vec<DoctorFinding> {
+        let mut findings = check_expiry(&self.certificates);
+        let unread = self.certificates.unread.iter();
+        for (host, why) in unread.filter(|(host, _)| self.hosts.has_root(host)) {
+            let why = without_host(host, why);
+            let message = format!("the certificates can't be read: {why}");
+            let finding = FindingCheck::Certificates.on_host(host, Warning, message);
+            findings.push(finding.advise("see the details: kopsrun certs list"));
+        }
+        findings
+    }
+
+    fn check_backups(&self) -> PlanResult<Vec<DoctorFinding>> {
+        let overview = &self.overview;
+        let mut findings: Vec<_> = self.find_unreadable_backups()?.into_iter().collect();
+        if overview.is_unidentified {
+            let message = "not checked: without etcd, it is unknown which sets are of this cluster";
+            let finding = FindingCheck::Backup.on_cluster(Warning, message);
+            findings.push(finding.advise("see the sets of all clusters: kopsrun backup list"));
+        } else if findings.is_empty() {
+            let newest = overview.backup.as_ref();
+            findings.push(check_backup_age(
+                newest,
+                overview.jobs.first(),
+                self.state.now(),
+            ));
+        }
+        Ok(findings)
+    }
+
+    /// Returns a finding if the backup sets or scheduled jobs can't be read. They are stored on the
+    /// controller, so they matter even without a cluster.
+    pub(super) fn find_unreadable_backups(&self) -> PlanResult<Option<DoctorFinding>> {
+        let unreadable = list_unreadable_backups(self.state)?;
+        Ok(unreadable.first().map(|why| {
+            FindingCheck::Backup.on_cluster(Bad, why).advise(
+                "check that file or directory on the controller: its owner, permissions and content",
+            )
+        }))
+    }
+
+    /// Finds damaged backup sets on the controller. That is only a warning, because the cluster of
+    /// such a set is unknown.
+    pub(super) fn check_damaged_sets(&self) -> PlanResult<Vec<DoctorFinding>> {
+        // A directory that can't be listed has a finding of its own.
+        let Ok(catalog) = self.state.controller_sets().attempt()? else {
+            return Ok(Vec::new());
         };
-        let message = format!("etcd member {label} {message}");
-        // Without quorum or with an alarm, repairing one member doesn't help.
-        let is_alone = voters.has_quorum() && view.alarms.is_empty();
-        let advice = if is_alone { &advice } else { RECOVER };
-        findings.push(of_all("etcd", FindingState::Bad, message).advise(advice));
+        let finding = catalog.damaged.first().map(|first| {
+            let sets = count_of(catalog.damaged.len(), "backup set");
+            let message = format!("{sets} on the controller can't be restored, such as {first}");
+            let finding = FindingCheck::Backup.on_cluster(Warning, message);
+            finding.advise("see why: kopsrun backup list")
+        });
+        Ok(finding.into_iter().collect())
     }
 
-    if !voters.has_quorum() {
-        let message = format!(
-            "QUORUM IS LOST: {} of {} voters are healthy, {} are needed",
-            voters.healthy,
-            voters.total,
-            voters.quorum()
-        );
-        findings.push(of_all("etcd", FindingState::Bad, message).advise(RECOVER));
-    } else if voters.total < 3 {
-        let message = format!(
-            "with {}, etcd tolerates no failure",
-            count_of(voters.total, "voter")
-        );
-        findings.push(
-            of_all("etcd", FindingState::Warning, message)
-                .advise("3 voters tolerate one failure: kopsrun add-node NODE"),
-        );
-    } else if voters.total.is_multiple_of(2) {
-        let all = voters.total;
-        let fewer = all - 1;
-        let message = format!("{all} voters tolerate no more failures than {fewer}");
-        findings.push(
-            of_all("etcd", FindingState::Warning, message)
-                .advise("add or remove a member to get an odd number"),
-        );
+    fn check_jobs(&self) -> Vec<DoctorFinding> {
+        let findings = self.overview.jobs.iter().map(|job| {
+            let finding = |severity| FindingCheck::Schedule.on_cluster(severity, job.describe());
+            match job.last_error {
+                Some(_) => finding(Bad).advise(run_job(job)),
+                None if job.missing_hosts.is_empty() => finding(Fine),
+                None => finding(Warning)
+                    .advise("repair or replace those hosts, or remove them from the inventory"),
+            }
+        });
+        findings.collect()
     }
 
-    let reclaim = if view.members.iter().all(ObservedMember::healthy) {
-        "free up space: kopsrun etcd reclaim"
-    } else {
-        RECOVER
-    };
-    for alarm in &view.alarms {
-        findings.push(
-            of_all("etcd", FindingState::Bad, format!("alarm: {alarm}")).advise(
-                if alarm.starts_with("NOSPACE") {
-                    reclaim
-                } else {
-                    RECOVER
-                },
-            ),
-        );
+    fn check_runs(&self) -> Vec<DoctorFinding> {
+        let waiting = self.overview.runs.iter().filter(|run| run.waits);
+        let findings = waiting.map(|run| {
+            let message = format!("kopsrun {} was started and has not finished", run.command);
+            FindingCheck::Runs
+                .on_cluster(Warning, message)
+                .advise(format!("resume it: kopsrun resume {}", run.id))
+        });
+        findings.collect()
     }
-
-    let largest = view.largest_database();
-    if let Some(size) = largest.filter(|size| *size > etcd.quota / 4 * 3) {
-        let message = format!(
-            "the database size is {} MiB: etcd refuses writes at its quota of {} MiB",
-            size >> 20,
-            etcd.quota >> 20
-        );
-        findings.push(of_all("etcd", FindingState::Warning, message).advise(reclaim));
-    }
-
-    for (host, why) in etcd.closed.iter().filter(|(host, _)| entered(host)) {
-        let message = format!("no access to etcd: {}", without_host(host, why));
-        let advice = if why.contains("certificate") {
-            "check the host's certificates: kopsrun certs check NODE"
-        } else {
-            "see this host's layout line; if its machine is new: kopsrun replace-node NODE"
-        };
-        findings.push(DoctorFinding::new(host, "etcd", FindingState::Bad, message).advise(advice));
-    }
-
-    if findings.is_empty() {
-        let message = format!("{} voters, all healthy", voters.total);
-        findings.push(of_all("etcd", FindingState::Fine, message));
-    }
-    findings
 }
 
-fn nodes_of(
+fn check_nodes(
     site: &ClusterSite,
     kubernetes: &KubernetesOverview,
     certificates: &CertificateListing,
@@ -315,19 +211,20 @@ fn nodes_of(
             Some(host) if !addresses.contains_key(node.name.as_str()) => *host,
             _ => node.name.as_str(),
         };
-        let finding = |state, message: String| DoctorFinding::new(name, "node", state, message);
+        let finding =
+            |severity, message: String| FindingCheck::Node.on_host(name, severity, message);
         match node.ready.as_str() {
             "True" => {}
             _ if locked_out.contains(name) => findings.push(
-                finding(FindingState::Bad, "the kubelet has stopped reporting: its client certificate has expired".to_owned())
+                finding(Bad, "the kubelet has stopped reporting: its client certificate has expired".to_owned())
                     .advise(renew_kubelet_hint(name)),
             ),
             "False" => findings.push(
-                finding(FindingState::Bad, "the node is NotReady".to_owned())
+                finding(Bad, "the node is NotReady".to_owned())
                     .advise(format!("see why: kubectl describe node {}", node.name)),
             ),
             _ => findings.push(
-                finding(FindingState::Bad, "the kubelet has stopped reporting".to_owned()).advise(format!(
+                finding(Bad, "the kubelet has stopped reporting".to_owned()).advise(format!(
                     "on the node: systemctl restart kubelet; if the machine is lost: kopsrun replace-node {name}"
                 )),
             ),
@@ -335,13 +232,9 @@ fn nodes_of(
 
         if let Some(cordon) = &node.cordoned {
             findings.push(
-                finding(
-                    FindingState::Warning,
-                    format!("unschedulable: cordoned by {}", cordon.by),
-                )
-                .advise(format!(
-                    "when the maintenance is finished: kopsrun node uncordon {name}"
-                )),
+                finding(Warning, format!("unschedulable: cordoned by {}", cordon.by)).advise(
+                    format!("when the maintenance is finished: kopsrun node uncordon {name}"),
+                ),
             );
         }
 
@@ -356,7 +249,7 @@ fn nodes_of(
             } else {
                 format!("kopsrun upgrade --to v{server} --limit {name}")
             };
-            findings.push(finding(FindingState::Bad, message).advise(to));
+            findings.push(finding(Bad, message).advise(to));
         }
     }
 
@@ -366,10 +259,7 @@ fn nodes_of(
         let address = addresses.get(host.as_str()).and_then(Option::as_ref);
         if !node_names.contains(&host) && !address.is_some_and(|at| node_addresses.contains(at)) {
             findings.push(
-                DoctorFinding::new(
-                    &host,
-                    "node",
-                    FindingState::Warning,
+                FindingCheck::Node.on_host(&host, Warning,
                     "the host is not a node of the cluster",
                 )
                 .advise(format!(
@@ -381,13 +271,13 @@ fn nodes_of(
 
     if findings.is_empty() {
         let message = format!("{}, all Ready", count_of(kubernetes.nodes.len(), "node"));
-        findings.push(of_all("kubernetes", FindingState::Fine, message));
+        findings.push(FindingCheck::Kubernetes.on_cluster(Fine, message));
     }
     findings
 }
 
 /// Returns at most one finding for each host, because one renewal fixes all of its certificates.
-fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
+fn check_expiry(certificates: &CertificateListing) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let mut hosts: Vec<&str> = Vec::new();
     let bad = |line: &&CertificateLine| {
@@ -400,18 +290,20 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
         hosts.push(&line.node);
 
         let place = &line.found.place;
-        let (state, message) = match (line.state, line.problems.first()) {
-            (Ending::Expired, _) => (FindingState::Bad, format!("{place} has expired")),
-            (Ending::Fine, Some(problem)) => (FindingState::Warning, format!("{place}: {problem}")),
+        let (severity, message) = match (line.state, line.problems.first()) {
+            (Ending::Expired, _) => (Bad, format!("{place} has expired")),
+            (Ending::Fine, Some(problem)) => (Warning, format!("{place}: {problem}")),
             _ => (
-                FindingState::Warning,
+                Warning,
                 format!("{place} expires in {}", count_of(line.days, "day")),
             ),
         };
         findings.push(
-            DoctorFinding::new(&line.node, "certificates", state, message).advise(
-                "list all certificates: kopsrun certs list; renew them: kopsrun certs renew",
-            ),
+            FindingCheck::Certificates
+                .on_host(&line.node, severity, message)
+                .advise(
+                    "list all certificates: kopsrun certs list; renew them: kopsrun certs renew",
+                ),
         );
     }
 
@@ -420,7 +312,7 @@ fn expiry_findings(certificates: &CertificateListing) -> Vec<DoctorFinding> {
             "none expires within {} days",
             EXPIRY_WARNING_PERIOD.as_hours() / 24
         );
-        findings.push(of_all("certificates", FindingState::Fine, message));
+        findings.push(FindingCheck::Certificates.on_cluster(Fine, message));
     }
     findings
 }
@@ -432,40 +324,35 @@ fn run_job(job: &JobOverview) -> String {
     )
 }
 
-fn backup(
+fn check_backup_age(
     backup: Option<&BackupOverview>,
     job: Option<&JobOverview>,
     now: Timestamp,
 ) -> DoctorFinding {
     let advice = |without_job: &str| job.map_or_else(|| without_job.to_owned(), run_job);
     let Some(backup) = backup else {
-        return of_all("backup", FindingState::Bad, "no backup on this controller")
+        return FindingCheck::Backup.on_cluster(Bad, "no backup on this controller")
             .advise(advice("take one: kopsrun backup create; every night: kopsrun backup schedule add etcd-backup --every 1d --drill"));
     };
 
     let days = now.duration_since(backup.taken).as_hours() / 24;
     if backup.is_old(now) {
-        return of_all(
-            "backup",
-            FindingState::Warning,
-            format!("the newest backup is {} old", count_of(days, "day")),
-        )
-        .advise(advice(
-            "take one every night: kopsrun backup schedule add etcd-backup --every 1d --drill",
-        ));
+        return FindingCheck::Backup
+            .on_cluster(
+                Warning,
+                format!("the newest backup is {} old", count_of(days, "day")),
+            )
+            .advise(advice(
+                "take one every night: kopsrun backup schedule add etcd-backup --every 1d --drill",
+            ));
     }
 
     match &backup.verified {
-        Some(_) => of_all(
-            "backup",
-            FindingState::Fine,
-            "a recent backup and a verified backup exist",
-        ),
-        None => of_all(
-            "backup",
-            FindingState::Warning,
-            "no backup has been verified",
-        )
-        .advise("verify the newest with a restore drill: kopsrun backup drill"),
+        Some(_) => {
+            FindingCheck::Backup.on_cluster(Fine, "a recent backup and a verified backup exist")
+        }
+        None => FindingCheck::Backup
+            .on_cluster(Warning, "no backup has been verified")
+            .advise("verify the newest with a restore drill: kopsrun backup drill"),
     }
 }

@@ -1,96 +1,78 @@
 //! Checks that each fence device answers, and that it controls the machine of its host.
 
-use super::{DoctorFinding, FindingState};
+use super::FindingSeverity::{Fine, Warning};
+use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::engine::StepFailure;
-use crate::engine::cluster_site::ClusterSite;
-use crate::engine::fan_out::join_hosts;
-use crate::facts::fence::{self, HostPower};
+use crate::facts::fence::{self, DeviceReading};
 use crate::facts::node;
+use crate::state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_cluster::kube::Node;
 use kopsrun_power::PowerState;
 
-const WHAT: &str = "fence";
+impl ClusterCheckup<'_> {
+    /// Checks all fence devices. `nodes` is empty if Kubernetes is down.
+    pub(super) fn check_fence_devices(&self, nodes: &[Node]) -> PlanResult<Vec<DoctorFinding>> {
+        let site = self.site;
+        let mut hosts = site.inventory.hosts();
+        hosts.retain(|host| fence::has_device(site, host));
+        let mut findings = collect_all(hosts.iter().map(|host| {
+            let node = node::find(site, nodes, host);
+            Ok(match self.state.host(host).fence_device(node).attempt()? {
+                Ok(device) => check_device(host, device, self.hosts.has_root(host)),
+                Err(why) => FindingCheck::Fence.fail_host(host, why),
+            })
+        }))?;
 
-/// Checks all fence devices. `nodes` is empty if Kubernetes is down. `running` has the hosts that
-/// answer over SSH.
-pub(super) async fn check_devices(
-    site: &ClusterSite,
-    nodes: &[Node],
-    running: &[&str],
-) -> Vec<DoctorFinding> {
-    let hosts = site.inventory.hosts();
-    let checks = hosts
-        .iter()
-        .filter(|host| fence::has_device(site, host))
-        .map(async |host| {
-            let checked = check_device(
-                site,
-                host,
-                node::find(site, nodes, host),
-                running.contains(&&**host),
-            )
-            .await;
-            checked.unwrap_or_else(|why| Some(DoctorFinding::from_failure(host, WHAT, why)))
-        });
-    let mut findings: Vec<_> = join_hosts(checks.collect())
-        .await
-        .into_iter()
-        .flatten()
-        .collect();
+        for sharing in fence::list_shared_devices(site) {
+            let failure = fence::describe_shared_device(&sharing);
+            findings.push(FindingCheck::Fence.fail_cluster(failure));
+        }
 
-    findings.extend(fence::list_shared_devices(site).iter().map(|hosts| {
-        DoctorFinding::from_failure(super::CLUSTER, WHAT, fence::describe_shared_device(hosts))
-    }));
-
-    for name in nodes
-        .iter()
-        .filter(|node| fence::is_out_of_service(node))
-        .map(node::name)
-    {
-        let host = node::host(site, nodes, name).unwrap_or_else(|| name.to_owned());
-        findings.push(
-            DoctorFinding::new(
-                &host,
-                WHAT,
-                FindingState::Warning,
-                "it is tainted as out of service, so it gets no pods",
-            )
-            .advise(format!("to bring it back: kopsrun node unfence {host}")),
-        );
+        let fenced = nodes.iter().filter(|node| fence::is_out_of_service(node));
+        for name in fenced.map(node::name) {
+            let host = node::host(site, nodes, name).unwrap_or_else(|| name.to_owned());
+            let message = "it is tainted as out of service, so it gets no pods";
+            let finding = FindingCheck::Fence.on_host(&host, Warning, message);
+            findings.push(finding.advise(format!("to bring it back: kopsrun node unfence {host}")));
+        }
+        Ok(findings)
     }
-    findings
 }
 
-async fn check_device(
-    site: &ClusterSite,
-    host: &str,
-    node: Option<&Node>,
-    is_running: bool,
-) -> Result<Option<DoctorFinding>, StepFailure> {
-    let Some(power) = HostPower::from_inventory(site, host, node)? else {
-        return Ok(None);
-    };
-    let identity = if power.compare_uuid().await? {
+/// `is_running` is true if the host answers over SSH.
+fn check_device(host: &str, device: &DeviceReading, is_running: bool) -> DoctorFinding {
+    let report = format!(
+        "{} reports that the machine is {}",
+        device.name,
+        fence::describe_state(&device.power)
+    );
+    if is_running && device.power != PowerState::Running {
+        let failure = StepFailure::new(format!("{report}, but the host answers"))
+            .hint("`fence` probably leads to another machine: correct it in the inventory");
+        return FindingCheck::Fence.fail_host(host, failure);
+    }
+
+    let identity = if device.is_identified {
         "its UUID matches"
     } else {
         "no UUID was compared"
     };
+    FindingCheck::Fence.on_host(host, Fine, format!("{report}; {identity}"))
+}
 
-    let state = power.read_state().await?;
-    let report = format!(
-        "{} reports that the machine is {}",
-        power.device_name(),
-        fence::describe_state(&state)
-    );
-    if is_running && state != PowerState::Running {
-        return Err(StepFailure::new(format!("{report}, but the host answers"))
-            .hint("`fence` probably leads to another machine: correct it in the inventory"));
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reports::finding::FindingSeverity::Bad;
+
+    #[test]
+    fn a_machine_that_is_off_must_not_answer() {
+        let device = DeviceReading {
+            name: "redfish".to_owned(),
+            is_identified: false,
+            power: PowerState::Stopped,
+        };
+        assert_eq!(check_device("node1", &device, true).severity, Bad);
+        assert_eq!(check_device("node1", &device, false).severity, Fine);
     }
-
-    Ok(Some(DoctorFinding::new(
-        host,
-        WHAT,
-        FindingState::Fine,
-        format!("{report}; {identity}"),
-    )))
 }

@@ -1,90 +1,25 @@
-//! Reads the state of a machine with one script, and checks it.
+//! Checks the clock, the disks, the memory and the units of a machine.
 
-use super::{DoctorFinding, FindingState};
-use crate::engine::StepFailure;
+use super::FindingSeverity::{Bad, Fine, Warning};
+use super::{DoctorFinding, FindingCheck};
+use crate::facts::machine_readings::MachineReadings;
 use crate::wording::list_some;
-use jiff::{SignedDuration, Timestamp};
-use kopsrun_cluster::RemoteHost;
-use kopsrun_health::disk::{self, DiskUse, FULL, INODES, SPACE};
+use kopsrun_health::disk::{FULL, INODES, SPACE};
 use kopsrun_health::{clock, memory};
 use std::collections::BTreeMap;
 
-/// A script that prints one line for each reading: a keyword, then the value.
-const SCRIPT: &str = r#"
-echo "user $(id -u)"
-echo "id $(cat /etc/machine-id 2>/dev/null)"
-echo "name $(uname -n)"
-systemd-detect-virt -cq 2>/dev/null && echo "container yes"
-echo "synchronized $(timedatectl show -p NTPSynchronized --value 2>/dev/null)"
-systemctl list-units --failed --plain --no-legend 2>/dev/null | sed 's/^\([^ ]*\).*/failed \1/'
-for d in /var /var/lib/etcd /var/lib/kubelet /var/lib/containerd /tmp; do
-  [ -d "$d" ] || continue
-  [ -w "$d" ] || echo "readonly $d"
-  disk "$d"
-done
-exit 0
-"#;
-
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct MachineReadings {
-    /// The time by which the machine's clock is ahead of the controller's, as far as measurable.
-    ahead: SignedDuration,
-    pub(super) root: bool,
-    id: String,
-    name: String,
-    container: bool,
-    /// True if time synchronisation is on, or `None` if the machine doesn't report it.
-    synchronized: Option<bool>,
-    memory: Option<memory::MemoryUse>,
-    failed: Vec<String>,
-    read_only: Vec<String>,
-    disks: BTreeMap<String, DiskUse>,
-}
-
-impl MachineReadings {
-    pub(super) async fn read_machine(remote: &RemoteHost) -> Result<Self, StepFailure> {
-        let before = Timestamp::now();
-        let script = [clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n");
-        let (output, kernel) = tokio::try_join!(remote.script(&script), remote.read_kernel())?;
-        Ok(Self {
-            memory: kernel.memory.map(memory::MemoryUse::from_kib),
-            ..Self::read(&output, before, Timestamp::now())
-        })
-    }
-
-    fn read(output: &str, before: Timestamp, after: Timestamp) -> Self {
-        let mut machine = Self {
-            ahead: clock::offset(output, [before, after]),
-            disks: disk::read(output),
-            ..Self::default()
-        };
-        for line in output.lines() {
-            let (word, text) = line.split_once(' ').unwrap_or((line, ""));
-            match word {
-                "user" => machine.root = text == "0",
-                "id" => text.clone_into(&mut machine.id),
-                "name" => text.clone_into(&mut machine.name),
-                "container" => machine.container = true,
-                "synchronized" if !text.is_empty() => machine.synchronized = Some(text == "yes"),
-                "failed" => machine.failed.push(text.to_owned()),
-                "readonly" => machine.read_only.push(text.to_owned()),
-                _ => {}
-            }
-        }
-        machine
-    }
-}
-
 /// Returns a finding for each check of the machine, also for those that are fine.
 pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
-    let fine = |what, message: &str| DoctorFinding::new(host, what, FindingState::Fine, message);
-    let mut findings = vec![fine("ssh", "login works")];
+    let fine = |check: FindingCheck, message: &str| check.on_host(host, Fine, message);
+    let mut findings = vec![fine(FindingCheck::Ssh, "login works")];
     findings.push(if machine.root {
-        fine("root", "tasks run as root")
+        fine(FindingCheck::Root, "tasks run as root")
     } else {
-        DoctorFinding::new(host, "root", FindingState::Bad, "tasks don't run as root").advise(
-            "enable privilege escalation: ansible_become: true in the inventory, or --become",
-        )
+        FindingCheck::Root
+            .on_host(host, Bad, "tasks don't run as root")
+            .advise(
+                "enable privilege escalation: ansible_become: true in the inventory, or --become",
+            )
     });
 
     findings.push(clock(host, machine));
@@ -93,25 +28,27 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
     findings.push(match machine.memory {
         Some(left) if left.free_mib < memory::LIMIT_MIB => {
             let message = format!("only {} MiB of memory is available", left.free_mib);
-            DoctorFinding::new(host, "memory", FindingState::Warning, message)
+            FindingCheck::Memory.on_host(host, Warning, message)
                 .advise("the kubelet evicts pods below 100 MiB; see what uses the memory: ps aux --sort=-rss")
         }
-        _ => fine("memory", "enough memory is available"),
+        _ => fine(FindingCheck::Memory, "enough memory is available"),
     });
 
     findings.push(match machine.failed.as_slice() {
-        [] => fine("services", "no failed systemd units"),
+        [] => fine(FindingCheck::Services, "no failed systemd units"),
         failed => {
             let ours = ["kubelet", "etcd", "containerd", "kube-", "docker", "crio"];
             let is_ours = |unit: &String| ours.iter().any(|name| unit.starts_with(name));
-            let state = if failed.iter().any(is_ours) {
-                FindingState::Bad
+            let severity = if failed.iter().any(is_ours) {
+                Bad
             } else {
-                FindingState::Warning
+                Warning
             };
             let message = format!("failed systemd units: {}", failed.join(", "));
             let log = format!("read the log on the host: journalctl -u {}", failed[0]);
-            DoctorFinding::new(host, "services", state, message).advise(log)
+            FindingCheck::Services
+                .on_host(host, severity, message)
+                .advise(log)
         }
     });
     findings
@@ -126,22 +63,22 @@ fn clock(host: &str, machine: &MachineReadings) -> DoctorFinding {
         } else {
             "ahead of"
         };
-        let state = if off > clock::LIMIT {
-            FindingState::Bad
-        } else {
-            FindingState::Warning
-        };
+        let severity = if off > clock::LIMIT { Bad } else { Warning };
         let seconds = off.as_secs_f64();
         let message = format!("the clock is {seconds:.1} s {direction} the controller's");
-        return DoctorFinding::new(host, "clock", state, message).advise(set);
+        return FindingCheck::Clock
+            .on_host(host, severity, message)
+            .advise(set);
     }
 
     // A container has the clock of its host, so it needs no synchronisation of its own.
     if machine.synchronized == Some(false) && !machine.container {
         let message = "time synchronisation is off (the clock happens to be correct)";
-        return DoctorFinding::new(host, "clock", FindingState::Warning, message).advise(set);
+        return FindingCheck::Clock
+            .on_host(host, Warning, message)
+            .advise(set);
     }
-    DoctorFinding::new(host, "clock", FindingState::Fine, "the clock is correct")
+    FindingCheck::Clock.on_host(host, Fine, "the clock is correct")
 }
 
 fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
@@ -151,7 +88,7 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
         for place in &machine.read_only {
             let message = format!("{place} is not writable");
             findings.push(
-                DoctorFinding::new(host, "disk", FindingState::Bad, message)
+                FindingCheck::Disk.on_host(host, Bad, message)
                     .advise("check whether a failing disk was remounted read-only: dmesg -T | grep -i -e remount -e 'I/O error'"),
             );
         }
@@ -170,10 +107,10 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
             continue;
         }
 
-        let state = if space < FULL || inodes < FULL {
-            FindingState::Bad
+        let severity = if space < FULL || inodes < FULL {
+            Bad
         } else {
-            FindingState::Warning
+            Warning
         };
         let message = if space < SPACE {
             format!(
@@ -187,22 +124,21 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
         let advice = format!(
             "see what uses the space: du -xh {place} | sort -h | tail; delete old logs: journalctl --vacuum-size=200M"
         );
-        findings.push(DoctorFinding::new(host, "disk", state, message).advise(advice));
+        findings.push(
+            FindingCheck::Disk
+                .on_host(host, severity, message)
+                .advise(advice),
+        );
     }
 
     if findings.is_empty() {
-        findings.push(DoctorFinding::new(
-            host,
-            "disk",
-            FindingState::Fine,
-            "enough space is free",
-        ));
+        findings.push(FindingCheck::Disk.on_host(host, Fine, "enough space is free"));
     }
     findings
 }
 
 /// Finds machines that share a machine ID or a hostname.
-pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<DoctorFinding> {
+pub(super) fn compare_machines(machines: &[(&str, &MachineReadings)]) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let same = |of: fn(&MachineReadings) -> &str| {
         let mut hosts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -223,7 +159,8 @@ pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<Do
     for (_, hosts) in same(|machine| &machine.id) {
         let message = format!("{hosts} have the same /etc/machine-id: one is a clone of the other");
         findings.push(
-            DoctorFinding::new(super::CLUSTER, "machines", FindingState::Bad, message)
+            FindingCheck::Machines
+                .on_cluster(Bad, message)
                 .advise(
                     "give the clone a new id: rm /etc/machine-id; systemd-machine-id-setup; reboot",
                 )
@@ -235,7 +172,8 @@ pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<Do
         let message =
             format!("{hosts} have the same hostname {name}: they would register as one node");
         findings.push(
-            DoctorFinding::new(super::CLUSTER, "machines", FindingState::Bad, message)
+            FindingCheck::Machines
+                .on_cluster(Bad, message)
                 .advise("rename one before its kubelet starts: hostnamectl set-hostname NAME"),
         );
     }
@@ -245,6 +183,7 @@ pub(super) fn compare_machines(machines: &[(String, MachineReadings)]) -> Vec<Do
 #[cfg(test)]
 mod tests {
     use super::*;
+    use jiff::Timestamp;
 
     const TOLD: &str = "time 1766300000\nuser 0\nid 0af\nname node1\nsynchronized yes\n\
         disk /var 1 1000000 500000 65536 60000\ndisk /tmp 2 1000000 500000 65536 60000\n";
@@ -259,12 +198,19 @@ mod tests {
     }
 
     fn wrong_with_memory(message: &str, free_kib: u64) -> Vec<String> {
-        let mut machine = MachineReadings::read(message, at(1_766_300_000), at(1_766_300_001));
+        let mut machine = MachineReadings::parse(message, at(1_766_300_000), at(1_766_300_001));
         machine.memory = Some(memory::MemoryUse::from_kib([900_000, free_kib]));
         let findings = check_machine("node1", &machine).into_iter();
         findings
-            .filter(|finding| finding.state > FindingState::Fine)
-            .map(|finding| format!("{:?} {}: {}", finding.state, finding.what, finding.message))
+            .filter(|finding| finding.severity > Fine)
+            .map(|finding| {
+                format!(
+                    "{:?} {}: {}",
+                    finding.severity,
+                    finding.check.name(),
+                    finding.message
+                )
+            })
             .collect()
     }
 
@@ -333,11 +279,8 @@ mod tests {
             name: name.to_owned(),
             ..MachineReadings::default()
         };
-        let all = [
-            ("a".to_owned(), machine("1", "a")),
-            ("b".to_owned(), machine("1", "b")),
-            ("c".to_owned(), machine("2", "a")),
-        ];
+        let machines = [machine("1", "a"), machine("1", "b"), machine("2", "a")];
+        let all: Vec<_> = ["a", "b", "c"].into_iter().zip(&machines).collect();
         let message: Vec<String> = compare_machines(&all)
             .into_iter()
             .map(|f| f.message)

@@ -1,0 +1,21 @@
+//! `certs list`: shows when the certificates of all nodes expire.
+
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
+use crate::facts::certs::list_certs::{CertificateListing, ExpiryLimits};
+use crate::state::{ClusterState, StateReader};
+
+/// Lists the certificates of `hosts`, also those at and below the paths `more`. The result names
+/// the hosts that can't be read.
+///
+/// # Errors
+/// The site comes from a report that lacks these facts.
+pub async fn list_certificates(
+    site: &ClusterSite,
+    hosts: &[String],
+    more: &[String],
+    limits: ExpiryLimits,
+) -> Result<CertificateListing, StepFailure> {
+    let list = |state: &ClusterState| state.certificate_listing(site, hosts, more, limits, None);
+    Ok(StateReader::without_run(site).decide(list).await?)
+}

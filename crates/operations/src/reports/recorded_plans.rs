@@ -1,0 +1,102 @@
+//! Records the state of a cluster for `doctor --report`.
+//!
+//! The state is whatever `doctor` and the plans ask for. So a new fact gets into reports by itself.
+
+use super::doctor;
+use crate::engine::cluster_site::ClusterSite;
+use crate::engine::{RunContext, groups};
+use crate::facts::{addresses, node, recent_backup};
+use crate::ops::OperationRequest;
+use crate::ops::add_node::AddOptions;
+use crate::ops::fence_node::FenceOptions;
+use crate::ops::recovery::RecoverOptions;
+use crate::ops::renew_certs::RenewOptions;
+use crate::ops::replace_node::ReplaceOptions;
+use crate::state::{ClusterState, PlanOutcome, PlanResult, StateReader, StateRecording};
+use crate::steps::drain::DrainSettings;
+use crate::steps::members::MemberChange;
+use crate::steps::remove::{RemoveGoal, RemoveOptions};
+use kopsrun_cluster::kube::is_ready;
+
+/// Reads what `doctor` and the plans of [`list_requests`] read. Changes nothing.
+pub async fn record_cluster(cx: &RunContext) -> StateRecording {
+    addresses::observe(&cx.site, None).await;
+    let mut reader = StateReader::new(cx);
+
+    // A refusal is a result like any other: only the facts that led to it count here.
+    let _findings = reader
+        .decide(|state| doctor::list_findings(&cx.site, state))
+        .await;
+    let requests = reader.decide(|state| list_requests(&cx.site, state)).await;
+    for request in requests.into_iter().flatten() {
+        // One at a time, because two plans can't test the same port of a host at once.
+        let _refusal = reader.decide(|state| request.try_plan(cx, state)).await;
+    }
+    StateRecording::new(&reader)
+}
+
+/// Returns the operations whose plans a report has. In a big cluster, only 20 workers are included,
+/// first those that are not Ready.
+fn list_requests(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<OperationRequest>> {
+    let nodes = state.nodes().attempt()?.unwrap_or_default();
+    let mut workers = groups::plain_workers(site);
+    workers.sort_by_cached_key(|host| node::find(site, nodes, host).is_some_and(is_ready));
+    workers.truncate(groups::FEW_WORKERS);
+    let hosts = [groups::servers(site), workers].concat();
+
+    let mut requests = vec![RecoverOptions::default().into()];
+    for host in &hosts {
+        requests.extend(list_requests_for_host(host));
+    }
+    if let Ok(etcd) = state.etcd().attempt()? {
+        for member in &etcd.members {
+            requests.push(MemberChange::Remove(member.member.name.clone()).into());
+        }
+    }
+
+    let renewal = RenewOptions {
+        hosts,
+        ..RenewOptions::default()
+    };
+    requests.push(renewal.into());
+    Ok(requests)
+}
+
+fn list_requests_for_host(host: &str) -> Vec<OperationRequest> {
+    // With every consent, the most pods are evicted, so the most facts are read.
+    let drain = DrainSettings {
+        emptydir: true,
+        unmanaged: true,
+        ..DrainSettings::default()
+    };
+    let addition = AddOptions {
+        nodes: vec![host.to_owned()],
+        ..AddOptions::default()
+    };
+    let fencing = FenceOptions {
+        node: host.to_owned(),
+        is_cluster_down: false,
+    };
+    let mut requests = vec![addition.into(), fencing.into()];
+
+    for goal in [RemoveGoal::Drain, RemoveGoal::Remove] {
+        let removal = RemoveOptions {
+            node: host.to_owned(),
+            goal,
+            drain: drain.clone(),
+            backup_age: Some(recent_backup::DEFAULT_MAX_AGE),
+            ..RemoveOptions::default()
+        };
+        requests.push(removal.into());
+    }
+    for in_place in [false, true] {
+        let replacement = ReplaceOptions {
+            node: host.to_owned(),
+            in_place,
+            drain: drain.clone(),
+            ..ReplaceOptions::default()
+        };
+        requests.push(replacement.into());
+    }
+    requests
+}
