@@ -3,7 +3,7 @@
 
 use crate::machines::kubernetes::{KubeCluster, NEW, NODES, OLD};
 use crate::machines::{FinishedCommand, TestLab};
-use crate::nodes::falls_silent;
+use crate::nodes::{arrange, falls_silent};
 use serde_json::{Value, json};
 use std::fs;
 
@@ -26,8 +26,31 @@ fn describe_bare_pod() -> String {
     pod.to_string()
 }
 
-/// Returns the exit code and the steps of a plan. Its sentences have numbers that vary.
-fn outline_plan(ran: &FinishedCommand) -> (i32, Vec<Value>) {
+/// The commands whose results a recording must give. node5 is an empty machine.
+const COMMANDS: [&str; 12] = [
+    "remove-node node1 CONSENTS --plan",
+    "remove-node node3 --fenced CONSENTS --plan",
+    "remove-node node4 --fenced CONSENTS --plan",
+    "node drain node4 --plan",
+    "replace-node node3 --without-backup --plan",
+    "replace-node node4 --plan",
+    "replace-node node4 --in-place CONSENTS --plan",
+    "add-node node5 --plan",
+    "certs renew --limit node1,node2 --plan",
+    "recover --plan",
+    "etcd remove MEMBER --plan",
+    "doctor",
+];
+
+/// Returns the exit code, and the steps of a plan or the checks that `doctor` finds bad. The
+/// sentences are left out, because they have numbers that vary.
+fn outline_result(ran: &FinishedCommand) -> (i32, Vec<Value>) {
+    if let Ok(Value::Array(findings)) = serde_json::from_str(&ran.stdout) {
+        let bad = findings.iter().filter(|finding| finding["state"] == "bad");
+        let checks = bad.map(|finding| json!([finding["about"], finding["what"]]));
+        return (ran.code, checks.collect());
+    }
+
     let mut events = ran.stdout.lines().flat_map(serde_json::from_str::<Value>);
     let plan = events
         .find(|event| event["event"] == "plan")
@@ -43,24 +66,20 @@ fn is_update_requested() -> bool {
 
 /// Saves the state in a report, without the kernel version: the lab has that of the computer.
 fn save_recording(report: &str, path: &str) {
-    let mut cluster = serde_json::from_str::<Value>(report).expect("JSON")["cluster"].take();
-    for node in cluster["state"]["nodes"]["read"]
-        .as_array_mut()
-        .expect("nodes")
-    {
-        node["status"]["nodeInfo"]["kernelVersion"] = "".into();
-    }
-    fs::write(path, format!("{}\n", json!({ "cluster": cluster }))).expect("written");
+    let cluster = serde_json::from_str::<Value>(report).expect("JSON")["cluster"].take();
+    let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").expect("a version");
+    let text = format!("{}\n", json!({ "cluster": cluster }));
+    fs::write(path, text.replace(kernel.trim(), "6.1.0")).expect("written");
 }
 
-fn check_recording(lab: &TestLab, name: &str) {
+fn check_recording(lab: &TestLab, name: &str, member: &str) {
     let report = format!("{name}.json");
     let doctor = lab.kopsrun(&["doctor", "--report", &report]);
     let text = fs::read_to_string(lab.home().join(&report)).unwrap_or_else(|_| panic!("{doctor}"));
-    assert!(
-        text.contains("\"bare\"") && !text.contains(PASSWORD),
-        "{text}"
-    );
+    assert!(text.contains("\"bare\""), "{text}");
+    for secret in [PASSWORD, "PRIVATE KEY", "LS0tLS1CRUdJT"] {
+        assert!(!text.contains(secret), "{secret} is in the report");
+    }
 
     let recording = format!(
         "{}/tests/vectors/states/{report}",
@@ -71,51 +90,73 @@ fn check_recording(lab: &TestLab, name: &str) {
     }
 
     let mut steps = 0;
-    for command in [
-        format!("remove-node node1 {CONSENTS}"),
-        format!("remove-node node3 --fenced {CONSENTS}"),
-        format!("remove-node node4 --fenced {CONSENTS}"),
-        "node drain node4".to_owned(),
-    ] {
-        let line = format!("{command} --plan --output json");
-        let words: Vec<_> = line.split(' ').collect();
+    let mut differences = Vec::new();
+    for command in COMMANDS {
+        let line = command
+            .replace("CONSENTS", CONSENTS)
+            .replace("MEMBER", member);
+        let words: Vec<_> = line.split(' ').chain(["--output", "json"]).collect();
         let live = lab.kopsrun(&words);
-        for file in [&report, &recording] {
-            let recorded = lab.bare(&[&words[..], &["--from-report", file]].concat());
-            assert_eq!(
-                outline_plan(&recorded),
-                outline_plan(&live),
-                "{file}: {recorded}\n{live}"
-            );
+        steps += outline_result(&live).1.len();
+
+        let recorded = [&report, &recording]
+            .map(|file| lab.bare(&[&words[..], &["--from-report", file]].concat()));
+        let mut recorded = recorded.iter();
+        if let Some(other) = recorded.find(|ran| outline_result(ran) != outline_result(&live)) {
+            differences.push(format!("{name}: {line}\nrecorded: {other}\nlive: {live}"));
         }
-        steps += outline_plan(&live).1.len();
     }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
     assert!(steps > 0, "every plan was refused");
 }
 
-/// The cluster has the control-plane nodes node1 to node3, and the worker node4.
-fn check_layout(cluster: &KubeCluster, layout: &str) {
+/// The cluster has the control-plane nodes node1 to node3, and the worker node4. `member` is the
+/// name of node3's etcd member.
+fn check_layout(mut cluster: KubeCluster, layout: &str, member: &str) {
+    cluster.0.more(&["node5"]);
     let lab = &cluster.0;
+    arrange(lab, &NODES[..3], &NODES[3..5], &[]);
     cluster.apply(&describe_bare_pod());
-    check_recording(lab, &format!("{layout}-healthy"));
+    plant_password(lab);
+    cluster.until("the controllers have leaders", || {
+        !lab.kopsrun(&["status"]).text().contains("Lease")
+    });
+    check_recording(lab, &format!("{layout}-healthy"), member);
 
     lab.run(&["kill", "node3", "node4"]);
-    falls_silent(cluster, "node3");
-    falls_silent(cluster, "node4");
-    check_recording(lab, &format!("{layout}-two-dead"));
+    falls_silent(&cluster, "node3");
+    falls_silent(&cluster, "node4");
+    check_recording(lab, &format!("{layout}-two-dead"), member);
+
+    lab.run(&["replace", "node3"]);
+    lab.run(&["replace", "node4"]);
+    fs::remove_file(lab.known_hosts()).expect("removed");
+    arrange(lab, &NODES[..3], &NODES[3..5], &[]);
+    check_recording(lab, &format!("{layout}-two-reinstalled"), member);
+}
+
+/// Puts a password where the files of a node usually have one.
+fn plant_password(lab: &TestLab) {
+    let script = format!(
+        "mkdir -p /etc/systemd/system/kubelet.service.d && \
+         printf '[Service]\\nEnvironment=REGISTRY_LOGIN={PASSWORD}\\n' \
+         > /etc/systemd/system/kubelet.service.d/login.conf && systemctl daemon-reload"
+    );
+    for host in &NODES[..4] {
+        lab.sh(host, &script);
+    }
 }
 
 #[test]
 #[ignore = "make test-full"]
 fn static_pods_of_kubeadm() {
-    check_layout(
-        &KubeCluster::of_kubeadm("record-pods", OLD, &NODES[..4]),
-        "kubeadm",
-    );
+    let cluster = KubeCluster::of_kubeadm("record-pods", OLD, &NODES[..4]);
+    check_layout(cluster, "kubeadm", "node3");
 }
 
 #[test]
 #[ignore = "make test-full"]
 fn systemd_units_and_local_balancers() {
-    check_layout(&KubeCluster::on("record-units", NEW, &NODES[..4]), "units");
+    let cluster = KubeCluster::on("record-units", NEW, &NODES[..4]);
+    check_layout(cluster, "units", "etcd3");
 }

@@ -131,7 +131,10 @@ pub(crate) async fn prepare(
     host: &str,
     consent: &KeyConsent,
 ) -> Result<(), StepFailure> {
-    let consent = &complete_consent(cx, host, consent)?;
+    let consent = &match (consent, cx.site.variable(host, KOPSRUN_HOST_KEY)?) {
+        (KeyConsent::None, Some(listed)) => KeyConsent::Fingerprint(listed),
+        _ => consent.clone(),
+    };
 
     // Pin the key: neither a known key nor a lax policy may admit another machine, now or on a
     // reconnect.
@@ -141,7 +144,9 @@ pub(crate) async fn prepare(
         cx.site.pool.pin_host_key(&target, fingerprint).await;
     }
 
-    if is_key_rejected(&cx.site, host).await && !stays_unconfirmed(cx, consent) {
+    // A plan asks no question. It shows the key, which `decide` reads.
+    let is_only_shown = cx.mode.plan_only && matches!(consent, KeyConsent::None);
+    if is_key_rejected(&cx.site, host).await && !is_only_shown {
         confirm(cx, host, consent).await?;
     }
     addresses::observe(&cx.site, Some(host)).await;
@@ -153,17 +158,17 @@ pub(crate) async fn prepare(
 pub(crate) fn decide(
     cx: &RunContext,
     host: &str,
-    consent: &KeyConsent,
     state: &ClusterState,
 ) -> PlanResult<Option<UnconfirmedKey>> {
-    if !stays_unconfirmed(cx, &complete_consent(cx, host, consent)?) {
-        return Ok(None);
-    }
     let Some(key) = state.host(host).untrusted_key()? else {
         return Ok(None);
     };
 
     let key = UnconfirmedKey::new(host, key)?;
+    // A real run gets here only if the key has changed again since `prepare`.
+    if !cx.mode.plan_only {
+        return Err(key.refusal().into());
+    }
     if !cx.is_preview() {
         let shown = key.clone();
         state.read_input(&["shown_host_key", host], move |reader| {
@@ -171,24 +176,6 @@ pub(crate) fn decide(
         })?;
     }
     Ok(Some(key))
-}
-
-/// Returns the consent of the command line, or else that of the inventory.
-fn complete_consent(
-    cx: &RunContext,
-    host: &str,
-    consent: &KeyConsent,
-) -> Result<KeyConsent, StepFailure> {
-    Ok(match (consent, cx.site.variable(host, KOPSRUN_HOST_KEY)?) {
-        (KeyConsent::None, Some(listed)) => KeyConsent::Fingerprint(listed),
-        _ => consent.clone(),
-    })
-}
-
-/// Returns true if a new key is only shown. A plan asks no question, and a plan from a report can't
-/// store a key.
-fn stays_unconfirmed(cx: &RunContext, consent: &KeyConsent) -> bool {
-    cx.site.recording.is_some() || cx.mode.plan_only && matches!(consent, KeyConsent::None)
 }
 
 /// Scans the host key, and stores it if it is new and confirmed.

@@ -348,7 +348,7 @@ impl ReplaceOptions {
             return Err(describe_unknown_host(&cx.site, new).into());
         }
 
-        let new_key = host_key::decide(cx, new, &self.key_consent(), state)?;
+        let new_key = host_key::decide(cx, new, state)?;
         let machine = NewMachine {
             has_member: false,
             is_unconfirmed: new_key.is_some(),

@@ -20,7 +20,7 @@ pub(crate) fn decide(
     state: &ClusterState,
 ) -> PlanResult<MemberFindings> {
     request.check_inventory(&cx.site)?;
-    let new_key = host_key::decide(cx, request.target_host(), &request.key_consent, state)?;
+    let new_key = host_key::decide(cx, request.target_host(), state)?;
     let decision = MemberDecision {
         cx,
         request,
