@@ -196,6 +196,8 @@ fn a_dead_node_of_kubespray_is_replaced_as_its_page_says() {
     };
     follow(&cluster.0, before);
     cluster.0.start_newer_machine("node3");
+    // Until then, the plan has one more step than the page.
+    crate::nodes::falls_silent(&cluster, "node3");
     follow(&cluster.0, after);
     // The check's pods need an image, and there is no registry.
     cluster.0.sh(

@@ -78,7 +78,7 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         let places = site.places();
         let name = match name {
             Some(name) => Some(name),
-            None => backup_locations::find_latest(&places, Some(&site), &StderrProgress).await?,
+            None => drill::find_default_set(&site, &StderrProgress).await?,
         };
         let Some(name) = name else {
             return Ok(None);

@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// The number of most recent runs in the report.
 const MAX_RUNS: usize = 10;
+/// With more hosts than this, the report is not indented. That halves its size.
+const MAX_INDENTED_HOSTS: usize = 500;
 /// When one of these checks fails, its message quotes variables: a user, an address, options of ssh.
 const ACCESS_CHECKS: [FindingCheck; 3] = [
     FindingCheck::Inventory,
@@ -34,7 +36,13 @@ pub(super) fn write_report(
     findings: &[DoctorFinding],
     recording: &StateRecording,
 ) -> Result<(), CliFailure> {
-    let text = format!("{:#}\n", build_report(site, findings, recording));
+    let report = build_report(site, findings, recording);
+    let text = if site.inventory.hosts().len() > MAX_INDENTED_HOSTS {
+        format!("{report}\n")
+    } else {
+        format!("{report:#}\n")
+    };
+
     let written =
         tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path)).and_then(|mut file| {
             file.write_all(text.as_bytes())?;
@@ -51,11 +59,11 @@ pub(super) fn write_report(
     })
 }
 
-/// Reads the state from which plans are made.
+/// Runs the checks, and also returns the state from which plans are made.
 pub(super) async fn record_cluster(
     site: &ClusterSite,
     context: &CommandContext,
-) -> Result<StateRecording, CliFailure> {
+) -> Result<(Vec<DoctorFinding>, StateRecording), CliFailure> {
     // Plans need a run, but `doctor` leaves no record.
     let runs = tempfile::tempdir().map_err(run_record::unwritable)?;
     let run = RecordedRun::create(runs.path(), RunMeta::new("doctor", &[], Vec::new()), None)?;
@@ -64,9 +72,8 @@ pub(super) async fn record_cluster(
         yes: false,
     };
 
-    let site = site.for_report();
     let cx = RunContext::new(site.clone(), Arc::new(run), mode, context.cancel.clone());
-    slow_hosts::with_notice(&site, context, recorded_plans::record_cluster(&cx)).await
+    slow_hosts::with_notice(site, context, recorded_plans::record_cluster(&cx)).await
 }
 
 fn build_report(

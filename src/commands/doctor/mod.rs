@@ -62,8 +62,14 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
         None => args.operation.site_with_hosts(context)?,
     };
     block_on(context, async {
-        let checks = doctor::run_checks(&site);
-        let findings = slow_hosts::with_notice(&site, context, checks).await?;
+        let mut report = None;
+        let findings = if let Some(path) = &args.report {
+            let (findings, recording) = bug_report::record_cluster(&site, context).await?;
+            report = Some((path, recording));
+            findings
+        } else {
+            slow_hosts::with_notice(&site, context, doctor::run_checks(&site)).await?
+        };
 
         match context.format {
             OutputFormat::Json => {
@@ -82,8 +88,7 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
             OutputFormat::Text => context.print_report(&draw_short(&findings))?,
         }
 
-        if let Some(path) = &args.report {
-            let recording = bug_report::record_cluster(&site, context).await?;
+        if let Some((path, recording)) = report {
             bug_report::write_report(&context.absolute_path(path), &site, &findings, &recording)?;
             if context.format == OutputFormat::Text {
                 context.print(&format!(

@@ -59,7 +59,9 @@ fn redact_process(process: &mut InspectedProcess) {
     // A word that is no flag may be the value of the flag before it.
     let mut flag = String::new();
     for word in &mut process.argv {
-        if !word.starts_with('-') {
+        // A word such as `--password hunter2` is a piece of a command line, not the name of a flag.
+        let is_flag = word.starts_with('-') && word.split('=').next().is_some_and(is_plain_text);
+        if !is_flag {
             *word = redact_value(&flag, word);
         } else if let Some((name, value)) = word.split_once('=') {
             *word = format!("{name}={}", redact_value(name, value));
@@ -73,6 +75,9 @@ fn redact_process(process: &mut InspectedProcess) {
 fn redact_config(config: &mut ComponentConfig) {
     for (name, value) in &mut config.flags {
         *value = redact_value(name, value);
+        if !is_plain_text(name) {
+            HIDDEN.clone_into(name);
+        }
     }
     redact_environment(&mut config.environment);
 }

@@ -41,7 +41,7 @@ pub(crate) struct PlanPart {
 pub(crate) struct PlanEffects {
     /// Nodes that must be gone.
     pub(crate) removed_nodes: Vec<String>,
-    /// Nodes whose machine is gone, but that may still count as Ready when the steps begin.
+    /// Nodes whose machine is gone, but that may still count as Ready when the plan is made.
     pub(crate) dead_nodes: Vec<String>,
     /// Hosts whose etcd and control plane stop.
     pub(crate) retired_hosts: Vec<String>,

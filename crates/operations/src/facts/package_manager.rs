@@ -4,6 +4,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::proxy;
+use crate::facts::urls::hide_login;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -324,6 +325,7 @@ async fn ask(
         let output = why.program_output();
         let line = output.lines().find(|line| line.contains("Failed to fetch") || line.contains("Curl error"));
         let line = line.or(output.lines().next_back()).unwrap_or_default().trim_start_matches("E: ").trim();
+        let line = line.split(' ').map(hide_login).collect::<Vec<_>>().join(" ");
         let hint = if environment.is_empty() {
             "behind a proxy, set `http_proxy` and `https_proxy`; without a network, set `kube_bundle`"
         } else {

@@ -12,6 +12,16 @@ pub fn host_and_port(url: &str) -> Option<(String, u16)> {
     ))
 }
 
+/// Returns the URL with `***` in place of its user and password. Other text stays as it is.
+pub(crate) fn hide_login(url: &str) -> String {
+    if let Some((scheme, rest)) = url.split_once("://")
+        && let Some((_, place)) = rest.rsplit_once('@')
+    {
+        return format!("{scheme}://***@{place}");
+    }
+    url.to_owned()
+}
+
 /// Returns the first label of a DNS name in lower case: `db1` for `DB1.example.com`.
 pub(crate) fn short_name(name: &str) -> String {
     name.split('.').next().unwrap_or(name).to_lowercase()

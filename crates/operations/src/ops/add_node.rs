@@ -7,7 +7,7 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
 use crate::ops::Operation;
-use crate::ops::replace_node::{NewMachine, NodeReplacement, ReplaceOptions, wait_for_kubelet};
+use crate::ops::replace_node::{NewMachine, NodeReplacement, ReplaceOptions};
 use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::steps::join::state_before_replacement;
 use crate::steps::join::{self, COMMAND, JoinFindings, JoinRequest, is_meant_as_node};
@@ -148,7 +148,6 @@ impl Operation for AddOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        wait_for_kubelet::refuse_if_failed(&ended)?;
         if let Some(member) = &facts.member {
             return Ok(member.report(cx, ended).await);
         }

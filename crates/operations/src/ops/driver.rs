@@ -2,7 +2,7 @@
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{
-    self, OperationPlan, RunContext, StepFailure, StepsEnd, overtaken, shown_plan,
+    self, OperationPlan, RunContext, SharedStep, StepFailure, StepsEnd, overtaken, shown_plan,
 };
 use crate::facts::addresses;
 use crate::facts::api_route;
@@ -12,6 +12,10 @@ use crate::state::{ClusterState, PlanOutcome, PlanResult, StateReader};
 use crate::steps::outcome::{self, ClusterWatch, NOT_WATCHED};
 use kopsrun_journal::{EventSink, RunEnd, RunEvent};
 use tracing::Instrument;
+
+/// The note in each plan that is made from the file of `doctor --report`.
+pub(super) const FROM_REPORT: &str =
+    "planned from a report: checks that need the live cluster or secrets were not made";
 
 /// Carries out the operation as far as `cx.mode` and the operator allow. All locks are released when it returns.
 pub(crate) async fn execute<O: Operation>(
@@ -46,6 +50,7 @@ async fn execute_locked<O: Operation>(
         confirm_plan(cx, &plan).await?;
     }
 
+    let steps = Box::pin(run_first_wait(cx, &plan.part.steps)).await?;
     let mut baseline = None;
     if let Some(watch) = &watch {
         baseline =
@@ -55,7 +60,7 @@ async fn execute_locked<O: Operation>(
         cx.write_intents(&plan.part.intents).await?;
     }
 
-    let ended = engine::run(&plan.part.steps, cx, &cx.stop).await?;
+    let ended = engine::run(steps, cx, &cx.stop).await?;
     let is_done = ended.is_done() && !cx.mode.plan_only;
 
     let mut report = Box::pin(operation.report(cx, &facts, ended)).await?;
@@ -73,6 +78,27 @@ async fn execute_locked<O: Operation>(
         overtaken::close_earlier_runs(cx, report.end)?;
     }
     Ok(report)
+}
+
+/// Runs the wait for the old kubelet if the steps begin with it, and returns the other steps.
+///
+/// Its failure is a refusal. So it must precede the intents, or later runs would take them for
+/// unfinished work. It also precedes the baseline, in which the dead node must not count as Ready.
+async fn run_first_wait<'a>(
+    cx: &RunContext,
+    steps: &'a [SharedStep],
+) -> Result<&'a [SharedStep], OperationStop> {
+    let is_wait = |step: &&SharedStep| step.id() == shown_plan::WAIT_FOR_KUBELET;
+    let (waits, changes) = steps.split_at(steps.iter().take_while(is_wait).count());
+
+    let ended = engine::run(waits, cx, &cx.stop).await?;
+    match ended.failure {
+        None => Ok(changes),
+        Some((_, why)) if ended.end == RunEnd::Interrupted => {
+            Err(OperationReport::from_interruption(why).into())
+        }
+        Some((_, why)) => Err(why.into()),
+    }
 }
 
 /// Reads the facts that the operation asks for, and makes its plan. The watch is `None` if the
@@ -175,6 +201,10 @@ async fn show_plan(
             notes.extend(api_route::plan_notes(&cx.site).await);
         }
     }
+    if cx.site.recording.is_some() {
+        notes.push(FROM_REPORT.to_owned());
+    }
+
     Ok(cx.emit_synced(RunEvent::Plan {
         title: plan.title.clone(),
         notes,

@@ -12,6 +12,8 @@ use kopsrun_cluster::kube::Node;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+const CLUSTER_DOWN_HINT: &str = "if the cluster is down: kopsrun recover --plan";
+
 /// Options of `node fence`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -52,7 +54,11 @@ impl Operation for FenceOptions {
         if self.is_cluster_down {
             return Ok(());
         }
-        lock_cluster(cx).await
+        // Without a quorum, the lock is the first thing that fails.
+        lock_cluster(cx).await.map_err(|stop| match stop {
+            OperationStop::Refused(why) => OperationStop::Refused(why.hint(CLUSTER_DOWN_HINT)),
+            stop => stop,
+        })
     }
 
     fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
@@ -61,7 +67,7 @@ impl Operation for FenceOptions {
         let mut quorum = Ok(());
         if !self.is_cluster_down {
             node = find_node(&cx.site, host.name, state)
-                .map_refusals(|why| why.hint("if the cluster is down: kopsrun recover --plan"))?;
+                .map_refusals(|why| why.hint(CLUSTER_DOWN_HINT))?;
             quorum = fence::check_quorum(cx, host.name, state);
         }
         PlanChecks::default()

@@ -16,6 +16,7 @@ pub async fn list_certificates(
     more: &[String],
     limits: ExpiryLimits,
 ) -> Result<CertificateListing, StepFailure> {
+    let site = &site.for_report();
     let list = |state: &ClusterState| state.certificate_listing(site, hosts, more, limits, None);
     Ok(StateReader::without_run(site).decide(list).await?)
 }

@@ -2,7 +2,7 @@
 //!
 //! The state is whatever `doctor` and the plans ask for. So a new fact gets into reports by itself.
 
-use super::doctor;
+use super::doctor::{self, DoctorFinding};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, groups};
 use crate::facts::{addresses, node, recent_backup};
@@ -18,37 +18,52 @@ use crate::steps::members::MemberChange;
 use crate::steps::remove::{RemoveGoal, RemoveOptions};
 use kopsrun_cluster::kube::is_ready;
 
-/// Reads what `doctor` and the plans of [`list_requests`] read. Changes nothing.
-pub async fn record_cluster(cx: &RunContext) -> StateRecording {
+/// With more workers than this, a report lacks the facts that only `doctor` and `recover` need.
+/// They read the components and certificates of every node, which would make the report huge.
+const MAX_RECORDED_WORKERS: usize = 100;
+
+fn is_big_cluster(site: &ClusterSite) -> bool {
+    groups::plain_workers(site).len() > MAX_RECORDED_WORKERS
+}
+
+/// Returns the findings of `doctor`, and the facts that it and the usual plans have read. Changes
+/// nothing.
+pub async fn record_cluster(cx: &RunContext) -> (Vec<DoctorFinding>, StateRecording) {
+    // The site of a new run would wait for a dead host again for each fact.
+    let cx = &cx.with_site(cx.site.for_report());
     addresses::observe(&cx.site, None).await;
     let mut reader = StateReader::new(cx);
+    let findings = doctor::read_findings(&cx.site, &mut reader).await;
+    if is_big_cluster(&cx.site) {
+        reader = StateReader::new(cx);
+    }
 
     // A refusal is a result like any other: only the facts that led to it count here.
-    let _findings = reader
-        .decide(|state| doctor::list_findings(&cx.site, state))
-        .await;
     let requests = reader.decide(|state| list_requests(&cx.site, state)).await;
     for request in requests.into_iter().flatten() {
-        // One at a time, because two plans can't test the same port of a host at once.
         let _refusal = reader.decide(|state| request.try_plan(cx, state)).await;
     }
-    StateRecording::new(&reader)
+    (findings, StateRecording::new(&reader))
 }
 
 /// Returns the operations whose plans a report has. In a big cluster, only 20 workers are included,
 /// first those that are not Ready.
 fn list_requests(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<OperationRequest>> {
+    let etcd = state.etcd().attempt();
     let nodes = state.nodes().attempt()?.unwrap_or_default();
     let mut workers = groups::plain_workers(site);
     workers.sort_by_cached_key(|host| node::find(site, nodes, host).is_some_and(is_ready));
     workers.truncate(groups::FEW_WORKERS);
     let hosts = [groups::servers(site), workers].concat();
 
-    let mut requests = vec![RecoverOptions::default().into()];
+    let mut requests: Vec<OperationRequest> = Vec::new();
+    if !is_big_cluster(site) {
+        requests.push(RecoverOptions::default().into());
+    }
     for host in &hosts {
         requests.extend(list_requests_for_host(host));
     }
-    if let Ok(etcd) = state.etcd().attempt()? {
+    if let Ok(etcd) = etcd? {
         for member in &etcd.members {
             requests.push(MemberChange::Remove(member.member.name.clone()).into());
         }

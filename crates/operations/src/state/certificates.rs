@@ -6,6 +6,8 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::facts::certs::certificate_summary::CertificateSummary;
 use crate::facts::certs::etcd_member_certs::{self, FileVerdict, LiveAuthorities};
 use crate::facts::certs::host_certificates::HostCertificates;
+use crate::facts::certs::host_credentials::HostCredentials;
+use crate::facts::certs::host_keys::{self, AuthorityExpiry};
 use crate::facts::certs::list_certs::{self, CertificateListing, ExpiryLimits, ServedCertificate};
 use crate::facts::certs::rotation::{self, FINISH_HINT, RotatedFiles, UNDER_WAY};
 use jiff::Timestamp;
@@ -167,6 +169,16 @@ impl<'a> ClusterHost<'a> {
         self.observe_by_name(&["port_certificates"], async move |reader, host| {
             let read = async { Ok(list_certs::read_served(&reader.site.host(host).await?).await) };
             read_within(host, time_limit, Box::pin(read)).await
+        })
+        .map(Vec::as_slice)
+    }
+
+    /// Returns the expiry of the CAs that the host's API server and etcd member use.
+    pub(crate) fn authority_expiries(self) -> PlanResult<&'a [AuthorityExpiry]> {
+        self.observe_by_name(&["authority_expiries"], async |reader, host| {
+            let credentials = Box::pin(HostCredentials::read(&reader.site, host)).await?;
+            let roles = reader.site.roles()(host);
+            Ok(host_keys::list_expiries(&credentials, roles))
         })
         .map(Vec::as_slice)
     }

@@ -137,6 +137,12 @@ impl<'a> ClusterHost<'a> {
     }
 }
 
+fn describe_omitted_database(host: &str) -> StepFailure {
+    StepFailure::new(format!(
+        "the plan needs the etcd database of {host}, which no report has"
+    ))
+}
+
 /// The data on the disk, whether or not the member answers.
 impl<'a> ClusterHost<'a> {
     /// Returns the size of the member's database in bytes, or 0 if it is missing.
@@ -148,15 +154,24 @@ impl<'a> ClusterHost<'a> {
         .copied()
     }
 
-    /// Returns the state in the member's database, or why the database is missing or damaged. The
-    /// whole database is downloaded for this.
+    /// Returns the state in the member's database, or why the database is missing or damaged.
+    ///
+    /// The whole database is downloaded for this, so a report does without it. Ask one host at a
+    /// time: the controller may not have the space for several databases.
     pub(crate) fn stored_database(
         self,
         member: &RestoreHost,
     ) -> PlanResult<&'a Result<StoredDatabase, String>> {
+        if self.state.is_recorded {
+            return Err(describe_omitted_database(self.name).into());
+        }
+
         let asked = member.clone();
         let key = ["stored_database", &member.data_dir];
-        self.observe_by_name(&key, async move |reader, _| {
+        self.observe_by_name(&key, async move |reader, host| {
+            if reader.is_report() {
+                return Err(describe_omitted_database(host));
+            }
             stored_data::database(&reader.site, &asked).await
         })
     }

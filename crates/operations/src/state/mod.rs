@@ -50,7 +50,7 @@ pub(crate) use plan_result::{PlanChecks, PlanOutcome, PlanResult, PlanStop, coll
 pub(crate) use reader::StateReader;
 pub use recording::StateRecording;
 
-use crate::engine::cluster_site::RecordedFacts;
+use crate::engine::cluster_site::ClusterSite;
 use jiff::Timestamp;
 use known::{FactKey, ObservedFact, WantedFact};
 use kopsrun_journal::EventSink;
@@ -63,6 +63,7 @@ pub(crate) struct ClusterState {
     now: Timestamp,
     /// True if the facts come from a recording.
     is_recorded: bool,
+    is_for_report: bool,
     facts: BTreeMap<FactKey, ObservedFact>,
     /// The facts that the current call of the plan lacks.
     wanted: RefCell<BTreeMap<FactKey, WantedFact>>,
@@ -88,10 +89,12 @@ impl PlanMessage {
 }
 
 impl ClusterState {
-    fn new(recording: Option<&RecordedFacts>) -> Self {
+    fn new(site: &ClusterSite) -> Self {
+        let recording = site.recording.as_deref();
         Self {
             now: recording.map_or_else(Timestamp::now, |facts| facts.at),
             is_recorded: recording.is_some(),
+            is_for_report: site.is_for_report || recording.is_some(),
             facts: BTreeMap::new(),
             wanted: RefCell::default(),
             messages: RefCell::default(),
@@ -102,6 +105,12 @@ impl ClusterState {
     /// Returns the time at which the reading began. Plans use it in place of the clock.
     pub(crate) fn now(&self) -> Timestamp {
         self.now
+    }
+
+    /// Returns true if the facts go into a report, or come from one. A report must leave the hosts
+    /// as they are, so its plans do without each check that opens a port or refreshes package lists.
+    pub(crate) fn is_for_report(&self) -> bool {
+        self.is_for_report
     }
 
     /// Shows a warning once, although the plan is called several times.

@@ -108,7 +108,8 @@ impl<'a> ClusterHost<'a> {
     }
 }
 
-/// The rules for a machine with apt or dnf that is about to get the packages of a node.
+/// The rules for a machine with apt or dnf that is about to get the packages of a node. They
+/// download package lists, so a report does without them.
 impl ClusterHost<'_> {
     /// Refuses if the machine can't get this version of Kubernetes from `kube_package_repository`.
     pub(crate) fn check_repository(
@@ -116,6 +117,9 @@ impl ClusterHost<'_> {
         site: &ClusterSite,
         version: ReleaseVersion,
     ) -> PlanResult<()> {
+        if self.state.is_for_report() {
+            return Ok(());
+        }
         let url = package_manager::read_repository(site, self.name)?;
         if url.is_empty() {
             return Ok(());
@@ -132,6 +136,9 @@ impl ClusterHost<'_> {
 
     /// Refuses if one of the machine's own sources makes `apt-get update` fail.
     pub(crate) fn check_own_sources(self) -> PlanResult<()> {
+        if self.state.is_for_report() {
+            return Ok(());
+        }
         match self.broken_apt_source()? {
             Some(source) => Err(source.to_refusal(self.name).into()),
             None => Ok(()),
@@ -141,6 +148,9 @@ impl ClusterHost<'_> {
     /// Returns the version of containerd that the machine will run, or `None` if it can't be known
     /// before the installation. Refuses if it has none, and dnf finds none or can't install it.
     pub(crate) fn find_containerd(self, site: &ClusterSite) -> PlanResult<Option<ReleaseVersion>> {
+        if self.state.is_for_report() {
+            return Ok(None);
+        }
         let Some(package) = package_manager::read_containerd_package(site, self.name)? else {
             return Ok(None);
         };

@@ -8,14 +8,15 @@ impl ClusterState {
     /// Returns those of the `probes` that get no connection while the `listeners` listen.
     ///
     /// A listener blocks its ports for a moment. So don't ask for this while a server may start
-    /// there, or in the same round as a fact about the ports that are in use.
+    /// there, or in the same round as a fact about the ports that are in use. A report runs on
+    /// live servers, so it tries no probe, and the result is empty.
     pub(crate) fn failing_probes(
         &self,
         listeners: &[PortListener],
         probes: &[PortProbe],
     ) -> PlanResult<&BTreeSet<PortProbe>> {
         static NONE: BTreeSet<PortProbe> = BTreeSet::new();
-        if listeners.is_empty() && probes.is_empty() {
+        if self.is_for_report() || listeners.is_empty() && probes.is_empty() {
             return Ok(&NONE);
         }
 

@@ -46,7 +46,7 @@ impl StateReader {
     pub(crate) fn without_run(site: &ClusterSite) -> Self {
         Self {
             site: site.clone(),
-            state: ClusterState::new(site.recording.as_deref()),
+            state: ClusterState::new(site),
             clients: Arc::default(),
             kube_attempt: OnceCell::new(),
             etcd_attempt: OnceCell::new(),

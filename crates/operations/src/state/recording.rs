@@ -129,8 +129,13 @@ impl StateRecording {
     /// Returns `site` with the recorded inventory in place of its own.
     ///
     /// # Errors
-    /// A group names a host that is not recorded.
+    /// A group names a host that is not recorded, or the time is impossible.
     pub fn to_site(&self, site: &ClusterSite) -> Result<ClusterSite, StepFailure> {
+        // Plans add years to this time, which would panic at the ends of its range.
+        if !(0..=i64::from(u32::MAX)).contains(&self.at.as_second()) {
+            return Err(StepFailure::new("the time of the report is impossible"));
+        }
+
         let inventory = Arc::new(self.build_inventory().map_err(StepFailure::new)?);
         let hosts = self.hosts.clone();
         let read_variable = move |host: &str, name: &str| {
@@ -192,9 +197,16 @@ impl RecordedHost {
         }
 
         // A stranger's report must not set a variable that names a file or a program.
+        let value = self.variables.get(name);
+        let text = value.and_then(Json::as_str).unwrap_or_default();
+        if name == variables::PROVISIONER.name() && text.contains('/') {
+            return Err(StepFailure::new(format!(
+                "a plan from a report does not read the playbook that `{name}` names"
+            )));
+        }
         let mut public = PUBLIC_VARIABLES.iter();
         if public.any(|variable| variable.name() == name) {
-            Ok(self.variables.get(name).cloned())
+            Ok(value.cloned())
         } else {
             Ok(None)
         }

@@ -120,14 +120,23 @@ impl ClusterState {
     }
 }
 
-impl<'a> ClusterHost<'a> {
+impl ClusterHost<'_> {
     /// Returns those of the `packages` that a source of the host offers now. Each has the form
-    /// `NAME=VERSION`.
-    pub(crate) fn package_offers(self, packages: &[String]) -> PlanResult<&'a PackageOffers> {
+    /// `NAME=VERSION`. This downloads package lists, so a report takes all of them for offered.
+    pub(crate) fn package_offers(self, packages: &[String]) -> PlanResult<PackageOffers> {
+        if self.state.is_for_report() {
+            let pairs = packages.iter().filter_map(|word| word.split_once('='));
+            return Ok(PackageOffers {
+                packages: pairs.map(|(name, _)| name.to_owned()).collect(),
+                ..PackageOffers::default()
+            });
+        }
+
         let words = packages.join(" ");
         let asked = words.clone();
         self.observe_by_name(&["package_offers", &words], async move |reader, host| {
             PackageOffers::read(&reader.site, host, &asked).await
         })
+        .cloned()
     }
 }

@@ -225,7 +225,7 @@ impl<'a> ClusterWatch<'a> {
         let servers = groups::servers(&self.cx.site);
         let read = async {
             Ok(self
-                .read_health(&self.kube, &servers, &effects.dead_nodes, CONNECT_LIMIT)
+                .read_health(&self.kube, &servers, CONNECT_LIMIT)
                 .await?)
         };
         let mut health = self.cx.read_before_steps(Box::pin(read)).await?;
@@ -264,12 +264,10 @@ impl<'a> ClusterWatch<'a> {
         Ok(health)
     }
 
-    /// Reads the health as if the `dead_nodes` were gone, so that their pods don't count as Ready.
     async fn read_health(
         &self,
         kube: &KubeClient,
         servers: &[String],
-        dead_nodes: &[String],
         patience: Duration,
     ) -> Result<ClusterHealth, StepFailure> {
         let components = servers.iter().map(async |host| {
@@ -290,8 +288,7 @@ impl<'a> ClusterWatch<'a> {
             Some(running.collect::<Vec<_>>())
         });
         let objects = async {
-            let mut nodes = kube.nodes().await?;
-            nodes.retain(|one| !dead_nodes.iter().any(|name| name == node::name(one)));
+            let nodes = kube.nodes().await?;
             let workloads = WorkloadSet::read(kube, &nodes, None).await?;
             Ok::<_, StepFailure>((nodes, workloads))
         };
@@ -337,7 +334,7 @@ impl<'a> ClusterWatch<'a> {
                 .collect();
             servers.dedup();
             servers.retain(|host| !effects.retired_hosts.contains(host));
-            self.read_health(&kube, &servers, &[], OPEN_LIMIT).await
+            self.read_health(&kube, &servers, OPEN_LIMIT).await
         };
         match read.await {
             Ok(now) => (

@@ -11,7 +11,10 @@ use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::machine::{find_node_kubeconfig, locate_on_host};
 use kopsrun_backup::find_certificates::key_names;
 use kopsrun_backup::{PATHS, paths_of_flag};
-use kopsrun_cluster::machine::layout::{ADMIN_KUBECONFIG, KUBE_DIR};
+use kopsrun_cluster::machine::layout::{
+    ADMIN_KUBECONFIG, CONTROLLER_MANAGER_KUBECONFIG, KUBE_DIR, KUBELET_KUBECONFIG,
+    SCHEDULER_KUBECONFIG, SUPER_ADMIN_KUBECONFIG,
+};
 use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::{RemoteHost, quote};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,9 +40,17 @@ pub(crate) const NETWORK_DIRECTORIES: [&str; 3] =
 
 /// The directories with the CAs that were added to the system's trust store, on Debian and on Red
 /// Hat.
-pub(crate) const TRUST_DIRECTORIES: [&str; 2] = ["/usr/local/share/ca-certificates", RED_HAT_TRUST];
+const TRUST_DIRECTORIES: [&str; 2] = ["/usr/local/share/ca-certificates", RED_HAT_TRUST];
 const RED_HAT_TRUST: &str = "/etc/pki/ca-trust/source/anchors";
 const ROOT_KUBE_DIR: &str = "/root/.kube";
+
+const KUBEADM_KUBECONFIGS: [&str; 5] = [
+    ADMIN_KUBECONFIG,
+    SUPER_ADMIN_KUBECONFIG,
+    CONTROLLER_MANAGER_KUBECONFIG,
+    SCHEDULER_KUBECONFIG,
+    KUBELET_KUBECONFIG,
+];
 
 /// A shell expression for the kubeconfigs of users. A user's link is not followed.
 const USER_KUBECONFIGS: &str = "$(find /home/*/.kube/config -maxdepth 0 -type f 2>/dev/null)";
@@ -97,6 +108,20 @@ impl CredentialPaths {
     pub(super) fn name_file(&self, real: &str) -> String {
         name_in_directories(&self.directories, real)
     }
+}
+
+/// Returns true for a file of the system's trust store, which holds certificates of other machines.
+pub(crate) fn is_in_trust_store(path: &str) -> bool {
+    let mut directories = TRUST_DIRECTORIES.iter();
+    directories.any(|directory| Path::new(path).starts_with(directory))
+}
+
+/// Returns true for a file that the search finds by its place alone, and that may have nothing to do
+/// with the cluster: one of the trust store, or a kubeconfig that is not one of kubeadm's.
+pub(super) fn may_be_unrelated(path: &str) -> bool {
+    let is_kubeconfig = Path::new(path).parent() == Some(Path::new(KUBE_DIR))
+        && (path.ends_with(".conf") || path.contains("kubeconfig"));
+    is_in_trust_store(path) || is_kubeconfig && !KUBEADM_KUBECONFIGS.contains(&path)
 }
 
 fn name_in_directories(directories: &[(String, String)], real: &str) -> String {
@@ -179,6 +204,19 @@ pub(crate) fn locate_api_certificate(machine: &MachineModel) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_anchors_and_further_kubeconfigs_may_be_unrelated() {
+        for (path, expected) in [
+            ("/etc/pki/ca-trust/source/anchors/company.crt", true),
+            ("/etc/kubernetes/admin-old.conf", true),
+            ("/etc/kubernetes/kubelet.kubeconfig.bak", true),
+            ("/etc/kubernetes/scheduler.conf", false),
+            ("/etc/kubernetes/pki/ca.crt", false),
+        ] {
+            assert_eq!(may_be_unrelated(path), expected, "{path}");
+        }
+    }
 
     #[test]
     fn a_file_behind_a_linked_directory_keeps_its_usual_path() {

@@ -5,16 +5,16 @@ use super::certificate_summary::CertificateSummary;
 use super::credential_file::{
     CLIENT_CERTIFICATE, CLIENT_KEY, PemBlock, PemSection, parse_sections,
 };
-use super::credential_paths::{CredentialPaths, locate_api_certificate};
+use super::credential_paths::{CredentialPaths, locate_api_certificate, may_be_unrelated};
 use super::kubelet_files;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, host_files};
 use crate::facts::machine::{find_node_kubeconfig, is_in_usual_directory, list_named_files};
+use jiff::Timestamp;
 use kopsrun_backup::find_certificates::{
     FileRights, HostFile, KeyState, damaged_files, find_authorities, find_key, key_names,
 };
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::layout::{KUBE_DIR, SUPER_ADMIN_KUBECONFIG};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -56,8 +56,20 @@ pub(crate) struct FileUsage {
     belongs_to_etcd: bool,
     is_served_by_api_server: bool,
     /// True if the file is in no usual place, and only these name it: another file, a flag of the
-    /// kubelet or of kube-proxy, or a control-plane component on a host without that role.
+    /// kubelet or of kube-proxy, or a control-plane component on a host without that role. It is
+    /// also true for a file that [`may_be_unrelated`], if nothing names it.
     pub(crate) is_indirect: bool,
+}
+
+impl FileUsage {
+    /// Returns true if the expiry of this certificate of the file concerns the cluster. Of an
+    /// indirect file, the trusted certificates may be those of the whole internet. An expired
+    /// certificate that nothing names is a leftover.
+    pub(super) fn is_relevant(&self, certificate: &CertificateSummary, now: Timestamp) -> bool {
+        let is_anchor = certificate.ca || certificate.subject == certificate.issuer;
+        let is_leftover = self.names.is_empty() && certificate.not_after <= now;
+        !(self.is_indirect && (is_anchor || is_leftover))
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -99,7 +111,10 @@ impl HostCertificates {
         for (path, file) in found {
             if own.contains(path.as_str()) {
                 let name = search.name_file(&path);
-                usages.insert(name.clone(), describe_usage(&search, &direct, &path));
+                let mut usage = describe_usage(&search, &direct, &path);
+                // A file that the operator has asked for counts in full.
+                usage.is_indirect &= !more.iter().any(|asked| Path::new(&name).starts_with(asked));
+                usages.insert(name.clone(), usage);
                 files.insert(name, file);
             } else if !kubelet_files::is_in_series(&path) {
                 // A kubelet keeps all its old certificates. The search has found the current ones.
@@ -166,26 +181,25 @@ fn list_direct_names(search: &CredentialPaths, is_control_plane: bool) -> BTreeS
 fn describe_usage(search: &CredentialPaths, direct: &BTreeSet<String>, real: &str) -> FileUsage {
     let names = search.list_names(real);
     let is_read_by_etcd = names.iter().any(|name| search.etcd.named.contains(name));
-    let is_direct = is_read_by_etcd
-        || search.usual.contains(real)
+    let belongs_to_etcd = is_read_by_etcd || search.etcd.files.contains_key(real);
+    let is_stray = names.is_empty() && may_be_unrelated(&search.name_file(real));
+    let is_direct = belongs_to_etcd
+        || search.usual.contains(real) && !is_stray
         || names.iter().any(|name| direct.contains(name));
     let api_certificate = locate_api_certificate(&search.machine);
 
     FileUsage {
         is_read_by_etcd,
-        belongs_to_etcd: is_read_by_etcd || search.etcd.files.contains_key(real),
+        belongs_to_etcd,
         is_served_by_api_server: api_certificate.is_some_and(|path| names.contains(&path)),
         is_indirect: !is_direct,
         names,
     }
 }
 
-/// Returns true for a `.conf` file that need not be a kubeconfig, such as `resolv.conf`.
+/// Returns true for a file that nothing names, and for a `.conf` file that need not be a kubeconfig.
 fn may_be_empty(path: &str, usage: &FileUsage) -> bool {
-    let is_unused = usage.names.is_empty()
-        && Path::new(path).parent() == Some(Path::new(KUBE_DIR))
-        && path != SUPER_ADMIN_KUBECONFIG;
-    path.ends_with(".conf") && (usage.is_indirect || is_unused)
+    usage.is_indirect && (usage.names.is_empty() || path.ends_with(".conf"))
 }
 
 fn list_certificates(path: &str, files: &FilesByPath) -> Vec<StoredCertificate> {

@@ -99,7 +99,9 @@ pub(crate) fn rate_certificates(
 ) -> Vec<CertificateLine> {
     let mut found = Vec::new();
     for file in &stored.files {
-        found.extend(file.certificates.iter().map(|stored| FoundCertificate {
+        let all = file.certificates.iter();
+        let relevant = all.filter(|stored| file.usage.is_relevant(&stored.summary, now));
+        found.extend(relevant.map(|stored| FoundCertificate {
             place: match &stored.entry {
                 Some(entry) => format!("{}#{entry}", file.path),
                 None => file.path.clone(),
@@ -111,10 +113,9 @@ pub(crate) fn rate_certificates(
     }
 
     // For a served certificate, `Match` means that it is also on disk.
-    let on_disk = found.len();
     for served in served {
-        let mut stored = found[..on_disk].iter();
-        let is_on_disk = stored.any(|stored| stored.certificate == served.certificate);
+        let mut on_disk = stored.files.iter().flat_map(|file| &file.certificates);
+        let is_on_disk = on_disk.any(|stored| stored.summary.to_info() == served.certificate);
         found.push(FoundCertificate {
             place: served.place.clone(),
             certificate: served.certificate.clone(),

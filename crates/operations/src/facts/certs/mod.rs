@@ -7,6 +7,7 @@ pub(crate) mod etcd_files;
 pub(crate) mod etcd_member_certs;
 pub(crate) mod host_certificates;
 pub(crate) mod host_credentials;
+pub(crate) mod host_keys;
 pub(crate) mod key_dependents;
 pub(crate) mod kubelet_files;
 pub(crate) mod leftover_keys;

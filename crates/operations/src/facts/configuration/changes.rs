@@ -111,13 +111,23 @@ impl SettingChange {
     fn group(&self) -> &str {
         match self.kind {
             ComponentKind::Kubelet => "",
-            _ => &self.setting.path[0],
+            _ => self.setting.path.first().map_or("", String::as_str),
         }
+    }
+
+    /// Returns the path without its group. A stranger's report may have a path of any length.
+    fn path_in_group(&self) -> &[String] {
+        self.setting.path.get(1..).unwrap_or_default()
+    }
+
+    /// Returns the name of a flag or a variable, or the path of a mount.
+    fn name_in_group(&self) -> &str {
+        self.path_in_group().first().map_or("", String::as_str)
     }
 
     /// Returns the name of the flag, or `None` if the setting is not a flag.
     pub(crate) fn flag(&self) -> Option<&str> {
-        (self.group() == FLAG).then(|| self.setting.path[1].as_str())
+        (self.group() == FLAG).then(|| self.name_in_group())
     }
 
     /// Returns true if the change makes the kubelet request a serving certificate, which somebody
@@ -135,10 +145,10 @@ impl SettingChange {
     }
 
     fn describe_value(&self, value: &Json) -> String {
-        let path = &self.setting.path;
+        let name = self.name_in_group();
         let text = match self.group() {
             FLAG => {
-                let flags = items(value).map(|item| format!("--{}={}", path[1], to_text(item)));
+                let flags = items(value).map(|item| format!("--{name}={}", to_text(item)));
                 flags.collect::<Vec<_>>().join(" ")
             }
             MOUNT => {
@@ -148,16 +158,15 @@ impl SettingChange {
                     ""
                 };
                 format!(
-                    "a {manner}mount of {} at {}",
-                    to_text(&value["hostPath"]),
-                    path[1]
+                    "a {manner}mount of {} at {name}",
+                    to_text(&value["hostPath"])
                 )
             }
-            VARIABLE => format!("the environment variable {}", path[1]),
+            VARIABLE => format!("the environment variable {name}"),
             IMAGE => format!("the image {}", to_text(value)),
-            _ if self.is_confidential() => format!("other {}", path[1..].join(".")),
-            "" => format!("{}: {value}", path.join(".")),
-            _ => format!("{}: {value}", path[1..].join(".")),
+            _ if self.is_confidential() => format!("other {}", self.path_in_group().join(".")),
+            "" => format!("{}: {value}", self.setting.name()),
+            _ => format!("{}: {value}", self.path_in_group().join(".")),
         };
         text.chars().take(MAX_TEXT_LENGTH).collect()
     }
@@ -199,6 +208,7 @@ pub(crate) fn list_inventory_lines<'a>(
     let mut patches = json!({});
     for edit in edits.filter(|edit| !edit.setting.from.is_null()) {
         let path = &edit.setting.path;
+        let key = edit.name_in_group();
         let section = section_name(edit.kind);
         let program = edit.kind.program();
         let mut value = edit.setting.from.clone();
@@ -212,21 +222,21 @@ pub(crate) fn list_inventory_lines<'a>(
                 for value in items(&value) {
                     push(
                         &mut cluster[section]["extraArgs"],
-                        json!({ "name": path[1], "value": value }),
+                        json!({ "name": key, "value": value }),
                     );
                 }
             }
             VARIABLE => push(
                 &mut cluster[section]["extraEnvs"],
-                json!({ "name": path[1], "value": value }),
+                json!({ "name": key, "value": value }),
             ),
             MOUNT => {
-                let words = path[1].split(|c: char| !c.is_ascii_alphanumeric());
+                let words = key.split(|c: char| !c.is_ascii_alphanumeric());
                 let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
                 let name = words.join("-");
                 merge_over(
                     &mut value,
-                    &json!({ "name": name.to_lowercase(), "mountPath": path[1] }),
+                    &json!({ "name": name.to_lowercase(), "mountPath": key }),
                 );
                 push(&mut cluster[section]["extraVolumes"], value);
             }
@@ -235,13 +245,18 @@ pub(crate) fn list_inventory_lines<'a>(
                     json!(to_text(&value).rsplit_once('/').map(|parts| parts.0));
             }
             "container" => {
-                let containers = &mut patches[program]["spec"]["containers"];
-                if containers.is_null() {
-                    *containers = json!([{ "name": program }]);
+                let mut container = json!({ "name": program });
+                if let Some(earlier) = patches[program].pointer("/spec/containers/0") {
+                    container.clone_from(earlier);
                 }
-                merge_over(&mut containers[0], &nest(&path[1..], value));
+                merge_over(&mut container, &nest(edit.path_in_group(), value));
+                let patch = json!({ "spec": { "containers": [container] } });
+                merge_over(&mut patches[program], &patch);
             }
-            "pod" => merge_over(&mut patches[program]["spec"], &nest(&path[1..], value)),
+            "pod" => {
+                let patch = json!({ "spec": nest(edit.path_in_group(), value) });
+                merge_over(&mut patches[program], &patch);
+            }
             _ => merge_over(&mut patches[program], &nest(path, value)),
         }
     }
@@ -393,6 +408,25 @@ mod tests {
                 "kubeadm_patches: [{patch: {spec: {containers: [{name: kube-apiserver, resources: {limits: {cpu: '1'}}}]}}, target: kube-apiserver}]",
             ]
         );
+    }
+
+    #[test]
+    fn any_path_from_a_report_can_be_described() {
+        let groups = [FLAG, MOUNT, VARIABLE, "spec", "pod", "container"];
+        let paths = groups.map(|group| vec![group.to_owned()]).into_iter();
+        let to_edit = |path| SettingChange {
+            kind: ComponentKind::ApiServer,
+            setting: SettingDifference {
+                path,
+                from: json!(["a"]),
+                to: Json::Null,
+            },
+            is_edit: true,
+        };
+        let edits: Vec<_> = paths.chain([Vec::new()]).map(to_edit).collect();
+
+        assert!(edits.iter().all(|edit| !edit.describe().is_empty()));
+        assert_eq!(list_inventory_lines(edits.iter()).len(), 3);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use crate::engine;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::first_answers::collect_answers;
+use crate::facts::unrecorded::NOT_RECORDED;
 use futures::future::join_all;
 use kopsrun_cluster::common_cause::describe_causes;
 use kopsrun_cluster::host_access::HostAccess;
@@ -106,8 +107,7 @@ impl EtcdAccess {
     /// Returns the hosts that gave no access, each with the reason.
     pub(crate) fn list_closed(&self) -> Vec<(String, String)> {
         let describe = |closed: &ClosedEtcdHost| {
-            let reason = closed.reason.as_deref();
-            let reason = reason.unwrap_or("the reason is not recorded");
+            let reason = closed.reason.as_deref().unwrap_or(NOT_RECORDED);
             (closed.host.clone(), reason.to_owned())
         };
         self.closed.iter().map(describe).collect()

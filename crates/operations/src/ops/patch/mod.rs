@@ -88,6 +88,8 @@ impl Operation for PatchOptions {
     }
 
     async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        // An unreachable API explains more than a failure of the lock would.
+        cx.kube().await?;
         lock_cluster(cx).await
     }
 

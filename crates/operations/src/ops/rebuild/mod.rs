@@ -189,11 +189,7 @@ fn describe_loss(
         ));
     }
 
-    let drilled = set.clone();
-    let is_verified = state.read_input(&["is_set_verified", &manifest.set], move |_| {
-        Ok(drilled.read_verification().is_some())
-    })?;
-    if !is_verified {
+    if !state.controller_sets()?.is_verified(&manifest.set) {
         notes.push("the backup set is intact, but has not passed a restore drill".to_owned());
     }
     Ok(notes)

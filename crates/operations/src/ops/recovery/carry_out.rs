@@ -8,6 +8,7 @@ use crate::engine::{RunContext, StepFailure, WaitControl, groups};
 use crate::facts::workloads::WorkloadSet;
 use crate::facts::{addresses, controllers, node};
 use crate::ops::child_run::{self, ChildRun};
+use crate::ops::driver::FROM_REPORT;
 use crate::ops::recover_etcd::select_survivor::{LogEnd, list_log_ends};
 use crate::ops::recover_etcd::{self, RecoverEtcdOptions};
 use crate::ops::renew_certs;
@@ -60,7 +61,8 @@ impl RecoverOptions {
     /// Shows how the recovery of a recorded cluster would begin. No child run is started.
     async fn show_recorded_plan(&self, cx: &RunContext) -> Result<OperationReport, OperationStop> {
         let mut reader = StateReader::new(cx);
-        let plan = reader.decide(|state| self.plan_start(cx, state)).await?;
+        let mut plan = reader.decide(|state| self.plan_start(cx, state)).await?;
+        plan.notes.push(FROM_REPORT.to_owned());
         show_assessment(cx, &plan)?;
         Ok(if plan.actions.is_empty() {
             describe_end(plan.problems, Vec::new(), false)

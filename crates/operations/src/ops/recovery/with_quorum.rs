@@ -141,10 +141,9 @@ impl DisasterFacts<'_> {
         if self.plan_for_outliers(view, plan)? {
             return Ok(());
         }
-        let disks = self.data.iter();
-        collect_all(
-            disks.map(|(host, identity)| self.check_idle_disk(host, *identity, view, revision)),
-        )?;
+        for (host, identity) in &self.data {
+            self.check_idle_disk(host, *identity, view, revision)?;
+        }
 
         let voters = view.voters();
         plan.notes.push(format!(

@@ -15,13 +15,10 @@ impl DisasterFacts<'_> {
         listed: &[ObservedMember],
         notes: &mut Vec<String>,
     ) -> PlanResult<RecoveryAction> {
-        let databases = self.data.iter();
-        let databases =
-            databases.map(|(host, _)| self.state.host(&host.name).stored_database(host));
         let mut sound = Vec::new();
-        for ((host, identity), database) in self.data.iter().zip(collect_all(databases)?) {
+        for (host, identity) in &self.data {
             let name = &host.name;
-            match database {
+            match self.state.host(name).stored_database(host)? {
                 Ok(stored) => {
                     notes.push(format!(
                         "{name} has data up to revision {}",

@@ -20,21 +20,23 @@ pub(super) struct ClusterCertificates {
     pub(super) damaged: Vec<String>,
 }
 
-/// Returns the certificates of all hosts. Refuses if a selected host can't be read.
+/// Returns the certificates of the selected hosts, and of those whose CAs may sign. Refuses if a
+/// selected host can't be read.
 pub(super) fn collect_certificates(
     site: &ClusterSite,
     options: &RenewOptions,
     state: &ClusterState,
 ) -> PlanResult<ClusterCertificates> {
+    let roles = site.roles();
     let hosts = site.inventory.hosts();
-    let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+    let mut hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+    hosts.retain(|host| !roles(host).is_worker() || options.hosts.contains(host));
     let results = collect_all(
         hosts
             .iter()
             .map(|host| state.host(host).certificates_with(&options.paths).attempt()),
     )?;
 
-    let roles = site.roles();
     let mut all = ClusterCertificates::default();
     let mut unread = Vec::new();
     for (host, result) in hosts.iter().zip(results) {

@@ -4,7 +4,7 @@ use super::remaining::{RemainingCertificates, signing_request_hint};
 use super::{kubelet, subjects};
 use crate::engine::StepFailure;
 use crate::facts::certs::certificate_summary::CertificateSummary;
-use crate::facts::certs::credential_paths::TRUST_DIRECTORIES;
+use crate::facts::certs::credential_paths::is_in_trust_store;
 use crate::facts::certs::kubelet_files::{has_rotated_name, is_client_certificate, is_rotated};
 use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
 use jiff::{SignedDuration, Timestamp};
@@ -83,13 +83,6 @@ impl CertificateLocation {
     pub(super) fn list_paths(&self) -> impl Iterator<Item = &str> {
         let others = self.names.iter().filter(|name| **name != self.path);
         [&self.path].into_iter().chain(others).map(String::as_str)
-    }
-
-    /// Returns true for a file of the system's trust store, which holds certificates of other
-    /// machines.
-    fn is_in_trust_store(&self) -> bool {
-        let mut directories = TRUST_DIRECTORIES.iter();
-        directories.any(|directory| Path::new(&self.path).starts_with(directory))
     }
 }
 
@@ -222,7 +215,7 @@ pub(super) fn plan(
         let is_named = options.names_path(&place.path);
         let authority = leaf.signer.map(|signer| &authorities[signer]);
         let mut is_due = is_selected && needs_renewal(&leaf, authority, intent, now);
-        let is_counted = is_selected && !place.is_in_trust_store();
+        let is_counted = is_selected && !is_in_trust_store(&place.path);
 
         let subject = &issued.subject;
         let CertificateLocation { host, path, .. } = place;

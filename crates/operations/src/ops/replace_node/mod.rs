@@ -4,7 +4,7 @@
 
 mod decide;
 mod plan;
-pub(super) mod wait_for_kubelet;
+mod wait_for_kubelet;
 #[cfg(test)]
 mod whole_plan_tests;
 
@@ -233,7 +233,6 @@ impl Operation for ReplaceOptions {
         facts: &Self::Facts,
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
-        wait_for_kubelet::refuse_if_failed(&ended)?;
         if let Some(member) = &facts.member {
             return Ok(member.report(cx, ended).await);
         }

@@ -2,12 +2,12 @@
 //!
 //! It is in the plan only if another machine has the node's address, but the old kubelet reported a
 //! moment ago. The rest of the plan assumes that the old machine is dead, so this step is the first.
+//! The driver runs it before it saves any intent, and reports its failure as a refusal.
 
 use crate::engine::shown_plan::WAIT_FOR_KUBELET;
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanEffects, PlanPart, RunContext, StepCheck, StepFailure, StepsEnd};
+use crate::engine::{PlanEffects, PlanPart, RunContext, StepCheck, StepFailure};
 use kopsrun_cluster::kube::is_unreachable;
-use kopsrun_journal::RunEnd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,16 +36,6 @@ pub(super) fn plan_part(cx: &RunContext, node: &str) -> PlanPart {
         dead_nodes: vec![node.to_owned()],
         ..PlanEffects::default()
     })
-}
-
-/// Turns a failure of this step into a refusal, because nothing has been changed then.
-pub(crate) fn refuse_if_failed(ended: &StepsEnd) -> Result<(), StepFailure> {
-    match &ended.failure {
-        Some((step, why)) if step == WAIT_FOR_KUBELET && ended.end == RunEnd::Unwound => {
-            Err(why.clone())
-        }
-        _ => Ok(()),
-    }
 }
 
 impl AwaitedNode {

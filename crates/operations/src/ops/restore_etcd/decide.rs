@@ -280,14 +280,10 @@ impl RestoreInput<'_> {
         };
         let hosts: Vec<_> = self.chosen.hosts.iter().filter(has_idle_old_data).collect();
 
-        // A broken disk may be the reason for the restore, so it must not prevent it.
-        let databases = collect_all(
-            hosts
-                .iter()
-                .map(|host| self.state.host(&host.name).stored_database(host).attempt()),
-        )?;
-        for (host, database) in hosts.iter().zip(databases) {
+        for host in hosts {
             let name = &host.name;
+            // A broken disk may be the reason for the restore, so it must not prevent it.
+            let database = self.state.host(name).stored_database(host).attempt()?;
             let database = database.map_err(|why| why.message);
             match database.and_then(Clone::clone) {
                 Ok(stored) => alive.push((format!("the disk of {name}"), stored.revision, 0)),

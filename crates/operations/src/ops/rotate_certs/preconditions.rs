@@ -1,7 +1,6 @@
 //! The checks before the first change of a rotation, and the notes for the operator.
 
 use super::context::RotateContext;
-use super::find_keys::{SIGNING_KEY_FLAG, list_etcd_instances};
 use super::key_store::KeyStore;
 use super::new_keys::can_cross_sign;
 use super::phase::{KeySuccession, TrustPhase};
@@ -10,6 +9,7 @@ use crate::engine::fan_out::try_join_hosts;
 use crate::engine::{StepFailure, groups};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
+use crate::facts::certs::host_keys::{SIGNING_KEY_FLAG, list_etcd_instances};
 use crate::facts::certs::rotation::{FINISH_HINT, KeyPurpose};
 use crate::facts::etcd::{events, host_members};
 use crate::facts::machine::refuse_obstacles;

@@ -7,6 +7,7 @@ use super::{follow_step, package_sources, programs, route};
 use crate::engine::groups;
 use crate::engine::{RunContext, SharedStep, StepFailure};
 use crate::facts::node::{self, api};
+use crate::facts::urls::hide_login;
 use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
@@ -145,7 +146,7 @@ impl KubernetesChange {
             .targets()
             .any(|target| target.before.minor != version.minor)
         {
-            let urls: BTreeSet<&String> = repositories.values().collect();
+            let urls: BTreeSet<_> = repositories.values().map(|url| hide_login(url)).collect();
             notes.extend(urls.iter().map(|url| {
                 format!(
                     "the nodes get this package source, with its key, in a file kopsrun-kubernetes-* of their own: {url}/v{}.{}",

@@ -107,6 +107,8 @@ impl Operation for UpgradeOptions {
     }
 
     async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        // An unreachable API explains more than a failure of the lock would.
+        cx.kube().await?;
         lock_cluster(cx).await
     }
 

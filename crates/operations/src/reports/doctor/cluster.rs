@@ -279,15 +279,14 @@ fn check_nodes(
 /// Returns at most one finding for each host, because one renewal fixes all of its certificates.
 fn check_expiry(certificates: &CertificateListing) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
-    let mut hosts: Vec<&str> = Vec::new();
+    let mut hosts = BTreeSet::new();
     let bad = |line: &&CertificateLine| {
         line.is_relied_on() && (line.state > Ending::Fine || !line.problems.is_empty())
     };
     for line in certificates.certificates.iter().filter(bad) {
-        if hosts.contains(&line.node.as_str()) {
+        if !hosts.insert(&line.node) {
             continue;
         }
-        hosts.push(&line.node);
 
         let place = &line.found.place;
         let (severity, message) = match (line.state, line.problems.first()) {

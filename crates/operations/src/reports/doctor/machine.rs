@@ -55,7 +55,8 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
 }
 
 fn clock(host: &str, machine: &MachineReadings) -> DoctorFinding {
-    let off = machine.ahead.abs();
+    // `abs` could panic on the value in a stranger's report.
+    let off = machine.ahead.max(machine.ahead.saturating_mul(-1));
     let set = "enable time synchronisation on all hosts, with chrony or: systemctl enable --now systemd-timesyncd";
     if off > clock::WARNING {
         let direction = if machine.ahead.is_negative() {

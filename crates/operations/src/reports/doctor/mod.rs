@@ -24,11 +24,18 @@ use crate::facts::certs::list_certs::CertificateListing;
 use crate::state::{ClusterState, PlanOutcome, PlanResult, StateReader, collect_all};
 use hosts::HostFindings;
 
-/// Reads the cluster, or the site's recording, and returns the result of [`list_findings`].
+/// Reads the cluster, or the site's recording, and returns the findings, the worst first.
 pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
     let site = &site.for_report();
     super::observe_addresses(site).await;
-    let mut reader = StateReader::without_run(site);
+    read_findings(site, &mut StateReader::without_run(site)).await
+}
+
+/// Does the work of [`run_checks`] with a `reader` that keeps the facts.
+pub(super) async fn read_findings(
+    site: &ClusterSite,
+    reader: &mut StateReader,
+) -> Vec<DoctorFinding> {
     let findings = reader.decide(|state| list_findings(site, state)).await;
     // Only a recording that lacks a fact stops the checks.
     findings.unwrap_or_else(|stop| vec![FindingCheck::Report.fail_cluster(stop.into())])
@@ -36,10 +43,7 @@ pub async fn run_checks(site: &ClusterSite) -> Vec<DoctorFinding> {
 
 /// Checks all hosts and the cluster. Returns the findings, the worst first. `site` should come from
 /// [`ClusterSite::for_report`], so that a dead host is waited for only once.
-pub(crate) fn list_findings(
-    site: &ClusterSite,
-    state: &ClusterState,
-) -> PlanResult<Vec<DoctorFinding>> {
+fn list_findings(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<DoctorFinding>> {
     let hosts = hosts::check_hosts(site, state);
     let routes = routes::RouteSurvey::from_state(site, state);
     let (overview, certificates) = build_overview(site, &groups::plain_workers(site), None, state)?;

@@ -90,7 +90,7 @@ impl JoinContext {
             .collect();
         let mut offers = PackageOffers::default();
         if is_same_family && !exact.is_empty() {
-            offers = state.host(template).package_offers(&exact)?.clone();
+            offers = state.host(template).package_offers(&exact)?;
         }
 
         let is_available = |name: &str, package: &NodePackage| {

@@ -165,7 +165,7 @@ impl TemplateSearch<'_> {
         // of the first is shown.
         for host in hosts {
             let Ok(other) = self.describe_template(host).attempt()? else {
-                break;
+                continue;
             };
             let found = self.find_certificates(&other).attempt()?;
             if let Ok(source @ CertificateSource::New(_)) = found {

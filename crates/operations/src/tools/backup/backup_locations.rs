@@ -152,7 +152,7 @@ pub(super) async fn list_names(
 
 /// Returns the name of the newest set with a snapshot, on the controller or in a store, or `None`
 /// if there is none. With `site`, only that cluster's sets count.
-pub async fn find_latest(
+pub(super) async fn find_latest(
     places: &BackupLocations,
     site: Option<&ClusterSite>,
     sink: &dyn EventSink,
@@ -167,8 +167,8 @@ pub async fn find_latest(
     Ok(list_names(places, &wanted, sink).await?.into_iter().next())
 }
 
-/// Like [`find_latest`], for the word `latest` in a command. Says which set that is, and fails if
-/// there is none.
+/// Returns the name of the set that the word `latest` in a command means. Says which set that is,
+/// and fails if there is none.
 pub async fn require_latest(
     places: &BackupLocations,
     site: Option<&ClusterSite>,

@@ -43,6 +43,24 @@ pub enum DrillDepth<'a> {
     ApiServer(&'a CancellationToken),
 }
 
+/// Returns the name of the set for a drill that names none: the newest with a snapshot, on the
+/// controller or in a store. Sets that [`verify_set`] would refuse as another cluster's are skipped.
+pub async fn find_default_set(
+    site: &ClusterSite,
+    sink: &dyn EventSink,
+) -> Result<Option<String>, StepFailure> {
+    let places = site.places();
+    let Some(meant) = cluster_identity::expected_cluster(site).await? else {
+        return backup_locations::find_latest(&places, Some(site), sink).await;
+    };
+
+    let wanted = |set: &BackupSet| {
+        set.manifest.snapshot.is_some() && cluster_identity::check_same_cluster(set, &meant).is_ok()
+    };
+    let names = backup_locations::list_names(&places, &wanted, sink).await?;
+    Ok(names.into_iter().next())
+}
+
 /// Runs the restore drill inside an operation, where it checks only etcd's data.
 pub async fn drill(
     site: &ClusterSite,
