@@ -5,7 +5,7 @@
 #   tag stop-vip     stop keepalived or kube-vip; kopsrun waits until another node has the virtual IP
 #   tag start-vip    undo that, if the removal is rolled back
 # On each node that names its address:
-#   tag kubeconfigs  write another server into the kubeconfigs; what reads them restarts as in restart.yml
+#   kopsrun          write another server into the kubeconfigs, as in certificates.yml; their readers restart as in restart.yml
 #   tag balancer     take over the new settings of the local nginx or haproxy; kopsrun makes it read them, and checks that it answers
 #   tag keepalived   reload keepalived, after kopsrun has changed its list of peers
 # On a new control-plane node, last:

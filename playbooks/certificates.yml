@@ -16,6 +16,8 @@
 #   tag replace      put them all in place
 #   tag trust        update the system's bundle of CAs, if one of them is in it
 #   kopsrun          restart what reads them
+# When a control-plane node or an etcd member comes or leaves:
+#   tag replace      put new kubeconfigs, the file with --etcd-servers, or keepalived's peers in place
 #
 # "kopsrun" marks the work that is not in step files. That work and the order can't be edited. --plan shows the steps for your cluster.
 # To edit the rest: kopsrun util eject DIR, then --steps DIR (docs/playbooks.md).

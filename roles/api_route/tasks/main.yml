@@ -24,24 +24,6 @@
     chdir: /etc/kubernetes
   tags: start-vip
 
-# Each file is listed first, so that a later run restarts its reader if this one is killed.
-- name: Replace the server in the kubeconfigs
-  shell:
-    cmd: |
-      set -e
-      line="^( *server: *[\"']?https://)($old):"
-      for file in {{ route_kubeconfigs | map('quote') | join(' ') }} /root/.kube/config /etc/kubernetes/*.conf; do
-        grep -qsE "$line" "$file" || continue
-        echo "$file" >>"$changed"
-        sed -i --follow-symlinks -E "s#$line#\1$new:#" "$file"
-        sync "$file"
-      done
-  environment:
-    old: "{{ route_old_servers }}"
-    new: "{{ route_new_server }}"
-    changed: "{{ route_changed_list }}"
-  tags: kubeconfigs
-
 # It stays the same file, because a pod may have mounted it and not its directory.
 - name: Overwrite the settings of the local load balancer
   shell:

@@ -14,6 +14,6 @@ certificate_new_keys: []
 certificate_renames: []
 # A note for a later run about the components that have to restart, and its place.
 certificate_restarts: ""
-certificate_restarts_file: /run/kopsrun-restarts
+certificate_restarts_file: /run/kopsrun-restarts.rotation
 # The programs that make the system's bundle of CAs, if one of its sources was replaced.
 certificate_trust_updaters: []

@@ -3,7 +3,6 @@
 use crate::engine::StepFailure;
 use ipnet::IpNet;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::machine::layout::{KUBE_DIR, MANIFESTS};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,25 +10,6 @@ use std::net::IpAddr;
 /// The file with the hash of the settings with which kopsrun has installed a machine's packages. It
 /// stays after the cluster is created.
 pub(crate) const PREPARED: &str = "/var/lib/kopsrun/prepared";
-
-/// The file with the name of the change and the programs that are due for a restart. A reboot
-/// restarts them all, and also empties `/run`.
-pub(crate) const RESTARTS_DUE: &str = "/run/kopsrun-restarts";
-
-/// Returns the name of the change that has due restarts, followed by the programs to restart.
-/// Returns an empty list if no restart is due.
-pub(crate) async fn read_due_restarts(remote: &RemoteHost) -> Result<Vec<String>, StepFailure> {
-    let note = remote
-        .read(RESTARTS_DUE)
-        .await
-        .map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
-    let text = note.map(|note| String::from_utf8_lossy(note.expose()).into_owned());
-    Ok(text
-        .unwrap_or_default()
-        .split_whitespace()
-        .map(str::to_owned)
-        .collect())
-}
 
 /// Reads `/etc/machine-id`, by which Kubernetes identifies the machine of a node.
 pub(crate) async fn read_machine_id(remote: &RemoteHost) -> Result<String, StepFailure> {

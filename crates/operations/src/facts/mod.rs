@@ -53,6 +53,7 @@ pub(crate) mod pod_census;
 pub(crate) mod ports;
 pub(crate) mod proxy;
 pub mod recent_backup;
+pub(crate) mod restart_mark;
 pub(crate) mod served_certificate;
 pub(crate) mod settings;
 pub mod spec;

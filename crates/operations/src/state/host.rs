@@ -5,6 +5,7 @@ use super::{ClusterState, PlanOutcome, PlanResult, StateReader};
 use crate::engine::StepFailure;
 use crate::facts::fence::{DeviceReading, HostPower};
 use crate::facts::kubelet_setup::KubeletSetup;
+use crate::facts::restart_mark::RestartMark;
 use crate::facts::{host, kubelet, machine, node};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
@@ -138,11 +139,11 @@ impl<'a> ClusterHost<'a> {
         .map(String::as_str)
     }
 
-    /// Returns the name of a change that was interrupted before its restarts, followed by the
-    /// programs to restart. The list is empty if no restart is due.
+    /// Returns the phase of a CA rotation that was interrupted before its restarts, followed by the
+    /// programs to restart. The list is empty if no rotation has left a restart.
     pub(crate) fn due_restarts(self) -> PlanResult<&'a [String]> {
         self.observe(&["due_restarts"], async |remote| {
-            host::read_due_restarts(remote).await
+            RestartMark::Rotation.read(remote).await
         })
         .map(Vec::as_slice)
     }

@@ -6,14 +6,15 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::engine::{groups, host_files};
+use crate::facts::configuration::update::FileUpdate;
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
+use crate::facts::restart_mark::RestartMark;
 use crate::facts::{control_plane, urls};
 use crate::state::{ClusterHost, PlanResult};
-use crate::steps::reconfigure::{GateRule, Reconfigure};
+use crate::steps::reconfigure::replace_files::{FileReplacement, RestartCourse};
 use crate::wording::{count_of, list_some};
-use kopsrun_backup::find_certificates::HostFile;
-use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_journal::EventSink;
 use std::collections::BTreeSet;
@@ -23,9 +24,6 @@ use std::time::Duration;
 const FLAG: &str = "--etcd-servers=";
 /// The prefix of the servers for events in `--etcd-servers-overrides`. Semicolons separate them.
 const EVENTS: &str = "/events#";
-/// A marker file that exists from the change of a host's list until its API server is ready, so
-/// that a later run doesn't skip an API server that didn't come back.
-const RESTART_DUE: &str = "/run/kopsrun-etcd-servers";
 const READY_LIMIT: Duration = Duration::from_secs(180);
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -151,10 +149,7 @@ fn describe_result(members: usize, left_out: &[String]) -> String {
 /// A configuration file of an API server, with the text that it should have.
 struct ApiServerEdit {
     remote: RemoteHost,
-    path: String,
-    content: HostFile,
-    text: String,
-    server: ComponentState,
+    update: FileUpdate,
 }
 
 /// Returns the arguments of the running API servers, one line for each.
@@ -220,7 +215,7 @@ impl UpdateApiServers {
             return Ok(None);
         };
 
-        let is_due = remote.stat(RESTART_DUE).await?.is_some();
+        let is_due = RestartMark::EtcdServers.is_set(&remote).await?;
         let may_rewrite =
             self.has_new_address || lacks_members(&self.cx.site, host, &machine, &members.main);
         let runs_old_list = may_rewrite && is_behind(&list_arguments(&machine), members);
@@ -244,13 +239,8 @@ impl UpdateApiServers {
 
         let content = host_files::files(&remote, &[path]).await?.remove(path);
         let content = content.ok_or_else(|| StepFailure::new(format!("{path} can't be read")))?;
-        Ok(Some(ApiServerEdit {
-            remote,
-            path: path.clone(),
-            content,
-            text,
-            server: server.clone(),
-        }))
+        let update = FileUpdate::new(path, Some(&content), Some(text.as_bytes()));
+        Ok(Some(ApiServerEdit { remote, update }))
     }
 
     /// Reports the hosts that can't be read, but doesn't fail for them: a dead control-plane node
@@ -284,37 +274,21 @@ impl UpdateApiServers {
         let members = self.members().await?;
         for host in self.control_plane_hosts() {
             // The check that follows this step reports a host that can't be read.
-            let Ok(Some(ApiServerEdit {
-                remote,
-                path,
-                content,
-                text,
-                server,
-            })) = self.outdated_file(&host, &members).await
-            else {
+            let Ok(Some(edit)) = self.outdated_file(&host, &members).await else {
                 continue;
             };
 
-            let reconfigure = Reconfigure {
-                restarts: vec![ComponentKind::ApiServer],
-                gate: GateRule::Repair,
-                limit: READY_LIMIT,
-                ..Reconfigure::new(&self.cx, &host)
+            let replacement = FileReplacement {
+                course: RestartCourse::Repair,
+                ..FileReplacement::new(&self.cx, &edit.remote, RestartMark::EtcdServers)
             };
-            let change = async {
-                remote
-                    .write(RESTART_DUE, b"", ["0644", "0", "0"], false)
-                    .await?;
-                let [mode, owner, group] = &content.rights();
-                remote
-                    .write(&path, text.as_bytes(), [mode, owner, group], false)
-                    .await?;
-                Ok(vec![server])
-            };
-
-            reconfigure.run(change).await?;
-            self.verify_server(&remote, &members).await?;
-            remote.remove(RESTART_DUE).await?;
+            let readers = BTreeSet::from([ComponentKind::ApiServer]);
+            // The mark stays until the API server is ready, so a later run doesn't skip one that
+            // didn't come back.
+            let verify = self.verify_server(&edit.remote, &members);
+            replacement
+                .run_with_finish(&[edit.update], readers, verify)
+                .await?;
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use crate::engine::groups;
 use crate::engine::host_addresses::is_ip;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
+use crate::facts::restart_mark::RestartMark;
 use crate::facts::urls::{host_and_port, is_loopback};
 use futures::future::join_all;
 use kopsrun_cluster::kube::{KubeClient, PORT};
@@ -37,9 +38,6 @@ held() { grep -oE '([0-9]+\.){3}[0-9]+|[0-9a-f]+:[0-9a-f]*:[0-9a-f:]+' "$1" | se
 [ ! -e $keepalived ] || ! systemctl is-active -q keepalived || { echo "holder keepalived"; held $keepalived; }
 for f in $manifests/kube-vip.y*ml; do [ ! -e "$f" ] || { echo "holder kube-vip"; held "$f"; }; done
 exit 0"#;
-
-/// A file that lists the changed kubeconfigs until the programs that read them have restarted.
-pub(crate) const CHANGED_KUBECONFIGS: &str = "/run/kopsrun-endpoint";
 
 /// The time limit for a host to connect, and again for it to answer, if its route is only
 /// displayed.
@@ -115,8 +113,9 @@ impl NodeRoute {
         let kubeconfigs = list_kubeconfigs(&machine);
         let quoted: Vec<_> = kubeconfigs.iter().map(|path| quote(path)).collect();
         let paths = quoted.join(" ");
+        let due = RestartMark::LeavingEndpoint.path();
         let script = format!(
-            "due={CHANGED_KUBECONFIGS} keepalived={KEEPALIVED_CONFIG} manifests={MANIFESTS}; set -- {paths} {KUBE_DIR}/*.conf\n{READ}"
+            "due={due} keepalived={KEEPALIVED_CONFIG} manifests={MANIFESTS}; set -- {paths} {KUBE_DIR}/*.conf\n{READ}"
         );
         let text = remote.script(&script).await?;
 

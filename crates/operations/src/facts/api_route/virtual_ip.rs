@@ -2,14 +2,11 @@
 
 use crate::engine::{StepFailure, host_files};
 use crate::facts::host::{has_path, list_matching};
+use crate::facts::restart_mark::RestartMark;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::layout::{KEEPALIVED_CONFIG, KUBE_DIR, MANIFESTS};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
-
-/// A file that exists from before keepalived's configuration changes until keepalived has read it.
-/// By it, a later run finishes the work of one that was killed in between.
-pub(crate) const RELOAD_DUE: &str = "/run/kopsrun-keepalived";
 
 /// The peers in keepalived's configuration.
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,10 +20,11 @@ pub(crate) struct KeepalivedConfig {
 impl KeepalivedConfig {
     /// Returns `None` if the host has no such file.
     pub(crate) async fn read(remote: &RemoteHost) -> Result<Option<Self>, StepFailure> {
-        let files = host_files::files(remote, &[KEEPALIVED_CONFIG, RELOAD_DUE]).await?;
+        let mark = RestartMark::KeepalivedPeers.path();
+        let files = host_files::files(remote, &[KEEPALIVED_CONFIG, mark]).await?;
         Ok(files.get(KEEPALIVED_CONFIG).map(|file| Self {
             outline: outline_config(&String::from_utf8_lossy(file.bytes.expose())),
-            is_reload_due: files.contains_key(RELOAD_DUE),
+            is_reload_due: files.contains_key(mark),
         }))
     }
 }

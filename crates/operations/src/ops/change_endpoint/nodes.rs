@@ -9,6 +9,7 @@ use crate::facts::api_route::is_ready;
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::machine::read_machine;
+use crate::facts::restart_mark::RestartMark;
 use crate::facts::spec::ApiEndpoint;
 use crate::facts::urls::{host_and_port, is_loopback};
 use crate::facts::{control_plane, node};
@@ -75,10 +76,7 @@ async fn check(step: &HostsToMove) -> Result<StepCheck, StepFailure> {
         let remote = context.cx.site.host(name).await?;
         Ok::<_, StepFailure>(
             !context.list_updates(&host).0.is_empty()
-                || context
-                    .prepare_replacement(&remote)
-                    .has_due_restarts()
-                    .await?,
+                || RestartMark::NewEndpoint.is_set(&remote).await?,
         )
     });
     Ok(StepCheck::done_if(
@@ -101,11 +99,8 @@ impl EndpointContext {
     fn prepare_replacement<'a>(&'a self, remote: &'a RemoteHost) -> FileReplacement<'a> {
         let node = self.nodes.get(&remote.name).map(String::as_str);
         FileReplacement {
-            cx: &self.cx,
-            remote,
-            name: "endpoint",
             node,
-            is_cluster_down: false,
+            ..FileReplacement::new(&self.cx, remote, RestartMark::NewEndpoint)
         }
     }
 

@@ -13,8 +13,9 @@ use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials};
 use crate::facts::certs::rotation::DIRECTORY;
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::etcd::status;
+use crate::facts::restart_mark::RestartMark;
 use crate::state::{ClusterState, PlanResult};
-use crate::steps::reconfigure::replace_files::{FileReplacement, change_in_waves};
+use crate::steps::reconfigure::replace_files::{FileReplacement, RestartCourse, change_in_waves};
 use crate::wording::list_some;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ComponentKind;
@@ -130,12 +131,16 @@ impl RotateContext {
         remote: &'a RemoteHost,
         phase: TrustPhase,
     ) -> FileReplacement<'a> {
+        let course = if self.is_cluster_down {
+            RestartCourse::ClusterDown
+        } else {
+            RestartCourse::Planned
+        };
         FileReplacement {
-            cx: &self.cx,
-            remote,
-            name: self.name_phase(phase),
+            phase: self.name_phase(phase),
             node: self.nodes.get(&remote.name).map(String::as_str),
-            is_cluster_down: self.is_cluster_down,
+            course,
+            ..FileReplacement::new(&self.cx, remote, RestartMark::Rotation)
         }
     }
 

@@ -3,6 +3,7 @@
 //!
 //! `upgrade`, `patch`, `etcd upgrade`, `certs renew`, `certs rotate` and the changes of
 //! `--etcd-servers` and of the API endpoint all use it, one host after the other.
+//! [`replace_files`] adds the writing of files, and a mark from which a later run continues.
 //! [`rolling`](super::rolling) adds hooks and a drain around it.
 
 mod gate;

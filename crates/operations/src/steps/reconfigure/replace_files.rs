@@ -1,23 +1,31 @@
 //! Replaces files that belong together, such as a certificate and its key, at once, and then
 //! restarts the components that read them.
 //!
-//! The due restarts are recorded on the host before the first rename, so that any later run can
-//! finish them.
+//! The due restarts are recorded in a [`RestartMark`], so the same change can be run again after a
+//! kill at any point:
+//!
+//! - While files are staged, nothing is in place and no mark is set. The next run stages them again.
+//! - One script sets the mark and then renames the files. If it ends early, the next run writes the
+//!   remaining files, and the mark still names the readers of the others.
+//! - From the last rename to the end of the last wait, only the mark shows that work is left. The
+//!   next run restarts all programs that it names, some of them for the second time.
+//!
+//! So a step's check must report work while files differ, and also while its mark is set.
 
-use super::Reconfigure;
+use super::{GateRule, Reconfigure};
 use crate::engine::fan_out::join_hosts;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::events;
-use crate::facts::host::{RESTARTS_DUE, read_due_restarts};
 use crate::facts::machine::{read_machine, refuse_obstacles};
 use crate::facts::node;
+use crate::facts::restart_mark::RestartMark;
 use crate::steps::{credentials, supervise};
 use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::{ComponentKind, MachineModel};
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -32,18 +40,32 @@ const TRUST_STORES: [(&str, &str); 2] = [
 ];
 /// The time that a restarted kubelet may take to renew its lease.
 const KUBELET_LIMIT: Duration = Duration::from_secs(120);
+/// The time limit of each wait after a repair.
+const REPAIR_LIMIT: Duration = Duration::from_secs(180);
+
+/// The condition of the cluster that a change expects. It decides what the restarts wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RestartCourse {
+    /// The cluster is healthy. etcd, the control plane and the kubelet restart one after the other,
+    /// each when the gate allows it. A restarted control plane must then be healthy as a whole.
+    Planned,
+    /// The cluster may be damaged until all hosts are changed. The gate only warns, and a component
+    /// that is not restarted may stay down.
+    Repair,
+    /// The cluster is down until all hosts are changed, so no restart is waited for.
+    ClusterDown,
+}
 
 /// One change on one host.
 pub(crate) struct FileReplacement<'a> {
     pub(crate) cx: &'a RunContext,
     pub(crate) remote: &'a RemoteHost,
-    /// The name of the change, as one word. Only this change finishes its due restarts, unless
-    /// another change writes files too, which may be their repair.
-    pub(crate) name: &'a str,
+    pub(crate) mark: RestartMark,
+    /// The phase of the change as one word, or empty if it has no phases. The mark begins with it.
+    pub(crate) phase: &'a str,
     /// The host's name in Kubernetes.
     pub(crate) node: Option<&'a str>,
-    /// True if the cluster is down until all hosts are changed, so no restart is waited for.
-    pub(crate) is_cluster_down: bool,
+    pub(crate) course: RestartCourse,
 }
 
 /// Checks that kopsrun can restart the components `kinds`.
@@ -82,26 +104,80 @@ pub(crate) async fn change_in_waves(
     Ok(())
 }
 
-impl FileReplacement<'_> {
-    pub(crate) async fn has_due_restarts(&self) -> Result<bool, StepFailure> {
-        Ok(read_due_restarts(self.remote)
-            .await?
-            .first()
-            .is_some_and(|name| name == self.name))
-    }
+/// Returns true if a repair restarts this reader of a changed file. A stopped component stays
+/// stopped, except for an enabled API server: the old file may be the reason why it is down.
+fn is_restarted_in_repair(state: &ComponentState) -> bool {
+    state.is_active || (state.kind == ComponentKind::ApiServer && state.is_enabled)
+}
 
-    /// Installs `files`, renaming them in the given order, and restarts the components `readers`.
+impl<'a> FileReplacement<'a> {
+    /// Returns a planned change without phases, on a host whose node is unknown.
+    pub(crate) fn new(cx: &'a RunContext, remote: &'a RemoteHost, mark: RestartMark) -> Self {
+        Self {
+            cx,
+            remote,
+            mark,
+            phase: "",
+            node: None,
+            course: RestartCourse::Planned,
+        }
+    }
+}
+
+impl FileReplacement<'_> {
+    /// Installs `files`, renaming them in the given order. Then restarts the components `readers`,
+    /// and those that an interrupted run has left in the mark.
     pub(crate) async fn run(
         &self,
         files: &[FileUpdate],
-        mut readers: BTreeSet<ComponentKind>,
+        readers: BTreeSet<ComponentKind>,
     ) -> Result<(), StepFailure> {
-        let due = read_due_restarts(self.remote).await?;
+        Box::pin(self.run_with_finish(files, readers, async { Ok(()) })).await
+    }
+
+    /// Like [`Self::run`], but also awaits `finish` after the restarts. The mark stays until that
+    /// has succeeded, so `finish` must be safe to repeat.
+    pub(crate) async fn run_with_finish(
+        &self,
+        files: &[FileUpdate],
+        mut readers: BTreeSet<ComponentKind>,
+        finish: impl Future<Output = Result<(), StepFailure>>,
+    ) -> Result<(), StepFailure> {
+        let due = self.mark.read(self.remote).await?;
         readers.extend(
             ComponentKind::ALL
                 .into_iter()
                 .filter(|kind| due.iter().any(|word| word == kind.program())),
         );
+
+        let install = Box::pin(self.install(files, &readers, &due));
+        match self.course {
+            RestartCourse::Planned => {
+                install.await?;
+                if readers.contains(&ComponentKind::Etcd) {
+                    Box::pin(self.restart_etcd()).await?;
+                }
+                Box::pin(self.restart_kubernetes(&readers)).await?;
+            }
+            RestartCourse::Repair => Box::pin(self.repair_components(&readers, install)).await?,
+            RestartCourse::ClusterDown => {
+                install.await?;
+                Box::pin(self.restart_without_waiting(&readers)).await?;
+            }
+        }
+
+        Box::pin(finish).await?;
+        Ok(self.remote.remove(self.mark.path()).await?)
+    }
+
+    /// Sets the mark, puts the files in place, and updates the system's CA bundle if it is made from
+    /// one of them. `due` has the words of the mark that an interrupted run has left.
+    async fn install(
+        &self,
+        files: &[FileUpdate],
+        readers: &BTreeSet<ComponentKind>,
+        due: &[String],
+    ) -> Result<(), StepFailure> {
         // Trust store updates are recorded like restarts: once the files are in place, nothing else
         // shows that a bundle is outdated.
         let stores = TRUST_STORES.into_iter().filter(|(directory, program)| {
@@ -122,26 +198,7 @@ impl FileReplacement<'_> {
                 .run(&self.remote.name, "trust", variables)
                 .await?;
         }
-
-        if self.is_cluster_down {
-            let mut all = read_machine(self.remote).await?.components;
-            all.retain(|state| readers.contains(&state.kind) && state.is_in_use());
-            // Don't block: the start of etcd's unit completes only when etcd has a quorum.
-            for unit in all.iter().filter_map(|state| state.supervisor.unit()) {
-                self.remote
-                    .command(&["systemctl", "restart", "--no-block", "--", unit])
-                    .await?;
-            }
-            all.retain(|state| state.is_pod());
-            supervise::restart(self.cx, self.remote, &all).await?;
-        } else {
-            if readers.contains(&ComponentKind::Etcd) {
-                Box::pin(self.restart_etcd()).await?;
-            }
-            Box::pin(self.restart_kubernetes(&readers)).await?;
-        }
-
-        Ok(self.remote.remove(RESTARTS_DUE).await?)
+        Ok(())
     }
 
     async fn install_files(
@@ -171,14 +228,60 @@ impl FileReplacement<'_> {
             ("certificate_renames", json!(renames)),
             (
                 "certificate_restarts",
-                json!(format!("{} {programs}", self.name)),
+                json!(format!("{} {programs}", self.phase)),
             ),
-            ("certificate_restarts_file", json!(RESTARTS_DUE)),
+            ("certificate_restarts_file", json!(self.mark.path())),
         ]);
         self.cx
             .step_file(credentials::STEP_FILE)
             .run(&self.remote.name, "replace", variables)
             .await
+    }
+
+    /// Awaits `install`, and restarts all of its readers at once.
+    async fn repair_components(
+        &self,
+        readers: &BTreeSet<ComponentKind>,
+        install: impl Future<Output = Result<(), StepFailure>>,
+    ) -> Result<(), StepFailure> {
+        // Read the components and pass the gate first: a new manifest alone restarts its pod.
+        let machine = read_machine(self.remote).await?;
+        let stale: Vec<ComponentState> = readers
+            .iter()
+            .filter_map(|kind| machine.component(*kind))
+            .filter(|state| is_restarted_in_repair(state))
+            .cloned()
+            .collect();
+
+        let node = match self.node {
+            Some(name) => Some((self.cx.kube().await?, name)),
+            None => None,
+        };
+        let reconfigure = Reconfigure {
+            restarts: stale.iter().map(|state| state.kind).collect(),
+            gate: GateRule::Repair,
+            limit: REPAIR_LIMIT,
+            node,
+            ..Reconfigure::new(self.cx, &self.remote.name)
+        };
+        let change = async { install.await.map(|()| stale) };
+        reconfigure.run(change).await
+    }
+
+    async fn restart_without_waiting(
+        &self,
+        readers: &BTreeSet<ComponentKind>,
+    ) -> Result<(), StepFailure> {
+        let mut all = read_machine(self.remote).await?.components;
+        all.retain(|state| readers.contains(&state.kind) && state.is_in_use());
+        // Don't block: the start of etcd's unit completes only when etcd has a quorum.
+        for unit in all.iter().filter_map(|state| state.supervisor.unit()) {
+            self.remote
+                .command(&["systemctl", "restart", "--no-block", "--", unit])
+                .await?;
+        }
+        all.retain(|state| state.is_pod());
+        supervise::restart(self.cx, self.remote, &all).await
     }
 
     async fn restart_etcd(&self) -> Result<(), StepFailure> {

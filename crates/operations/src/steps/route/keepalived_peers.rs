@@ -11,11 +11,12 @@ use crate::engine::tagged_playbook::vars;
 use crate::engine::{SharedStep, StepCheck, StepFailure};
 use crate::engine::{groups, host_files};
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
-use crate::facts::api_route::virtual_ip::RELOAD_DUE;
+use crate::facts::configuration::update::FileUpdate;
 use crate::facts::node;
+use crate::facts::restart_mark::RestartMark;
 use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
+use crate::steps::reconfigure::replace_files::{FileReplacement, RestartCourse};
 use futures::future::join_all;
-use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::layout::KEEPALIVED_CONFIG;
 use std::collections::BTreeSet;
@@ -59,22 +60,17 @@ async fn run(change: &PeerChange) -> Result<(), StepFailure> {
         super::virtual_address::stop(&change.cx, leaving).await?;
     }
 
-    for (remote, file, text) in change.outdated_files().await {
-        let [mode, owner, group] = &file.rights();
-        remote
-            .write(RELOAD_DUE, b"", ["0644", "0", "0"], false)
-            .await?;
-        remote
-            .write(
-                KEEPALIVED_CONFIG,
-                text.as_bytes(),
-                [mode, owner, group],
-                false,
-            )
-            .await?;
+    for (remote, update) in change.outdated_files().await {
+        let replacement = FileReplacement {
+            course: RestartCourse::Repair,
+            ..FileReplacement::new(&change.cx, &remote, RestartMark::KeepalivedPeers)
+        };
+        // keepalived is reloaded, because a restart would move the virtual IP.
         let step_file = change.cx.step_file(STEP_FILE);
-        step_file.run(&remote.name, "keepalived", vars([])).await?;
-        remote.remove(RELOAD_DUE).await?;
+        let reload = step_file.run(&remote.name, "keepalived", vars([]));
+        replacement
+            .run_with_finish(&[update], BTreeSet::new(), reload)
+            .await?;
     }
     Ok(())
 }
@@ -133,19 +129,21 @@ impl PeerChange {
         }
     }
 
-    /// Returns the outdated configuration files, each with its host and the text it should have.
-    async fn outdated_files(&self) -> Vec<(RemoteHost, HostFile, String)> {
+    /// Returns an update for each host whose configuration is outdated, or is not loaded yet.
+    async fn outdated_files(&self) -> Vec<(RemoteHost, FileUpdate)> {
         let hosts = self.list_staying_hosts();
+        let mark = RestartMark::KeepalivedPeers.path();
         let look = hosts.iter().map(|host| async move {
             let remote = self.cx.site.host(host).await.ok()?;
-            let mut files = host_files::files(&remote, &[KEEPALIVED_CONFIG, RELOAD_DUE])
+            let mut files = host_files::files(&remote, &[KEEPALIVED_CONFIG, mark])
                 .await
                 .ok()?;
             let file = files.remove(KEEPALIVED_CONFIG)?;
             let before = str::from_utf8(file.bytes.expose()).ok()?;
 
             let text = self.rewrite_config(host, before);
-            (text != before || files.contains_key(RELOAD_DUE)).then_some((remote, file, text))
+            let update = FileUpdate::new(KEEPALIVED_CONFIG, Some(&file), Some(text.as_bytes()));
+            (text != before || files.contains_key(mark)).then_some((remote, update))
         });
         join_all(look).await.into_iter().flatten().collect()
     }

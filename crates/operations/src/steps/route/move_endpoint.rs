@@ -2,24 +2,23 @@
 //! kubeconfigs on all nodes, and in the ConfigMaps that new nodes and kube-proxy read. The step has
 //! no undo, because the new address works as well as the old one did.
 
-use super::STEP_FILE;
 use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
-use crate::engine::tagged_playbook::vars;
 use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
 use crate::facts::api_route::endpoint_change::EndpointChange;
-use crate::facts::api_route::{
-    CHANGED_KUBECONFIGS, NodeRoute, is_ready, list_kubeconfigs, read_all,
-};
+use crate::facts::api_route::{NodeRoute, is_ready, list_kubeconfigs, read_all};
+use crate::facts::configuration::update::FileUpdate;
+use crate::facts::host::list_matching;
 use crate::facts::machine::read_machine;
 use crate::facts::node::{self};
-use crate::facts::urls::url_host;
-use crate::steps::reconfigure::Reconfigure;
+use crate::facts::restart_mark::RestartMark;
+use crate::steps::reconfigure::replace_files::{FileReplacement, RestartCourse};
+use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::ConfigMap;
-use kopsrun_cluster::machine::{ComponentKind, ComponentState};
-use serde_json::json;
+use kopsrun_cluster::machine::layout::KUBE_DIR;
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 const CONFIG_MAPS: [(&str, &str); 3] = [
     ("kube-system", "kubeadm-config"),
@@ -28,8 +27,7 @@ const CONFIG_MAPS: [(&str, &str); 3] = [
 ];
 /// The annotation on kube-proxy's ConfigMap from its change until the pods have been restarted.
 const RESTART_DUE: &str = "kopsrun.io/restart-due";
-/// The maximum time that a restarted kubelet may take to renew its lease.
-const RESTART_LIMIT: Duration = Duration::from_secs(120);
+const ROOT_KUBECONFIG: &str = "/root/.kube/config";
 
 /// Returns true if the component reads the kubeconfig at `path`. A kubeconfig that is only named in
 /// a configuration file is recognized by its usual name, such as `scheduler.conf`.
@@ -37,6 +35,35 @@ pub(crate) fn reads_kubeconfig(component: &ComponentState, path: &str) -> bool {
     let name = component.kind.program().trim_start_matches("kube-");
     component.kubeconfig().as_deref() == Some(path)
         || component.kind != ComponentKind::Etcd && path.ends_with(&format!("{name}.conf"))
+}
+
+/// Returns the components that read the kubeconfig at `path`. The kubelet counts only for its own
+/// file, not for `bootstrap-kubelet.conf`.
+fn list_readers(machine: &MachineModel, path: &str) -> Vec<ComponentKind> {
+    let is_reader = |component: &&ComponentState| match component.kind {
+        ComponentKind::Kubelet => path == machine.kubelet_kubeconfig(),
+        _ => reads_kubeconfig(component, path),
+    };
+    let readers = machine.components.iter().filter(is_reader);
+    readers.map(|component| component.kind).collect()
+}
+
+/// Maps each path at which the node may have a kubeconfig to that path with links resolved. A
+/// rename onto a link would replace the link, and leave its target as it was.
+async fn locate_kubeconfigs(
+    remote: &RemoteHost,
+    machine: &MachineModel,
+) -> Result<BTreeMap<String, String>, StepFailure> {
+    let mut paths = list_kubeconfigs(machine);
+    paths.push(ROOT_KUBECONFIG.to_owned());
+    paths.extend(list_matching(remote, KUBE_DIR, "*.conf").await?);
+
+    // With `-m`, each path gives one line, even if it is missing.
+    let mut argv = vec!["realpath", "-m", "--"];
+    argv.extend(paths.iter().map(String::as_str));
+    let output = remote.command(&argv).await?;
+    let resolved = output.lines().map(str::to_owned);
+    Ok(paths.into_iter().zip(resolved).collect())
 }
 
 pub(crate) struct EndpointMove {
@@ -106,60 +133,50 @@ impl EndpointMove {
             .hint("open that port for the node in the firewall"));
         }
 
-        let kube = self.cx.kube().await?;
-        let reconfigure = Reconfigure {
-            limit: RESTART_LIMIT,
-            node: node.map(|node| (kube, node)),
-            ..Reconfigure::new(&self.cx, &remote.name)
+        let machine = read_machine(remote).await?;
+        let kubeconfigs = locate_kubeconfigs(remote, &machine).await?;
+        let updates = self.list_updates(remote, &kubeconfigs).await?;
+        let mut readers = BTreeSet::new();
+        for (path, resolved) in &kubeconfigs {
+            if updates.iter().any(|update| update.path == *resolved) {
+                readers.extend(list_readers(&machine, path));
+            }
+        }
+
+        let replacement = FileReplacement {
+            node,
+            course: RestartCourse::Repair,
+            ..FileReplacement::new(&self.cx, remote, RestartMark::LeavingEndpoint)
         };
-        reconfigure.run(self.rewrite_kubeconfigs(route)).await?;
-        Ok(remote.remove(CHANGED_KUBECONFIGS).await?)
+        replacement.run(&updates, readers).await
     }
 
-    /// Rewrites the node's kubeconfigs. Returns the components that read a file which this run or
-    /// an earlier one has changed.
-    async fn rewrite_kubeconfigs(
+    /// Returns an update for each file that has the leaving node as its server. `kubeconfigs` is the
+    /// result of [`locate_kubeconfigs`].
+    async fn list_updates(
         &self,
-        route: &NodeRoute,
-    ) -> Result<Vec<ComponentState>, StepFailure> {
-        let remote = &self.cx.site.host(&route.host).await?;
-        let escape = |host: &String| url_host(host).replace('[', r"\[").replace('.', r"\.");
-        let old: Vec<_> = self.change.old.iter().map(escape).collect();
-        let machine = read_machine(remote).await?;
-        let variables = vars([
-            ("route_kubeconfigs", json!(list_kubeconfigs(&machine))),
-            ("route_old_servers", json!(old.join("|"))),
-            ("route_new_server", json!(url_host(&self.change.new))),
-            ("route_changed_list", json!(CHANGED_KUBECONFIGS)),
-        ]);
-        self.cx
-            .step_file(STEP_FILE)
-            .run(&remote.name, "kubeconfigs", variables)
-            .await?;
+        remote: &RemoteHost,
+        kubeconfigs: &BTreeMap<String, String>,
+    ) -> Result<Vec<FileUpdate>, StepFailure> {
+        // Kubeconfigs hold keys, so fetch only those that mention the leaving node.
+        let mut argv = vec!["grep", "-lsF"];
+        for name in &self.change.old {
+            argv.extend(["-e", name.as_str()]);
+        }
+        argv.push("--");
+        argv.extend(kubeconfigs.values().map(String::as_str));
+        let output = remote.query(&argv).await?.output;
+        let paths: Vec<&str> = output.lines().collect();
+        if paths.is_empty() {
+            return Ok(Vec::new());
+        }
 
-        let changed = host_files::files(remote, &[CHANGED_KUBECONFIGS]).await?;
-        let changed: String = changed
-            .values()
-            .map(|file| String::from_utf8_lossy(file.bytes.expose()))
-            .collect();
-        let is_changed = |path: &str| changed.lines().any(|line| line == path);
-        let kubelet = machine
-            .kubelet_unit()
-            .filter(|unit| unit.is_active && is_changed(&route.kubeconfig));
-
-        let mut readers = machine.components.clone();
-        readers.retain(|component| match component.kind {
-            ComponentKind::Kubelet => {
-                kubelet.is_some_and(|unit| component.supervisor.unit() == Some(&unit.name))
-            }
-            _ => {
-                component.is_active
-                    && changed
-                        .lines()
-                        .any(|path| reads_kubeconfig(component, path))
-            }
+        let files = host_files::files(remote, &paths).await?;
+        let updates = files.iter().filter_map(|(path, file)| {
+            let text = self.change.apply(str::from_utf8(file.bytes.expose()).ok()?);
+            FileUpdate::if_needed(path, Some(file), Some(text.as_bytes()))
         });
-        Ok(readers)
+        Ok(updates.collect())
     }
 }
 
