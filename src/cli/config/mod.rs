@@ -212,10 +212,15 @@ impl AnsibleConfig {
         Ok(())
     }
 
-    /// Returns the configured value, or `None` if the default applies.
+    /// Returns the configured value, or `None` if the default applies. It also applies to an
+    /// integer setting whose value is empty.
     pub(crate) fn given_value(&self, name: &str) -> Option<String> {
         let given = self.given.get(name)?;
-        Some(strip_quotes(&given.text).to_owned())
+        let text = strip_quotes(&given.text);
+        if text.is_empty() && matches!(table::find(name)?.kind, Type::Integer) {
+            return None;
+        }
+        Some(text.to_owned())
     }
 
     pub(crate) fn origin(&self, name: &str) -> SettingOrigin {
@@ -244,7 +249,7 @@ impl AnsibleConfig {
         is_true(&self.text(name))
     }
 
-    /// Returns the value or its default as an integer, or `None` if it is empty or not a number.
+    /// Returns the value or its default as an integer, or `None` if neither is a number.
     pub(crate) fn integer(&self, name: &str) -> Option<i64> {
         self.text(name).trim().parse().ok()
     }

@@ -85,6 +85,18 @@ fn a_directory_that_anybody_may_write_is_no_source() {
 }
 
 #[test]
+fn an_empty_integer_setting_has_its_default() {
+    let world = ConfigWorld::new(&[("here/ansible.cfg", "[defaults]\ntimeout =\nremote_user =\n")]);
+    let config = world.load(&[]);
+    assert_eq!(config.integer("DEFAULT_TIMEOUT"), Some(10));
+    assert_eq!(config.given_value("DEFAULT_TIMEOUT"), None);
+    assert_eq!(
+        config.given_value("DEFAULT_REMOTE_USER"),
+        Some(String::new())
+    );
+}
+
+#[test]
 fn values_have_ansibles_types() {
     let world = ConfigWorld::new(&[(
         "here/ansible.cfg",
