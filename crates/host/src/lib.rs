@@ -46,6 +46,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
+/// The key of `{BIG_INTEGER: "digits"}`, which stands in a result for an integer beyond 64 bits. `serde_json` would round
+/// such a number, or refuse it.
+pub const BIG_INTEGER: &str = "__kopsrun_int";
+
 /// One call of a module, with every template already rendered by the controller.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ModuleTask {

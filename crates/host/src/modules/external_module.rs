@@ -4,7 +4,8 @@
 
 use crate::files::{ScratchDirectory, write_new};
 use crate::{
-    ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, words,
+    ArgKind, ArgSpec, BIG_INTEGER, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec,
+    words,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -241,10 +242,53 @@ fn result_in(stdout: &str) -> Option<Map<String, Value>> {
         at += line.len();
         line.trim_start().starts_with('{').then_some(here)
     })?;
-    serde_json::Deserializer::from_str(&stdout[begin..])
+    let json = mark_big_integers(&stdout[begin..]);
+    serde_json::Deserializer::from_str(&json)
         .into_iter::<Map<String, Value>>()
         .next()?
         .ok()
+}
+
+/// Replaces each integer beyond 64 bits in a JSON text, such as an RSA modulus, with its [`BIG_INTEGER`] object.
+fn mark_big_integers(json: &str) -> String {
+    let mut marked = String::with_capacity(json.len());
+    let mut rest = json;
+    while let Some(start) = rest.find(|letter: char| matches!(letter, '"' | '-' | '0'..='9')) {
+        let (before, from_token) = rest.split_at(start);
+        let (token, after) = from_token.split_at(measure_token(from_token));
+        marked.push_str(before);
+        if is_big_integer(token) {
+            marked.push_str(&json!({ BIG_INTEGER: token }).to_string());
+        } else {
+            marked.push_str(token);
+        }
+        rest = after;
+    }
+    marked + rest
+}
+
+/// Returns the length in bytes of the JSON string or number with which `text` begins.
+fn measure_token(text: &str) -> usize {
+    if !text.starts_with('"') {
+        let end =
+            text.find(|letter: char| !matches!(letter, '0'..='9' | '-' | '+' | '.' | 'e' | 'E'));
+        return end.unwrap_or(text.len());
+    }
+
+    let mut is_escaped = false;
+    for (at, byte) in text.bytes().enumerate().skip(1) {
+        if byte == b'"' && !is_escaped {
+            return at + 1;
+        }
+        is_escaped = byte == b'\\' && !is_escaped;
+    }
+    text.len()
+}
+
+fn is_big_integer(token: &str) -> bool {
+    let digits = token.strip_prefix('-').unwrap_or(token);
+    let is_integer = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_integer && token.parse::<i64>().is_err() && token.parse::<u64>().is_err()
 }
 
 fn truth(value: &Value) -> bool {
@@ -281,6 +325,7 @@ fn failure(output: &crate::process::ProcessOutput, stdout: &str) -> ModuleOutcom
 
 #[cfg(test)]
 mod tests {
+    use crate::BIG_INTEGER;
     use crate::modules::test::run_with;
     use serde_json::{Value, json};
 
@@ -298,6 +343,29 @@ mod tests {
         let done = run("packed", text, args.clone());
         assert!(done.changed && !done.failed, "{done:?}");
         assert_eq!(done.data["got"]["ANSIBLE_MODULE_ARGS"], args);
+    }
+
+    #[test]
+    fn big_integers_keep_their_digits() {
+        let text = r#"import json
+ARGS
+print(json.dumps({
+    'texts': ['\\', '": ' + '9' * 30 + ',', 'é'],
+    'big': [10 ** 616, 2 ** 64, -2 ** 63 - 1],
+    'others': [2 ** 64 - 1, -2 ** 63, 1e20, 0.5],
+}, ensure_ascii=False))
+print('noise - "')
+"#;
+        let done = run("packed", text, json!({}));
+        assert!(!done.failed, "{done:?}");
+
+        let modulus = format!("1{}", "0".repeat(616));
+        let big = [&*modulus, "18446744073709551616", "-9223372036854775809"];
+        let big = big.map(|digits| json!({ BIG_INTEGER: digits }));
+        assert_eq!(done.data["big"], json!(big));
+        assert_eq!(done.data["others"], json!([u64::MAX, i64::MIN, 1e20, 0.5]));
+        let quoted = format!("\": {},", "9".repeat(30));
+        assert_eq!(done.data["texts"], json!(["\\", quoted, "é"]));
     }
 
     #[test]

@@ -34,6 +34,14 @@ def send(message):
         ANSWERS.flush()
 
 
+def restore_integer(entries):
+    """Reads the object that stands in a module's result for an integer beyond 64 bits (`host::BIG_INTEGER`)."""
+    if len(entries) == 1 and isinstance(digits := entries.get("__kopsrun_int"), str):
+        with contextlib.suppress(ValueError):
+            return int(digits)
+    return entries
+
+
 @contextlib.contextmanager
 def waiting():
     """Lets other calls run meanwhile. A thread that a plugin has started has no turn to give away."""
@@ -152,7 +160,7 @@ def serve(settings):
     for stream in ("stdout", "stderr"):
         setattr(sys, stream, io.TextIOWrapper(io.BufferedWriter(PrintedText(stream)), "utf-8", "replace", line_buffering=True))
     for line in REQUESTS:
-        message = json.loads(line)
+        message = json.loads(line, object_hook=restore_integer)
         if "call" in message:
             call = CALLS[message["id"]] = Call(message)
             threading.Thread(target=call.run, daemon=True).start()

@@ -26,6 +26,21 @@ fn floats_print_as_in_python() {
 }
 
 #[test]
+fn big_integers_of_a_result_are_exact() {
+    let mark = |digits: &str| serde_json::json!({ (host::BIG_INTEGER): digits });
+    let digits = "7".repeat(617);
+    let result = serde_json::json!({ "moduli": [mark(&digits)] });
+
+    let value = Value::from_json(&result);
+    assert_eq!(value.repr(), format!("{{'moduli': [{digits}]}}"));
+    assert_eq!(value.to_result_json(), result);
+    assert_eq!(value.to_json(), serde_json::json!({ "moduli": [digits] }));
+
+    assert!(Value::from_json(&mark("seven")).is_mapping());
+    assert!(Value::from_json(&mark(&"7".repeat(20_000))).is_mapping());
+}
+
+#[test]
 fn containers_print_as_in_python() {
     let value = Value::record([
         (

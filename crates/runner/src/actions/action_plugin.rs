@@ -62,7 +62,7 @@ pub(super) async fn run(
         let question = match message {
             PythonMessage::Question(question) => question,
             PythonMessage::Answer(answer) => {
-                return Ok(task_result(call, values.decode(&answer).to_json()));
+                return Ok(task_result(call, values.decode(&answer).to_result_json()));
             }
         };
         let reply = match HostRequest::deserialize(&question) {
