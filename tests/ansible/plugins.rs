@@ -136,6 +136,13 @@ fn assert_names_collection(task: &str, collection: &str) {
 #[test]
 fn the_missing_collection_of_a_module_is_named() {
     assert_names_collection("acme.cloud.server: {name: x}", "acme.cloud");
+    for module in [
+        "community.crypto.x509_certificate",
+        "x509_certificate",
+        "openssl_privatekey",
+    ] {
+        assert_names_collection(&format!("{module}: {{path: x}}"), "community.crypto");
+    }
 }
 
 #[test]

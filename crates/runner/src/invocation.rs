@@ -137,8 +137,8 @@ fn is_secret(module: &str, arg: &ArgSpec, value: &Json) -> bool {
         "update_password" => false,
         "api_key" | "proxy_headers" => true,
         "kubeconfig" => value.is_object(),
-        "content" => module == "copy" || module.starts_with("openssl_privatekey"),
-        name => ["password", "passphrase", "privatekey_content"]
+        "content" => module == "copy",
+        name => ["password", "passphrase"]
             .iter()
             .any(|end| name.ends_with(end)),
     }

@@ -635,19 +635,6 @@ impl<'a> ModuleCall<'a> {
         Ok(self.store_facts(module, TaskResult::from_outcome(outcome)))
     }
 
-    /// Runs a module on the controller, as the user of kopsrun: what it is given doesn't reach the host.
-    pub(super) async fn on_controller(&self, module: &str) -> Result<TaskResult, TaskProblem> {
-        let args = self.json_args();
-        if let Some(Err(error)) = host::spec(module).map(|spec| host::normalise(spec, &args)) {
-            return Ok(self.argument_failure(error));
-        }
-        let mut task = self.task(module, args)?;
-        task.escalate = None;
-        let (here, connect) = (HostTarget::controller(), &self.attempt.batch.run.connect);
-        let outcome = connect.run(&here, task, BlobsByName::new()).await?;
-        Ok(TaskResult::from_outcome(outcome))
-    }
-
     /// Facts that modules return become facts of the host.
     pub(super) fn store_facts(&self, module: &str, mut done: TaskResult) -> TaskResult {
         if let Some(Json::Object(facts)) = done.result.get("ansible_facts") {

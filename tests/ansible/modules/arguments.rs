@@ -36,21 +36,6 @@ const ELSEWHERE: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "community.crypto",
-        &[
-            "get_certificate",
-            "openssl_csr",
-            "openssl_csr_info",
-            "openssl_csr_pipe",
-            "openssl_privatekey",
-            "openssl_privatekey_info",
-            "openssl_privatekey_pipe",
-            "x509_certificate",
-            "x509_certificate_info",
-            "x509_certificate_pipe",
-        ],
-    ),
-    (
         "kubernetes.core",
         &[
             "helm",

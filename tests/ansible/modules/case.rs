@@ -110,6 +110,12 @@ impl ModuleCase {
             .any(|name| collections.iter().any(|start| name.starts_with(start)))
     }
 
+    /// Returns whether kopsrun runs the collection's Python module, because it has no native one.
+    pub fn runs_python_module(&self) -> bool {
+        let mut entries = self.task.as_object().into_iter().flatten();
+        entries.any(|(name, _)| name.starts_with("community.crypto."))
+    }
+
     /// Makes what the task finds.
     pub fn lay_out(&self, dir: &Path) {
         fs::create_dir_all(dir).expect("made");

@@ -56,6 +56,9 @@ const PHASES: [&str; 3] = ["check mode", "first run", "second run"];
 fn modules_do_what_ansibles_do() {
     #[expect(clippy::disallowed_methods, reason = "a test's own switch")]
     let only = std::env::var("MODULES").unwrap_or_default();
+    // A topic of only Python modules takes minutes, and tests more of its collection than of kopsrun.
+    #[expect(clippy::disallowed_methods, reason = "a test's own switch")]
+    let runs_slow_topics = !only.is_empty() || std::env::var("KOPSRUN_ANSIBLE").is_ok();
     let dir = Path::new(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/ansible/modules/cases"
@@ -67,8 +70,10 @@ fn modules_do_what_ansibles_do() {
             cases
         })
         .filter(|cases| !cases.is_empty())
+        .filter(|cases| runs_slow_topics || !cases.iter().all(ModuleCase::runs_python_module))
         .collect();
     assert!(!topics.is_empty(), "no case has {only:?} in its name");
+
     oracle::home();
     let answers = RecordedAnswers::of("modules");
     // Ansible waits for processes most of the time, so several topics run side by side.

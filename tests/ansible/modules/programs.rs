@@ -54,6 +54,9 @@ pub fn ansible(cases: &[ModuleCase], answers: &RecordedAnswers) -> Vec<CaseOutco
 pub fn kopsrun(cases: &[ModuleCase]) -> Vec<CaseOutcome> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_kopsrun"));
     command.arg("play");
+    if cases.iter().any(ModuleCase::runs_python_module) {
+        command.env("PATH", oracle::path_with_collections());
+    }
     run(cases, &mut command)
 }
 

@@ -7,6 +7,7 @@ mod arguments;
 pub mod assemble;
 mod authorized_key;
 pub(crate) mod background;
+mod cert_info;
 mod charset;
 mod command;
 mod connect;
@@ -59,7 +60,6 @@ mod timezone;
 mod unarchive;
 mod user;
 mod wait_for;
-mod x509;
 
 use crate::{ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, ModuleTask, normalise};
 use serde::de::DeserializeOwned;
@@ -110,6 +110,7 @@ pub(crate) static TABLE: &[ModuleEntry] = &[
     ModuleOf::<assemble::AssembleArgs>::ENTRY,
     ModuleOf::<authorized_key::AuthorizedKey>::ENTRY,
     ModuleOf::<text_files::blockinfile::BlockInFileArgs>::ENTRY,
+    ModuleOf::<cert_info::CertInfo>::ENTRY,
     ModuleOf::<command::CommandArgs>::ENTRY,
     ModuleOf::<command::ShellArgs>::ENTRY,
     ModuleOf::<connect::ConnectArgs>::ENTRY,
@@ -173,17 +174,6 @@ pub(crate) static TABLE: &[ModuleEntry] = &[
     ModuleOf::<http::uri::UriArgs>::ENTRY,
     ModuleOf::<user::UserArgs>::ENTRY,
     ModuleOf::<wait_for::WaitFor>::ENTRY,
-    ModuleOf::<x509::CertificateArgs>::ENTRY,
-    ModuleOf::<x509::CertificatePipe>::ENTRY,
-    ModuleOf::<x509::CertificateInfoModule>::ENTRY,
-    ModuleOf::<x509::CertInfo>::ENTRY,
-    ModuleOf::<x509::GetCertificate>::ENTRY,
-    ModuleOf::<x509::PrivateKey>::ENTRY,
-    ModuleOf::<x509::PrivateKeyPipe>::ENTRY,
-    ModuleOf::<x509::PrivateKeyInfo>::ENTRY,
-    ModuleOf::<x509::CsrArgs>::ENTRY,
-    ModuleOf::<x509::RequestPipe>::ENTRY,
-    ModuleOf::<x509::RequestInfo>::ENTRY,
 ];
 
 /// They manage parts of Linux. Elsewhere they would fail halfway, or write files that nothing reads.

@@ -18,7 +18,6 @@ const PREFIXES: &[&str] = &[
     "ansible.builtin.",
     "ansible.legacy.",
     "ansible.posix.",
-    "community.crypto.",
     "community.general.",
     "kubernetes.core.",
 ];

@@ -93,7 +93,7 @@ impl<'a> ModuleDefaults<'a> {
             modules.iter().any(|known| known == module)
         };
         let groups = merged.iter().filter(|(name, _)| is_member(name));
-        let own = merged.get_key_value(module);
+        let own = merged.get_key_value(&modules::qualify_module_name(module));
         groups
             .chain(own)
             .filter_map(|(_, given)| match given {
@@ -109,9 +109,10 @@ impl<'a> ModuleDefaults<'a> {
 fn normalize_name(name: &str) -> String {
     match name.strip_prefix("group/") {
         Some(group) => format!("group/{}", full(group)),
-        None => modules::module_of(name)
-            .unwrap_or_else(|| modules::short_name(name))
-            .to_owned(),
+        None => modules::module_of(name).map_or_else(
+            || modules::qualify_module_name(modules::short_name(name)),
+            str::to_owned,
+        ),
     }
 }
 

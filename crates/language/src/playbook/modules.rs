@@ -566,6 +566,29 @@ pub fn near_modules(name: &str) -> Vec<&'static str> {
     nearest(name, names(), 3)
 }
 
+/// Modules of community.crypto that playbooks often call by their short names.
+const CRYPTO_MODULES: [&str; 10] = [
+    "get_certificate",
+    "openssl_csr",
+    "openssl_csr_info",
+    "openssl_csr_pipe",
+    "openssl_privatekey",
+    "openssl_privatekey_info",
+    "openssl_privatekey_pipe",
+    "x509_certificate",
+    "x509_certificate_info",
+    "x509_certificate_pipe",
+];
+
+/// Returns the full name for a short name of community.crypto. Other names stay as they are.
+pub(super) fn qualify_module_name(name: &str) -> String {
+    if CRYPTO_MODULES.contains(&name) {
+        format!("community.crypto.{name}")
+    } else {
+        name.to_owned()
+    }
+}
+
 /// The fault for a module that isn't there.
 pub(super) fn unknown(name: &str, place: &SourceLocation) -> Diagnostic {
     if let Some(hint) = refusal_reason(name) {
@@ -576,13 +599,16 @@ pub(super) fn unknown(name: &str, place: &SourceLocation) -> Diagnostic {
     let fault = Diagnostic::new(format!("the module `{name}` is not known")).words(format!("couldn't resolve module/action '{name}'. This often indicates a misspelling, missing collection, or incorrect module path.")).at(place);
     let short = name.rsplit('.').next().unwrap_or(name);
     let near = nearest(short, names(), 3);
-    let fault = if near.is_empty() {
+    let full = qualify_module_name(name);
+    let fault = if full != name {
+        fault.hint(format!("Write its full name: {full}"))
+    } else if near.is_empty() {
         fault
     } else {
         fault.hint(format!("Did you mean `{}`?", near.join("` or `")))
     };
 
-    match super::collections::split(name) {
+    match super::collections::split(&full) {
         Some((collection, _)) => fault.hint(install_collection_hint(collection)),
         None if near.is_empty() => fault.hint("It is not built in (`kopsrun doc -l`), and not in a library/ or collection on the controller. Ansible's own modules need ansible-core on the controller."),
         None => fault,

@@ -120,7 +120,6 @@ async fn dispatch(call: &ModuleCall<'_>) -> Result<TaskResult, TaskProblem> {
         "include_role" | "include_tasks" => super::include::resolve_include(call),
         "include_vars" => include_vars::run(call),
         "k8s" => k8s::run(call).await,
-        "openssl_privatekey_pipe" => call.on_controller("openssl_privatekey_pipe").await,
         "package" => package::run(call).await,
         "pause" => pause::run(call).await,
         "assemble" => assemble::run(call).await,

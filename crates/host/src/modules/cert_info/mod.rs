@@ -1,17 +1,21 @@
 //! `cert_info`, kopsrun's own: the certificates of a host, and which of them end soon.
 
-use super::document::X509Document;
-use super::extensions::describe;
-use super::key::fingerprints;
-use super::names::{SubjectParts, long_name};
-use super::oids::SUBJECT;
-use super::time::moment;
+mod der;
+mod document;
+mod names;
+
 use crate::{
     ArgKind, ArgSpec, Module, ModuleContext, ModuleFailure, ModuleOutcome, ModuleSpec, ReturnSpec,
     globs,
 };
+use document::X509Document;
+use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use names::{SubjectParts, short_name};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use sha2::{Digest, Sha256};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -137,38 +141,92 @@ impl CertInfo {
         let broken = |failure: ModuleFailure| {
             failure.with_context(format!("{} can't be read", path.display()))
         };
-        let certificate = X509Document::certificate(&text).map_err(broken)?;
-        let seconds =
-            moment(&certificate.not_after).map_err(broken)?.seconds() - moment("+0s")?.seconds();
+        let certificate = X509Document::parse(&text).map_err(broken)?;
+        let seconds = seconds_until(&certificate.not_after).map_err(broken)?;
         let days = seconds.div_euclid(24 * 3600);
-        let about = describe(&certificate);
-        let ca = about["basic_constraints"]
-            .as_array()
-            .is_some_and(|list| list.contains(&"CA:TRUE".into()));
-        let sans = match &about["subject_alt_name"] {
-            Value::Null => json!([]),
-            names => names.clone(),
-        };
         Ok(Some(json!({
             "path": path.to_string_lossy(),
             "subject": line(&certificate.subject), "issuer": line(&certificate.issuer),
-            "sans": sans, "ca": ca,
+            "sans": certificate.alternative_names, "ca": certificate.is_ca,
             "not_before": certificate.not_before, "not_after": certificate.not_after,
             "days_left": days, "expired": seconds < 0, "expiring": days < self.expiring_within,
-            "sha256": fingerprints(&certificate.bytes)["sha256"],
+            "sha256": fingerprint(&certificate.bytes),
         })))
     }
 }
 
 /// `CN=etcd-ca, O=x`.
 fn line(subject: &SubjectParts) -> String {
-    let short = |oid: &str| {
-        let known = SUBJECT.iter().find(|(known, ..)| *known == oid);
-        known.map_or_else(|| long_name(oid), |(_, short, _)| (*short).to_owned())
-    };
     let parts: Vec<String> = subject
         .iter()
-        .map(|(oid, value)| format!("{}={value}", short(oid)))
+        .map(|(oid, value)| format!("{}={value}", short_name(oid)))
         .collect();
     parts.join(", ")
+}
+
+/// Seconds from now until a time that is written as `YYYYMMDDHHMMSSZ`.
+fn seconds_until(time: &str) -> Result<i64, ModuleFailure> {
+    let end = DateTime::strptime("%Y%m%d%H%M%SZ", time)
+        .and_then(|end| end.to_zoned(TimeZone::UTC))
+        .map_err(|error| ModuleFailure::new(format!("the time {time} is invalid: {error}")))?;
+    Ok(end.timestamp().as_second() - Timestamp::now().as_second())
+}
+
+/// SHA-256, with colons between the bytes.
+fn fingerprint(bytes: &[u8]) -> String {
+    let digest = Sha256::digest(bytes);
+    let pairs: Vec<String> = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    pairs.join(":")
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::modules::test::run;
+    use serde_json::json;
+    use std::fs;
+    use std::path::Path;
+    use std::process::Command;
+
+    fn write_certificate(path: &Path, days: &str) {
+        let output = Command::new("openssl")
+            .args(["req", "-x509", "-newkey", "ed25519", "-nodes"])
+            .args(["-subj", "/CN=ca/O=x", "-days", days])
+            .args(["-addext", "subjectAltName=DNS:a,IP:10.0.0.1", "-keyout"])
+            .arg(path.with_extension("key"))
+            .arg("-out")
+            .arg(path)
+            .output()
+            .expect("openssl");
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    #[test]
+    fn certificates_that_end_soon_are_told_in_order() {
+        let dir = tempfile::tempdir().expect("a directory");
+        fs::create_dir(dir.path().join("sub")).expect("made");
+        for (name, days) in [("later", "90"), ("soon", "10"), ("sub/first", "1")] {
+            write_certificate(&dir.path().join(name), days);
+        }
+
+        let top = run("cert_info", json!({"path": dir.path()}));
+        assert!(
+            matches!(top.data["days_left"].as_i64(), Some(9 | 10)),
+            "{top:?}"
+        );
+        assert_eq!(top.data["expiring"], json!([dir.path().join("soon")]));
+        let first = &top.data["certificates"][0];
+        assert_eq!(first["subject"], "CN=ca, O=x");
+        assert_eq!(first["sans"], json!(["DNS:a", "IP:10.0.0.1"]));
+        assert_eq!(first["ca"], true);
+
+        let all = run(
+            "cert_info",
+            json!({"paths": [dir.path().join("*")], "recurse": true, "fail": true}),
+        );
+        assert!(
+            all.failed && all.data["certificates"].as_array().map(Vec::len) == Some(3),
+            "{all:?}"
+        );
+        assert!(run("cert_info", json!({"path": "/no/such"})).failed);
+    }
 }
