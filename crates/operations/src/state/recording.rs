@@ -21,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The only variables whose values are recorded. None of them names a file on the controller.
-const PUBLIC_VARIABLES: [Variable<Json>; 24] = [
+const PUBLIC_VARIABLES: [Variable<Json>; 25] = [
     variables::ACCESS_IP.as_json(),
     variables::ACCESS_IP6.as_json(),
     variables::ANSIBLE_HOST.as_json(),
@@ -41,6 +41,7 @@ const PUBLIC_VARIABLES: [Variable<Json>; 24] = [
     variables::KUBE_PODS_SUBNET.as_json(),
     variables::KUBE_SERVICE_ADDRESSES.as_json(),
     variables::KUBE_VERSION,
+    variables::KUBEADM_IGNORE_PREFLIGHT_ERRORS,
     variables::LOADBALANCER_APISERVER,
     variables::NODE_LABELS,
     variables::NODE_TAINTS,
