@@ -1,12 +1,27 @@
 //! Plans and refusals from the states that the lab has recorded, without any machine.
 
 use crate::wrong_inputs::{CommandOutput, case};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::fmt::Write;
 use std::fs;
 
 const STATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vectors/states");
 const CONSENTS: &str = "--without-backup --force --delete-emptydir-data --allow-downtime";
+const COMMANDS: [&str; 12] = [
+    "doctor",
+    "node drain node4",
+    "remove-node node1 CONSENTS",
+    "remove-node node3 --fenced CONSENTS",
+    "remove-node node4",
+    "remove-node node4 --fenced CONSENTS",
+    "replace-node node3 --without-backup",
+    "replace-node node4",
+    "replace-node node4 --in-place CONSENTS",
+    "add-node node5",
+    "certs renew --limit node1,node2",
+    "recover",
+];
 
 fn read_recording(name: &str) -> Value {
     let text = fs::read(format!("{STATES}/{name}.json")).expect("a recording");
@@ -14,15 +29,16 @@ fn read_recording(name: &str) -> Value {
 }
 
 fn plan_from(report: &Value, command: &str) -> CommandOutput {
-    let line = format!("{command} --plan --from-report report.json");
+    let plan = if command == "doctor" { "" } else { " --plan" };
+    let line = format!("{command}{plan} --from-report report.json");
     let words: Vec<_> = line.split(' ').collect();
     case(&[("report.json", &report.to_string())]).kopsrun(&words)
 }
 
-/// Returns a healthy cluster in which the values at these JSON pointers into the state are replaced.
-fn change_state(changes: &[(&str, Value)]) -> Value {
-    let mut report = read_recording("units-healthy");
-    for (pointer, value) in changes {
+/// Returns a recording in which the values at these JSON pointers into the state are replaced.
+fn change_state(name: &str, changes: &Value) -> Value {
+    let mut report = read_recording(name);
+    for (pointer, value) in changes.as_object().expect("pointers and values") {
         let place = report["cluster"]["state"].pointer_mut(pointer);
         *place.expect(pointer) = value.clone();
     }
@@ -37,17 +53,14 @@ fn every_recorded_cluster_has_its_plans() {
         let report = read_recording(&name);
 
         let mut text = String::new();
-        for host in ["node1", "node3", "node4"] {
-            for command in [
-                format!("node drain {host}"),
-                format!("remove-node {host}"),
-                format!("remove-node {host} --fenced {CONSENTS}"),
-            ] {
-                let output = plan_from(&report, &command).text;
-                // The first line has the run's ID.
-                let (_, plan) = output.split_once('\n').expect("several lines");
-                writeln!(text, "$ kopsrun {command}\n{plan}").expect("written");
+        for command in COMMANDS {
+            let output = plan_from(&report, &command.replace("CONSENTS", CONSENTS)).text;
+            writeln!(text, "$ kopsrun {command}").expect("written");
+            // The first line of a run has its ID.
+            for line in output.lines().skip(usize::from(command != "doctor")) {
+                writeln!(text, "{line}").expect("written");
             }
+            text.push('\n');
         }
 
         insta::with_settings!({ snapshot_path => "../vectors/plans", prepend_module_to_snapshot => false, omit_expression => true }, {
@@ -56,90 +69,35 @@ fn every_recorded_cluster_has_its_plans() {
     }
 }
 
-#[test]
-fn all_refusals_come_at_once() {
-    let report = change_state(&[
-        (
-            "/maintenance_tools",
-            json!({ "read": ["kured is rebooting node2"] }),
-        ),
-        (
-            "/hosts/node4/shared_directories",
-            json!({ "read": ["/etc/kubernetes/pki"] }),
-        ),
-    ]);
-
-    plan_from(&report, "remove-node node4").says(
-        5,
-        &[
-            "default/bare",
-            "--force",
-            "kured",
-            "--despite-others",
-            "/etc/kubernetes/pki on node4",
-        ],
-    );
+/// One entry of `tests/vectors/faults.json`: a recording with a planted fault, and the result that a
+/// command must give.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PlantedFault {
+    fault: String,
+    recording: String,
+    changes: Value,
+    command: String,
+    code: i32,
+    says: Vec<String>,
 }
 
 #[test]
-fn each_fault_of_a_removal_is_refused_by_name() {
-    let failed = || json!("failed");
-    let read = |value: Value| json!({ "read": value });
-    let no_other_api_server = vec![
-        ("/hosts/node2/is_api_server_ready", read(json!(false))),
-        ("/hosts/node3/is_api_server_ready", read(json!(false))),
-    ];
-    let cases = [
-        (
-            "node4",
-            vec![("/hosts/node4/connection", failed())],
-            "still running",
-        ),
-        (
-            "node4",
-            vec![
-                ("/hosts/node4/has_kubelet", read(json!(false))),
-                ("/hosts/node4/addresses", read(json!(["10.99.0.14"]))),
-            ],
-            "a different machine",
-        ),
-        (
-            "node4",
-            vec![("/hosts/node4/components/read/runs_api_server", json!(true))],
-            "runs an API server",
-        ),
-        (
-            "node4",
-            vec![("/hosts/node4/components", failed())],
-            "could not be read",
-        ),
-        ("node4", vec![("/volumes", failed())], "could not be read"),
-        (
-            "node4",
-            vec![("/volumes", json!("not_asked"))],
-            "was not read",
-        ),
-        ("node1", vec![("/etcd", failed())], "could not be read"),
-        (
-            "node1",
-            vec![("/etcd_split", read(json!("etcd is split")))],
-            "etcd is split",
-        ),
-        (
-            "node1",
-            vec![("/etcd_data", read(json!({ "outliers": ["etcd2"] })))],
-            "data of etcd2 differs",
-        ),
-        ("node1", no_other_api_server, "no other control-plane node"),
-    ];
+fn each_planted_fault_is_named() {
+    let text = fs::read(format!("{STATES}/../faults.json")).expect("the faults");
+    let faults: Vec<PlantedFault> = serde_json::from_slice(&text).expect("a list of faults");
+    assert!(!faults.is_empty());
 
     let mut wrong = Vec::new();
-    for (host, changes, reason) in cases {
-        let command = format!("remove-node {host} {CONSENTS}");
-        let text = plan_from(&change_state(&changes), &command).text;
-        let words: Vec<_> = text.split_whitespace().collect();
-        if !words.join(" ").contains(reason) {
-            wrong.push(format!("no '{reason}' in: {text}"));
+    for planted in faults {
+        let report = change_state(&planted.recording, &planted.changes);
+        let output = plan_from(&report, &planted.command.replace("CONSENTS", CONSENTS));
+
+        // Long lines are wrapped.
+        let text = output.text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let is_named = planted.says.iter().all(|words| text.contains(words));
+        if output.code != planted.code || !is_named {
+            wrong.push(format!("{}: exit code {}: {text}", planted.fault, output.code));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -158,6 +116,7 @@ fn the_text_of_a_report_is_no_template() {
     }
 
     plan_from(&report, &format!("remove-node node4 {CONSENTS}")).says(0, &["node4"]);
+    plan_from(&report, "add-node node5");
     plan_from(&report, &format!("remove-node node1 {CONSENTS}"));
 
     assert!(!trace.exists());

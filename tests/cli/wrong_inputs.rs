@@ -18,7 +18,7 @@ pub struct WrongInput {
 }
 
 pub struct CommandOutput {
-    code: i32,
+    pub code: i32,
     pub text: String,
 }
 
