@@ -19,6 +19,7 @@ use crate::language::vault::VaultKeyring;
 use crate::language::yaml::{DuplicateKeyPolicy, to_nice_yaml};
 use crate::operations::engine::cluster_site::JobDirectory;
 use crate::operations::engine::groups;
+use crate::operations::hint::{HintCompleter, suggest_command};
 use crate::output::color::AnsiPainter;
 use crate::output::report::ReportText;
 use crate::output::result_text::escape_control;
@@ -37,6 +38,8 @@ pub(crate) struct CommandContext {
     pub environment: Arc<BTreeMap<String, String>>,
     /// The arguments after the command's name, including the options that were typed before it.
     pub command_line: Vec<String>,
+    /// The source of the typed options that a suggested command repeats.
+    pub hint_completer: HintCompleter,
     /// True if kopsrun was called by the name of one of Ansible's programs.
     pub as_ansible: bool,
     /// The settings from ansible.cfg and from `ANSIBLE_*` variables.
@@ -127,6 +130,7 @@ impl CommandContext {
 
         Ok(Self {
             command_line,
+            hint_completer: HintCompleter::default(),
             as_ansible: false,
             home,
             directory,
@@ -346,7 +350,7 @@ impl CommandContext {
                 ExitKind::Input,
                 "no inventory was found",
             )
-            .hint("create one for an existing cluster: kopsrun init")
+            .hint(suggest_command("create one for an existing cluster", "kopsrun init"))
             .hint("or specify one: -i inventory.yml (a file, a directory, or \"host1,host2,\"), or set KOPSRUN_INVENTORY"));
         }
         Ok(sources)

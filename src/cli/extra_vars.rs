@@ -35,10 +35,7 @@ pub(crate) fn parse(
             let unreadable = |error: &dyn std::fmt::Display| {
                 let message = format!("extra variables can't be read: {}: {error}", path.display());
                 let fault = Diagnostic::new(message).words(unreadable_words(&path));
-                CliFailure {
-                    kind: ExitKind::Error,
-                    faults: vec![fault],
-                }
+                CliFailure::from_faults(ExitKind::Error, vec![fault])
             };
 
             let bytes = context.keyring().read(&path);

@@ -1,7 +1,11 @@
 //! The failure of a command: its messages and its exit code.
 
+use crate::journal::HintCommand;
 use crate::language::inventory::Inventory;
 use crate::language::source_location::Diagnostic;
+use crate::operations::hint::{
+    HintCompleter, OperatorHint, list_commands, list_texts, suggest_command,
+};
 use std::process::ExitCode;
 
 /// The kinds of failure that a script may want to distinguish. `shared_args::EXIT_CODES` documents
@@ -62,14 +66,34 @@ impl From<ExitKind> for ExitCode {
 pub(crate) struct CliFailure {
     pub kind: ExitKind,
     pub faults: Vec<Diagnostic>,
+    /// The hints that follow those of the faults, each with the index of its fault. They are kept
+    /// apart because a [`Diagnostic`] holds only text.
+    pub hints: Vec<(usize, OperatorHint)>,
 }
 
 impl CliFailure {
     pub(crate) fn new(kind: ExitKind, message: impl Into<String>) -> Self {
+        Self::from_faults(kind, vec![Diagnostic::new(message)])
+    }
+
+    pub(crate) fn from_faults(kind: ExitKind, faults: Vec<Diagnostic>) -> Self {
         Self {
             kind,
-            faults: vec![Diagnostic::new(message)],
+            faults,
+            hints: Vec::new(),
         }
+    }
+
+    /// Joins several failures into one, in which each fault keeps its hints.
+    pub(crate) fn from_failures(kind: ExitKind, failures: impl IntoIterator<Item = Self>) -> Self {
+        let mut all = Self::from_faults(kind, Vec::new());
+        for failure in failures {
+            for (index, hint) in failure.hints {
+                all.hints.push((all.faults.len() + index, hint));
+            }
+            all.faults.extend(failure.faults);
+        }
+        all
     }
 
     /// Creates a failure of kopsrun itself, with the error as its message and without a hint.
@@ -80,9 +104,9 @@ impl CliFailure {
     pub(crate) fn unknown_host(name: &str, inventory: &Inventory) -> Self {
         let near = inventory.nearest_hosts(name);
         let hint = if near.is_empty() {
-            "list the hosts: kopsrun inventory --graph".to_owned()
+            suggest_command("list the hosts", "kopsrun inventory --graph")
         } else {
-            format!("did you mean {}?", near.join(" or "))
+            format!("did you mean {}?", near.join(" or ")).into()
         };
         Self::new(
             ExitKind::Input,
@@ -95,32 +119,49 @@ impl CliFailure {
     pub(crate) fn no_hosts(inventory: &Inventory) -> Self {
         let failure = Self::new(ExitKind::Input, "No hosts matched, nothing to do");
         failure.hint(if inventory.hosts().is_empty() {
-            "the inventory is missing, broken or empty; specify one: -i inventory.yml"
+            "the inventory is missing, broken or empty; specify one: -i inventory.yml".into()
         } else {
-            "list the hosts: kopsrun inventory --graph"
+            suggest_command("list the hosts", "kopsrun inventory --graph")
         })
     }
 
     /// Adds a hint that tells the operator what to do.
     #[must_use]
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
-        if let Some(fault) = self.faults.pop() {
-            self.faults.push(fault.hint(hint));
-        }
+    pub(crate) fn hint(mut self, hint: impl Into<OperatorHint>) -> Self {
+        let last_fault = self.faults.len().saturating_sub(1);
+        self.hints.push((last_fault, hint.into()));
         self
     }
 
+    /// Returns each fault with all its hints as they are shown, and the commands of those hints.
+    pub(crate) fn complete_faults(
+        &self,
+        completer: &HintCompleter,
+    ) -> Vec<(Diagnostic, Vec<HintCommand>)> {
+        let mut faults = Vec::new();
+        for (index, fault) in self.faults.iter().enumerate() {
+            let mut hints: Vec<_> = fault.hints.iter().map(OperatorHint::from).collect();
+            let added = self.hints.iter().filter(|(owner, _)| *owner == index);
+            hints.extend(added.map(|(_, hint)| completer.complete_hint(hint)));
+
+            let mut fault = fault.clone();
+            fault.hints = list_texts(&hints);
+            faults.push((fault, list_commands(&hints)));
+        }
+        faults
+    }
+
     /// Returns the failure as one JSON object, for `--output json`.
-    pub(crate) fn json(&self) -> serde_json::Value {
+    pub(crate) fn json(&self, completer: &HintCompleter) -> serde_json::Value {
         let faults: Vec<_> = self
-            .faults
+            .complete_faults(completer)
             .iter()
-            .map(|fault| {
+            .map(|(fault, commands)| {
                 serde_json::json!({
                     "message": fault.message,
                     "place": fault.place.as_ref().map(ToString::to_string),
                     "hints": fault.hints,
-                    "commands": crate::operations::hint_commands::find_commands(&fault.hints),
+                    "commands": commands,
                 })
             })
             .collect();
@@ -130,18 +171,12 @@ impl CliFailure {
 
 impl From<Diagnostic> for CliFailure {
     fn from(fault: Diagnostic) -> Self {
-        Self {
-            kind: ExitKind::Input,
-            faults: vec![fault],
-        }
+        Self::from_faults(ExitKind::Input, vec![fault])
     }
 }
 
 impl From<Vec<Diagnostic>> for CliFailure {
     fn from(faults: Vec<Diagnostic>) -> Self {
-        Self {
-            kind: ExitKind::Input,
-            faults,
-        }
+        Self::from_faults(ExitKind::Input, faults)
     }
 }

@@ -20,6 +20,7 @@ pub(crate) mod etcd_fact_cache;
 pub(crate) mod extra_vars;
 pub(crate) mod failure;
 mod help;
+mod hint_options;
 mod installed_ansible;
 mod inventory_scope;
 pub(crate) mod list_tasks;
@@ -54,6 +55,7 @@ use crate::commands::{CliCommand, dispatch};
 use clap::{CommandFactory, FromArgMatches, Parser};
 use context::CommandContext;
 use failure::{CliFailure, ExitKind};
+use hint_options::HintOptions;
 pub(crate) use runtime::block_on;
 use shared_args::OutputFormat;
 use std::ffi::OsString;
@@ -91,12 +93,33 @@ pub(crate) fn grammar() -> clap::Command {
     }))
 }
 
-/// Parses the command line. Also returns its arguments in the form that a run record stores.
-fn parse(words: impl IntoIterator<Item = OsString>) -> Result<(Cli, Vec<String>), clap::Error> {
-    let grammar = grammar();
+/// A valid command line.
+struct ParsedLine {
+    cli: Cli,
+    /// The arguments in the form that a run record stores.
+    arguments: Vec<String>,
+    hint_options: HintOptions,
+}
+
+impl ParsedLine {
+    /// Reads the environment and the settings. Returns the command, and the context to run it in.
+    fn into_context(self) -> Result<(CliCommand, CommandContext), CliFailure> {
+        let Cli { output, verb } = self.cli;
+        let mut context = CommandContext::new(&output, self.arguments, verb.only_reads())?;
+        context.hint_completer = self.hint_options.into_completer(&context);
+        Ok((verb, context))
+    }
+}
+
+fn parse(words: impl IntoIterator<Item = OsString>) -> Result<ParsedLine, clap::Error> {
+    let mut grammar = grammar();
     let words = command_line::normalize(&grammar, words);
-    let cli = Cli::from_arg_matches(&grammar.try_get_matches_from(&words)?)?;
-    Ok((cli, command_line::record_arguments(&words)))
+    let matches = grammar.try_get_matches_from_mut(&words)?;
+    Ok(ParsedLine {
+        cli: Cli::from_arg_matches(&matches)?,
+        arguments: command_line::record_arguments(&words),
+        hint_options: HintOptions::new(grammar, &matches),
+    })
 }
 
 /// The exit code for an invalid command line (`EX_USAGE`). The usual code 2 would mean "unhealthy"
@@ -125,16 +148,13 @@ pub fn main() -> ExitCode {
     host::keep_memory_private();
 
     let words: Vec<OsString> = std::env::args_os().collect();
-    let (cli, arguments) = match parse(words.iter().cloned()) {
+    let parsed = match parse(words.iter().cloned()) {
         Ok(parsed) => parsed,
         Err(error) => return report_usage(&error, &words),
     };
 
-    let context = match CommandContext::new(&cli.output, arguments, cli.verb.only_reads()) {
-        Ok(mut context) => {
-            context.as_ansible = ansible_argv::is_ansible(&words);
-            context
-        }
+    let (verb, mut context) = match parsed.into_context() {
+        Ok(prepared) => prepared,
         Err(failure) => {
             eprintln!(
                 "error: {}",
@@ -148,7 +168,8 @@ pub fn main() -> ExitCode {
         }
     };
 
-    let run_command = std::panic::AssertUnwindSafe(|| dispatch(&cli.verb, &context));
+    context.as_ansible = ansible_argv::is_ansible(&words);
+    let run_command = std::panic::AssertUnwindSafe(|| dispatch(&verb, &context));
     match std::panic::catch_unwind(run_command) {
         // The panic message is already on standard error.
         Err(_) => ExitCode::from(UNEXPECTED),
@@ -165,7 +186,7 @@ pub fn main() -> ExitCode {
 /// Runs a recorded command line in its original working directory.
 pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8, CliFailure> {
     let line = std::iter::once("kopsrun".into()).chain(words.iter().map(OsString::from));
-    let (cli, arguments) = parse(line).map_err(|error| {
+    let parsed = parse(line).map_err(|error| {
         CliFailure::new(
             ExitKind::Input,
             format!("the recorded command line is not valid for this kopsrun version: {error}"),
@@ -180,8 +201,8 @@ pub(crate) fn run_command_line(words: &[String], directory: &Path) -> Result<u8,
         )
     })?;
 
-    let context = CommandContext::new(&cli.output, arguments, cli.verb.only_reads())?;
-    dispatch(&cli.verb, &context)
+    let (verb, context) = parsed.into_context()?;
+    dispatch(&verb, &context)
 }
 
 /// Reports why a command failed: as text on standard error, or as JSON on standard output.
@@ -193,11 +214,12 @@ pub(crate) fn report(failure: &CliFailure, context: &CommandContext) {
 
     if context.format == OutputFormat::Json {
         let begin = context.line_begin();
-        let _closed = context.print(&format!("{begin}{}\n", failure.json()));
+        let json = failure.json(&context.hint_completer);
+        let _closed = context.print(&format!("{begin}{json}\n"));
         return;
     }
-    for fault in &failure.faults {
-        let text = crate::output::snippet::draw(fault, context.color);
+    for (fault, _) in failure.complete_faults(&context.hint_completer) {
+        let text = crate::output::snippet::draw(&fault, context.color);
         eprint!("{}", crate::output::result_text::escape_control(&text));
     }
 }

@@ -100,7 +100,8 @@ impl OperationArgs {
     /// Fails if an option prompts for a password, because that process has no terminal.
     pub(crate) fn for_child(&self, context: &CommandContext) -> Result<ChildOptions, CliFailure> {
         // Don't use `..` here or in the functions called below: the compiler then forces a decision
-        // on whether to pass each new option to the child.
+        // on whether to pass each new option to the child. Hints repeat it too, unless
+        // `hint_options` excludes it.
         let Self {
             hosts,
             escalation,
@@ -277,6 +278,7 @@ impl OperationArgs {
             kubeconfig: self.kubeconfig.as_deref().map(|file| context.path(file)),
             backup_keys: self.backup_keys(context)?,
             cluster,
+            hint_completer: context.hint_completer.clone(),
             shown_plan: self.shown_plan.clone(),
             consent: if context.interactive {
                 Arc::new(TerminalConfirm)

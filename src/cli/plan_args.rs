@@ -6,6 +6,7 @@ use super::operation_args::{OperationArgs, file_failure};
 use super::warnings;
 use crate::operations::engine::RunMode;
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::hint::suggest_command;
 use crate::operations::state::StateRecording;
 use clap::Args;
 use serde::Deserialize;
@@ -74,9 +75,15 @@ fn read_report(path: &Path, context: &CommandContext) -> Result<StateRecording, 
     let report: ReportFile = serde_json::from_slice(&text).map_err(|error| {
         CliFailure::new(
             ExitKind::Input,
-            format!("{} is not a report of this kopsrun version: {error}", path.display()),
+            format!(
+                "{} is not a report of this kopsrun version: {error}",
+                path.display()
+            ),
         )
-        .hint("use the version that the file names, or write a new report: kopsrun doctor --report FILE")
+        .hint(suggest_command(
+            "use the version that the file names, or write a new report",
+            "kopsrun doctor --report FILE",
+        ))
     })?;
     Ok(report.cluster)
 }

@@ -311,7 +311,10 @@ pub(crate) fn run(
         let result = result.and_then(|summary| {
             let is_idle = !summary.matched_hosts && !summary.interrupted;
             if is_idle && inventory.hosts().is_empty() && !context.as_ansible {
-                Err(PlayError::Refused(CliFailure::no_hosts(inventory).faults))
+                let faults =
+                    CliFailure::no_hosts(inventory).complete_faults(&context.hint_completer);
+                let faults = faults.into_iter().map(|(fault, _)| fault);
+                Err(PlayError::Refused(faults.collect()))
             } else {
                 Ok(summary)
             }
@@ -343,6 +346,7 @@ pub(crate) fn finish(
         exit_code,
         message: None,
         next: Vec::new(),
+        commands: None,
     };
     record
         .emit_synced(finished)
@@ -360,6 +364,7 @@ impl From<PlayError> for CliFailure {
                     _ => ExitKind::Input,
                 },
                 faults,
+                hints: Vec::new(),
             },
             PlayError::Stopped(fault) => CliFailure {
                 kind: match fault.cause {
@@ -367,6 +372,7 @@ impl From<PlayError> for CliFailure {
                     _ => ExitKind::Broken,
                 },
                 faults: vec![fault],
+                hints: Vec::new(),
             },
         }
     }

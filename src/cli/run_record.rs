@@ -8,6 +8,7 @@ use super::shared_args::{OutputFormat, RecordArgs};
 use crate::journal::{EventObserver, RecordedRun, RunEnd, RunError, RunMeta};
 use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::hint::suggest_command;
 use crate::output::text::TextRenderer;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -94,19 +95,6 @@ pub(crate) fn user(context: &CommandContext) -> String {
     login(context)
 }
 
-/// Encodes an event as JSON. The final event also gets the commands that its hints contain.
-fn encode_record(record: &crate::journal::EventRecord) -> serde_json::Result<String> {
-    match &record.event {
-        crate::journal::RunEvent::RunFinished { next, .. } if !next.is_empty() => {
-            let mut event = serde_json::to_value(record)?;
-            event["commands"] =
-                serde_json::to_value(crate::operations::hint_commands::find_commands(next))?;
-            Ok(event.to_string())
-        }
-        _ => serde_json::to_string(record),
-    }
-}
-
 /// Returns an observer that prints events on standard output: as text, or as one JSON object per
 /// line.
 pub(crate) fn observer(
@@ -117,7 +105,7 @@ pub(crate) fn observer(
         OutputFormat::Json => {
             let begin = context.line_begin();
             Box::new(move |record| {
-                if let Ok(line) = encode_record(record) {
+                if let Ok(line) = serde_json::to_string(record) {
                     // A broken pipe must not end an operation halfway.
                     let _closed = writeln!(io::stdout().lock(), "{begin}{line}");
                 }
@@ -144,12 +132,12 @@ impl From<RunError> for CliFailure {
     fn from(error: RunError) -> Self {
         match &error {
             RunError::Running { id } => CliFailure::new(ExitKind::Locked, error.to_string())
-                .hint(format!("show its progress: kopsrun runs show {id}")),
+                .hint(suggest_command("show its progress", "kopsrun runs show").value(&id)),
             RunError::Io { .. } => CliFailure::new(ExitKind::Broken, error.to_string()).hint(
                 "run records are stored in --runs-dir, KOPSRUN_RUNS, or ~/.local/state/kopsrun/runs",
             ),
             _ => CliFailure::new(ExitKind::Input, error.to_string())
-                .hint("list the runs: kopsrun runs"),
+                .hint(suggest_command("list the runs", "kopsrun runs")),
         }
     }
 }

@@ -7,6 +7,7 @@ use super::shared_args::OutputFormat;
 use super::stderr_progress::StderrProgress;
 use crate::backup::BackupSet;
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::hint::suggest_command;
 use crate::operations::tools::backup::drill::DrillPrograms;
 use crate::operations::tools::backup::stored_objects::{ObjectSelection, SetObjectSource};
 use crate::output::manifest::format_manifest;
@@ -55,7 +56,10 @@ pub(crate) fn print_manifests(
                 ExitKind::Refused,
                 "no object that a restore would create is selected",
             )
-            .hint("to print any single object: kopsrun backup cat SET KEY"));
+            .hint(suggest_command(
+                "to print any single object",
+                "kopsrun backup cat SET KEY",
+            )));
         }
         (OutputFormat::Json, [only]) if selection.is_exact => context.print_json(only)?,
         (OutputFormat::Json, _) => {

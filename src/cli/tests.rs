@@ -131,6 +131,39 @@ fn find_hints(line: &str) -> impl Iterator<Item = &str> {
         })
 }
 
+/// Returns the fixed words of each command that `text` builds with `suggest_command`, without the
+/// leading `kopsrun`.
+fn find_suggested(text: &str) -> Vec<String> {
+    let calls = text.split("suggest_command(").skip(1);
+    let commands = calls.filter_map(|call| {
+        let statement = call.split(";\n").next()?;
+        let statement = statement.split("suggest_options(").next()?;
+        let (_, rest) = statement.split_once("\"kopsrun ")?;
+        let literals = rest.split(".words(\"");
+        let words: Vec<_> = literals.filter_map(|part| part.split('"').next()).collect();
+        Some(words.join(" "))
+    });
+    commands.collect()
+}
+
+/// Returns the path and the text of each file in `places`, which are separated by spaces.
+fn read_sources(places: &str) -> Vec<(String, String)> {
+    let mut sources = Vec::new();
+    let top = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut paths: Vec<_> = places.split(' ').map(|name| top.join(name)).collect();
+    while let Some(path) = paths.pop() {
+        let entries = fs::read_dir(&path).into_iter().flatten().flatten();
+        paths.extend(
+            entries
+                .map(|entry| entry.path())
+                .filter(|path| !path.ends_with(file!())),
+        );
+        let text = fs::read_to_string(&path).unwrap_or_default();
+        sources.push((path.display().to_string(), text));
+    }
+    sources
+}
+
 /// Returns the first word that is neither a command nor an option of its command.
 fn find_unknown_word<'a>(root: &clap::Command, hint: &'a str) -> Option<&'a str> {
     let mut command = root;
@@ -159,27 +192,71 @@ fn commands_in_hints_exist() {
 
     let mut wrong = Vec::new();
     let mut count = 0;
-    let top = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut paths: Vec<_> = SOURCES.split(' ').map(|name| top.join(name)).collect();
-    while let Some(path) = paths.pop() {
-        let entries = fs::read_dir(&path).into_iter().flatten().flatten();
-        paths.extend(
-            entries
-                .map(|entry| entry.path())
-                .filter(|path| !path.ends_with(file!())),
-        );
-        let text = fs::read_to_string(&path).unwrap_or_default();
-        for hint in text.lines().flat_map(find_hints) {
+    for (path, text) in read_sources(SOURCES) {
+        let quoted = text.lines().flat_map(find_hints).map(str::to_owned);
+        for hint in quoted.chain(find_suggested(&text)) {
             count += 1;
-            let word = find_unknown_word(&root, hint);
-            wrong.extend(word.map(|word| format!("{}: {word} in {hint}", path.display())));
+            let word = find_unknown_word(&root, &hint);
+            wrong.extend(word.map(|word| format!("{path}: {word} in {hint}")));
         }
     }
 
     assert!(wrong.is_empty() && count > 300, "of {count}: {wrong:#?}");
+    let call = r#"suggest_command(why, "kopsrun etcd remove").value(id).words("--plan")"#;
+    assert_eq!(find_suggested(call), ["etcd remove --plan"]);
     for stale in ["etcd coldstart", "drain node4", "etcd status --crashes 2"] {
         assert!(find_unknown_word(&root, stale).is_some(), "{stale}");
     }
+}
+
+/// The files in which a text that is no hint names a command: a note of a plan, a message, a
+/// warning or a line of a report. Such a command is for reading, and gets no options.
+const FILES_WITH_NOTES: &str = "\
+    api_route/mod.rs apply/compare.rs backup/backup_locations.rs backup/list.rs commands/doc.rs \
+    configuration/rules.rs engine/step_directory.rs facts/encryption_faults.rs init/mod.rs \
+    init/summary.rs members/apply.rs membership/decide.rs operation/summary.rs \
+    rebuild/configuration.rs renew_certs/collect_facts.rs reports/secrets_status.rs \
+    restore_etcd/decide.rs schedule/job_key.rs schedule/units.rs settings_drift/node.rs \
+    shadow/record.rs src/reporter.rs steps/keys.rs steps/remove_keys.rs steps/stale_objects.rs \
+    steps/update_apiservers.rs upgrade/check_requirements.rs upgrade_etcd/obstacles.rs";
+
+/// Returns true if `text` has a command without a placeholder after a colon.
+fn has_plain_command(root: &clap::Command, text: &str) -> bool {
+    let is_placeholder =
+        |word: &str| word.len() > 2 && word.chars().all(|c| c.is_ascii_uppercase());
+    text.split(": kopsrun ").skip(1).any(|rest| {
+        let command = rest.split(['"', ';', '\\']).next().unwrap_or_default();
+        let verb = command.split(' ').next().unwrap_or_default();
+        root.find_subcommand(verb).is_some() && !command.split(' ').any(is_placeholder)
+    })
+}
+
+/// A command in plain text gets no `-i`, and is missing in the JSON. `suggest_command` builds one.
+#[test]
+fn no_hint_has_a_command_as_plain_text() {
+    let root = grammar();
+    let mut wrong = Vec::new();
+    for (path, text) in read_sources("src crates/healing/src crates/operations/src") {
+        if !path.ends_with(".rs") || path.ends_with("tests.rs") {
+            continue;
+        }
+        let has_notes = FILES_WITH_NOTES.split(' ').any(|file| path.ends_with(file));
+
+        let mut before = "";
+        for line in text.lines().take_while(|line| *line != "mod tests {") {
+            let opens_hint = |code: &str| code.contains(".hint(") || code.contains(".advise(");
+            let is_hint = opens_hint(line) || opens_hint(before) && before.ends_with('(');
+            let is_comment = line.trim_start().starts_with("//");
+            if !is_comment && (is_hint || !has_notes) && has_plain_command(&root, line) {
+                wrong.push(format!("{path}: {}", line.trim()));
+            }
+            before = line;
+        }
+    }
+
+    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert!(has_plain_command(&root, "see why: kopsrun doctor"));
+    assert!(!has_plain_command(&root, "add it: kopsrun add-node NODE"));
 }
 
 /// The web page builds no request itself. It relies on the command line and its defaults.

@@ -3,6 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::language::textwrap::fill;
+use crate::operations::hint::suggest_command;
 use clap::Args;
 
 const PAGE: &str = include_str!("../../docs/troubleshooting.md");
@@ -37,7 +38,7 @@ pub(super) fn run(args: &ExplainArgs, context: &CommandContext) -> Result<u8, Cl
             ExitKind::Input,
             format!("there is no explanation for '{asked}'"),
         )
-        .hint("list all topics: kopsrun explain"));
+        .hint(suggest_command("list all topics", "kopsrun explain")));
     };
     let text = paragraphs(section.text, context.columns().min(MAX_COLUMNS));
     context.print(&format!("{}\n\n{text}\n", section.names))?;

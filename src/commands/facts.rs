@@ -11,6 +11,7 @@ use crate::cli::shared_args::{
 };
 use crate::journal::EventSink;
 use crate::language::inventory::UnknownNamePolicy;
+use crate::operations::hint::suggest_command;
 use crate::output::table::TextTable;
 use crate::runner::facts::{self, FactCache};
 use crate::runner::{PlaySource, PlaybookRequest, SshTransport};
@@ -83,7 +84,7 @@ fn show_facts(args: &FactsArgs, context: &CommandContext) -> Result<u8, CliFailu
                 ExitKind::Input,
                 format!("no fresh facts of {host} are cached"),
             )
-            .hint(format!("gather them: kopsrun facts --gather {host}"))
+            .hint(suggest_command("gather them", "kopsrun facts --gather").value(&host))
         })?;
         context.print_json(&facts.into())?;
         return Ok(0);

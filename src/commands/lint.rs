@@ -7,6 +7,7 @@ use crate::cli::{confine, output_file, run_playbooks};
 use crate::language::lint::{LintFinding, LintLevel, LintRule, RULES};
 use crate::language::source_location::{Diagnostic, SourceLocation};
 use crate::language::yaml;
+use crate::operations::hint::suggest_command;
 use crate::output::snippet;
 use crate::output::table::TextTable;
 use crate::runner::{PlaySource, PlaybookRequest, lint};
@@ -146,7 +147,7 @@ fn check_rule_names(skip: &[String]) -> Result<(), CliFailure> {
         None => Ok(()),
         Some(name) => Err(
             CliFailure::new(ExitKind::Usage, format!("there is no rule {name}"))
-                .hint("list all rules: kopsrun lint --rules"),
+                .hint(suggest_command("list all rules", "kopsrun lint --rules")),
         ),
     }
 }

@@ -8,6 +8,7 @@ use crate::cli::{prompt, run_record};
 use crate::journal::{self, RecordedRun, RunEnd, RunMeta, RunState, RunSummary};
 use crate::operations::OperationRequest;
 use crate::operations::facts::cluster_identity::inventory_key;
+use crate::operations::hint::suggest_command;
 use clap::Args;
 use std::path::{Path, PathBuf};
 
@@ -101,11 +102,11 @@ fn select_run(
             if context.format == OutputFormat::Text {
                 context.print("there is no unfinished run: nothing to resume\n")?;
                 if let Some(meta) = find_undone(&all) {
-                    context.print(&format!(
-                        "the last run failed (kopsrun {}); to try it again: kopsrun resume {}\n",
-                        meta.line(),
-                        meta.id
-                    ))?;
+                    let line = meta.line();
+                    let purpose = format!("the last run failed (kopsrun {line}); to try it again");
+                    let hint = suggest_command(purpose, "kopsrun resume").value(&meta.id);
+                    let hint = context.hint_completer.complete_hint(&hint);
+                    context.print(&format!("{hint}\n"))?;
                 }
             }
             return Ok(None);
@@ -124,9 +125,12 @@ fn select_run(
 
     let hints = runs
         .iter()
-        .map(|meta| format!("{}: kopsrun resume {}", meta.line(), meta.id));
+        .map(|meta| suggest_command(meta.line(), "kopsrun resume").value(&meta.id));
     let failure = hints.fold(CliFailure::new(ExitKind::Refused, why), CliFailure::hint);
-    Err(failure.hint("to dismiss a run instead: kopsrun runs dismiss RUN"))
+    Err(failure.hint(suggest_command(
+        "to dismiss a run instead",
+        "kopsrun runs dismiss RUN",
+    )))
 }
 
 /// Returns the last top-level run that was not refused, if it failed and was rolled back. Such a
@@ -192,7 +196,7 @@ fn require_same_inventory(
             recorded.join(", ")
         ),
     )
-    .hint(format!("resume it without -i: kopsrun resume {}", meta.id)))
+    .hint(suggest_command("resume it without -i", "kopsrun resume").value(&meta.id)))
 }
 
 /// Returns true if the user has named another inventory than the recorded one. A run that was
@@ -221,7 +225,7 @@ fn repeat(root: &Path, meta: &RunMeta, context: &CommandContext) -> Result<u8, C
                     meta.id, meta.pid
                 ),
             )
-            .hint(format!("show its progress: kopsrun runs show {}", meta.id)));
+            .hint(suggest_command("show its progress", "kopsrun runs show").value(&meta.id)));
         }
         Some(RunState::Ended(RunEnd::Done)) => {
             return Err(CliFailure::new(

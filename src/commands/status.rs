@@ -10,6 +10,7 @@ use crate::cluster::common_cause::shorten_list;
 use crate::cluster::kube::NodeTaint;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::facts::etcd::status::EtcdStatus;
+use crate::operations::hint::{HintCompleter, OperatorHint, list_texts, suggest_command};
 use crate::operations::reports::cluster_status::{
     self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
 };
@@ -51,9 +52,10 @@ pub(crate) struct ClusterStatusArgs {
 pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<u8, CliFailure> {
     if args.watch.is_some() && (!context.terminal || context.format == OutputFormat::Json) {
         let why = "--watch needs a terminal and text output";
-        return Err(
-            CliFailure::new(ExitKind::Usage, why).hint("to print the status once: kopsrun status")
-        );
+        return Err(CliFailure::new(ExitKind::Usage, why).hint(suggest_command(
+            "to print the status once",
+            "kopsrun status",
+        )));
     }
 
     let site = args.operation.site(context)?;
@@ -73,7 +75,14 @@ pub(super) fn run(args: &ClusterStatusArgs, context: &CommandContext) -> Result<
             }
             OutputFormat::Text => {
                 let mut report = ReportText::default();
-                draw(&mut report, &overview, &routes, args.all, Timestamp::now());
+                draw(
+                    &mut report,
+                    &overview,
+                    &routes,
+                    args.all,
+                    Timestamp::now(),
+                    &site.hint_completer,
+                );
                 context.print_report(&report)?;
             }
         }
@@ -92,7 +101,12 @@ async fn read_overview(
     site: &ClusterSite,
     context: &CommandContext,
 ) -> Result<(ClusterOverview, Vec<String>), CliFailure> {
-    slow_hosts::with_notice(site, context, cluster_status::read_cluster(site)).await
+    let read = cluster_status::read_cluster(site);
+    let (mut overview, routes) = slow_hosts::with_notice(site, context, read).await?;
+    for finding in &mut overview.findings {
+        finding.advice = site.hint_completer.complete_hints(&finding.advice);
+    }
+    Ok((overview, routes))
 }
 
 /// Redraws the overview after each pause, and returns only with an error. The old overview stays on
@@ -107,7 +121,14 @@ async fn watch(
         let (overview, routes) = read_overview(site, context).await?;
         let mut report = ReportText::default();
         let now = Timestamp::now();
-        draw(&mut report, &overview, &routes, all, now);
+        draw(
+            &mut report,
+            &overview,
+            &routes,
+            all,
+            now,
+            &site.hint_completer,
+        );
         let time = format!("{} UTC (press Ctrl-C to stop)", now.strftime("%T"));
         report.field("updated", LineTone::Dim, &time);
 
@@ -125,6 +146,7 @@ fn draw(
     routes: &[String],
     all: bool,
     now: Timestamp,
+    completer: &HintCompleter,
 ) {
     match &overview.kubernetes {
         Some(kubernetes) => draw_nodes(report, kubernetes, all),
@@ -143,19 +165,27 @@ fn draw(
     }
     if overview.workers_not_read > 0 {
         let workers = count_of(overview.workers_not_read, "worker");
-        let text = format!("those of {workers} were not read; to see them: kopsrun certs list");
-        report.field("certificates", LineTone::Dim, &text);
+        let purpose = format!("those of {workers} were not read; to see them");
+        let hint = suggest_command(purpose, "kopsrun certs list");
+        report.field(
+            "certificates",
+            LineTone::Dim,
+            &completer.complete_hint(&hint),
+        );
     }
 
-    let (tone, text) = if overview.is_unidentified {
+    let (tone, backup) = if overview.is_unidentified {
         (
             LineTone::Dim,
-            "unknown without etcd; to see the sets of all clusters: kopsrun backup list".to_owned(),
+            suggest_command(
+                "unknown without etcd; to see the sets of all clusters",
+                "kopsrun backup list",
+            ),
         )
     } else {
         describe_backup(overview.backup.as_ref(), now)
     };
-    report.field("backup", tone, &text);
+    report.field("backup", tone, &completer.complete_hint(&backup));
 
     for job in &overview.jobs {
         let tone = job
@@ -175,10 +205,15 @@ fn draw(
     }
     for run in &overview.runs {
         if run.waits {
-            let text = format!("kopsrun {}: kopsrun resume {}", run.command, run.id);
-            report.field("unfinished", LineTone::ATTENTION, &text);
-            let dismiss = format!("or dismiss it: kopsrun runs dismiss {}", run.id);
-            report.field("", LineTone::Dim, &dismiss);
+            let line = format!("kopsrun {}", run.command);
+            let resume = suggest_command(line, "kopsrun resume").value(&run.id);
+            report.field(
+                "unfinished",
+                LineTone::ATTENTION,
+                &completer.complete_hint(&resume),
+            );
+            let dismiss = suggest_command("or dismiss it", "kopsrun runs dismiss").value(&run.id);
+            report.field("", LineTone::Dim, &completer.complete_hint(&dismiss));
         } else {
             let text = format!("kopsrun {} by {}, run {}", run.command, run.by, run.id);
             report.field("running", LineTone::Plain, &text);
@@ -186,7 +221,7 @@ fn draw(
     }
 
     let problems = cluster_status::list_problems(&overview.findings);
-    let advice = cluster_status::list_advice(&overview.findings);
+    let advice = list_texts(&cluster_status::list_advice(&overview.findings));
     for (name, tone, lines) in [
         ("PROBLEM", LineTone::Bad, problems),
         ("hint", LineTone::Plain, advice),
@@ -337,17 +372,20 @@ fn describe_expiry(first: &ExpiringCertificate, soon: usize) -> TextSpan {
     (tone, format!("{soon}the first {when}: {place} on {node}"))
 }
 
-fn describe_backup(backup: Option<&BackupOverview>, now: Timestamp) -> TextSpan {
+fn describe_backup(backup: Option<&BackupOverview>, now: Timestamp) -> (LineTone, OperatorHint) {
     let Some(backup) = backup else {
-        let text = "NONE on this controller; create one: kopsrun backup create";
-        return (LineTone::Bad, text.to_owned());
+        let purpose = "NONE on this controller; create one";
+        return (
+            LineTone::Bad,
+            suggest_command(purpose, "kopsrun backup create"),
+        );
     };
 
     let old = if backup.is_old(now) { ", OLD" } else { "" };
     let verified = match (&backup.verified, backup.verified_taken) {
         (Some(set), _) if *set == backup.newest => ", VERIFIED".to_owned(),
         (Some(_), Some(taken)) => format!(", the last VERIFIED one {} ago", ago(taken, now)),
-        _ => ", none VERIFIED; verify it: kopsrun backup drill".to_owned(),
+        _ => ", none VERIFIED".to_owned(),
     };
     let tone = if backup.is_old(now) || backup.verified.is_none() {
         LineTone::ATTENTION
@@ -364,7 +402,11 @@ fn describe_backup(backup: Option<&BackupOverview>, now: Timestamp) -> TextSpan 
         format!(", recovery time {took} (full drill {age} ago)")
     });
     let text = format!("{set} taken {age} ago{old}{verified}{depth}{recovery}");
-    (tone, text)
+    if backup.verified.is_none() {
+        let purpose = format!("{text}; verify it");
+        return (tone, suggest_command(purpose, "kopsrun backup drill"));
+    }
+    (tone, text.into())
 }
 
 fn ago(then: Timestamp, now: Timestamp) -> String {

@@ -52,6 +52,8 @@ const MUTUAL: &[(&str, &str)] = &[
     ("etcd remove", "replace-node"),
     // `recover` names `replace-node` when etcd has quorum and space, and is named when it lacks one of them.
     ("recover", "replace-node"),
+    // The shared steps name `replace-node` only when they run as a part of it.
+    ("remove-node", "replace-node"),
     // `restore etcd` names `recover` in its plan, and when a run can't be resumed.
     ("recover", "restore etcd"),
 ];

@@ -97,7 +97,10 @@ fn each_planted_fault_is_named() {
         let text = output.text.split_whitespace().collect::<Vec<_>>().join(" ");
         let is_named = planted.says.iter().all(|words| text.contains(words));
         if output.code != planted.code || !is_named {
-            wrong.push(format!("{}: exit code {}: {text}", planted.fault, output.code));
+            wrong.push(format!(
+                "{}: exit code {}: {text}",
+                planted.fault, output.code
+            ));
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

@@ -387,6 +387,36 @@ fn machines_get_the_same_in_json() {
 }
 
 #[test]
+fn a_hint_can_be_pasted() {
+    let case = case(&[("other hosts.yml", "all: {hosts: {only_here: }}\n")]);
+    let typed = [
+        "restore",
+        "certs",
+        "zzz",
+        "-i",
+        "other hosts.yml",
+        "-u",
+        "ops",
+    ];
+
+    // `inventory` logs in nowhere, so it takes no user.
+    let said = case.kopsrun(&typed);
+    let command = "kopsrun inventory --graph -i 'other hosts.yml'";
+    said.says(4, &[&format!("list the hosts: {command}\n")]);
+    let argv = host::words::split(command).expect("words");
+    let words: Vec<&str> = argv[1..].iter().map(String::as_str).collect();
+    case.kopsrun(&words).says(0, &["only_here"]);
+
+    let said = case.kopsrun(&[&typed[..], &["--output", "json"]].concat());
+    let last = said.text.trim_end().lines().last().expect("a line");
+    let error: serde_json::Value = serde_json::from_str(last).expect("one object");
+    assert_eq!(
+        error["error"]["faults"][0]["commands"],
+        serde_json::json!([{ "hint": 0, "argv": argv }])
+    );
+}
+
+#[test]
 fn nothing_runs_without_a_record() {
     let case = tasks("    - ping:\n").add("runs", "a file where a directory is needed");
     let said = case.kopsrun(&["play", "site.yml", "--runs-dir", "runs"]);

@@ -183,7 +183,11 @@ fn read_outcome(ran: &FinishedCommand) -> ChaosOutcome {
     let end = last.pointer("/error/faults/0").unwrap_or(&last);
     let mut hints = BTreeMap::<_, Vec<_>>::new();
     for one in end["commands"].as_array().into_iter().flatten() {
-        let argv = serde_json::from_value(one["argv"].clone()).expect("words");
+        let mut argv: Vec<String> = serde_json::from_value(one["argv"].clone()).expect("words");
+        // The test adds its inventory to every command itself.
+        if let Some(at) = argv.iter().position(|word| word == "-i") {
+            argv.drain(at..at + 2);
+        }
         hints.entry(one["hint"].as_u64()).or_default().push(argv);
     }
     ChaosOutcome {

@@ -18,7 +18,8 @@ const RECOVERY: [&str; 5] = [
 ];
 
 /// The commands of a recovery in these lines that can be typed as they stand.
-fn collect_hints(text: &str) -> Vec<String> {
+fn collect_hints(lab: &TestLab, text: &str) -> Vec<String> {
+    let text = lab.remove_inventory_option(text);
     let hints = text.split(": kopsrun ").skip(1);
     let hints = hints.filter_map(|rest| rest.split(['\n', ';', ',', '"']).next());
     let has_blank = |hint: &str| {
@@ -41,7 +42,11 @@ fn advice_of_doctor(lab: &TestLab) -> String {
         .iter()
         .filter(|one| one["about"] == "cluster" && one["what"] == "etcd" && one["state"] == "bad");
     let mut commands: Vec<String> = bad
-        .filter_map(|one| collect_hints(&one["advice"].to_string()).into_iter().next())
+        .filter_map(|one| {
+            collect_hints(lab, &one["advice"].to_string())
+                .into_iter()
+                .next()
+        })
         .collect();
     commands.dedup();
     assert_eq!(commands.len(), 1, "{ran}");
@@ -61,7 +66,7 @@ fn follow_all_hints(lab: &TestLab, way: &[&str], plans: &mut BTreeMap<String, St
     if ran.text().contains("not confirmed") {
         found.push((*line).to_owned());
     } else {
-        for hint in collect_hints(&ran.text()) {
+        for hint in collect_hints(lab, &ran.text()) {
             found.push(follow_all_hints(
                 lab,
                 &[way, &[hint.as_str()]].concat(),

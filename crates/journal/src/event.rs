@@ -239,7 +239,19 @@ pub enum RunEvent {
         /// The suggested next actions, each a sentence or a command.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         next: Vec<String>,
+        /// The commands that `next` suggests. `None` if `next` is empty, and in older records.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        commands: Option<Vec<HintCommand>>,
     },
+}
+
+/// A command that a hint suggests.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HintCommand {
+    /// The index of the hint in its list, from 0. The hint's text says when the command applies.
+    pub hint: usize,
+    /// `kopsrun` and its arguments. Or only options, which are added to the command that gave the hint.
+    pub argv: Vec<String>,
 }
 
 /// How a task ended on a host.

@@ -30,6 +30,7 @@ fn finished() -> RunEvent {
         exit_code: 0,
         message: None,
         next: Vec::new(),
+        commands: None,
     }
 }
 

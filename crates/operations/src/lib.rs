@@ -21,7 +21,7 @@
 
 pub mod engine;
 pub mod facts;
-pub mod hint_commands;
+pub mod hint;
 pub mod ops;
 pub mod reports;
 pub mod state;

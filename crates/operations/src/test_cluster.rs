@@ -64,6 +64,7 @@ fn make_site(dir: &Path) -> ClusterSite {
         backup_keys: Default::default(),
         cluster: String::new(),
         consent: Arc::new(NoConfirmation),
+        hint_completer: Default::default(),
         shown_plan: None,
         pending: Default::default(),
         down: Default::default(),

@@ -95,7 +95,7 @@ impl DriftCache {
             while !self.every.is_zero() {
                 let began = Some(Timestamp::now());
                 let drift = self.compare().await.unwrap_or_else(|why| ClusterDrift {
-                    problems: vec![why],
+                    problems: vec![why.into()],
                     ..ClusterDrift::default()
                 });
                 let state = match (drift.differences.is_empty(), drift.problems.is_empty()) {

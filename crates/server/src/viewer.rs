@@ -142,7 +142,7 @@ fn hide_values(drift: ClusterDrift) -> ClusterDrift {
         .then(|| "the comparison has problems; an operator sees which".to_owned());
     ClusterDrift {
         differences,
-        problems: problem.into_iter().collect(),
+        problems: problem.into_iter().map(Into::into).collect(),
         notes: Vec::new(),
     }
 }
@@ -193,7 +193,7 @@ mod tests {
             differences: [DifferenceKind::Configure, DifferenceKind::Manual]
                 .map(difference)
                 .into(),
-            problems: vec![text.clone()],
+            problems: vec![text.clone().into()],
             notes: vec![text.clone()],
         });
 

@@ -64,6 +64,7 @@ pub(super) fn run(args: &CopyBackupArgs, context: &CommandContext) -> Result<u8,
             exit_code,
             message: Some(lines.join("; ")),
             next: Vec::new(),
+            commands: None,
         };
         record
             .emit_synced(finished)

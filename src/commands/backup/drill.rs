@@ -10,9 +10,10 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::stderr_progress::StderrProgress;
 use crate::cli::{run_record, set_objects};
 use crate::cluster::ReleaseVersion;
-use crate::journal::{EventSink, RunEnd, RunEvent};
+use crate::journal::{EventSink, RunEnd};
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::{StepFailure, WaitControl};
+use crate::operations::hint::suggest_command;
 use crate::operations::tools::backup::drill::{self, DrillDepth};
 use crate::operations::tools::backup::{backup_locations, trial_start};
 use crate::operations::wording::{count_of, format_duration};
@@ -91,7 +92,7 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
             ExitKind::Input,
             "this cluster has no backup set with an etcd snapshot",
         )
-        .hint("create one: kopsrun backup create"),
+        .hint(suggest_command("create one", "kopsrun backup create")),
     })?;
 
     let wanted = set_objects::locate_programs(args.programs.as_deref(), context);
@@ -140,12 +141,12 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
             ),
         };
         record
-            .emit_synced(RunEvent::RunFinished {
+            .emit_synced(context.hint_completer.build_end_event(
                 end,
                 exit_code,
-                message: Some(message),
-                next,
-            })
+                Some(message),
+                &next,
+            ))
             .map_err(run_record::unwritable)?;
         Ok(exit_code)
     })

@@ -15,6 +15,7 @@ use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::groups;
 use crate::operations::engine::variables;
+use crate::operations::hint::suggest_command;
 use jiff::Timestamp;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -59,23 +60,26 @@ impl<'a> FullDrill<'a> {
                 return Err(refusal(format!(
                     "a full drill needs a complete set of a kubeadm cluster, and {name} is not one"
                 ))
-                .hint(format!(
-                    "verify it without --full: kopsrun backup drill {name}"
-                )));
+                .hint(
+                    suggest_command("verify it without --full", "kopsrun backup drill")
+                        .value(&name),
+                ));
             }
         };
 
-        let make = format!("create one on the controller: kopsrun bundle --to {version}");
+        let make =
+            suggest_command("create one on the controller", "kopsrun bundle --to").value(&version);
         let bundle = match bundle {
             Some(path) => Some(context.path(path)),
             None => declared_bundle(site)?,
         };
         let bundle = bundle.ok_or_else(|| {
             let why = "a full drill needs --bundle: its machines reach no package repository and no registry";
-            refusal(why.to_owned()).hint(&make)
+            refusal(why.to_owned()).hint(make.clone())
         })?;
         let bundle = fs::canonicalize(&bundle).map_err(|error| {
-            CliFailure::new(ExitKind::Input, format!("{}: {error}", bundle.display())).hint(&make)
+            CliFailure::new(ExitKind::Input, format!("{}: {error}", bundle.display()))
+                .hint(make.clone())
         })?;
 
         let in_set = |host: &str| set.manifest.node(host).is_some();
@@ -153,8 +157,12 @@ impl<'a> FullDrill<'a> {
         }
         let directory = Path::new(directory.trim_end());
         if !directory.is_absolute() {
-            return Err(StepFailure::new("the lab's machines could not be created")
-                .hint("see what the lab needs: kopsrun util lab help"));
+            return Err(
+                StepFailure::new("the lab's machines could not be created").hint(suggest_command(
+                    "see what the lab needs",
+                    "kopsrun util lab help",
+                )),
+            );
         }
 
         let mut command = self.rebuild_command(directory).map_err(lab_failure)?;

@@ -7,6 +7,7 @@ use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::stderr_progress::StderrProgress;
+use crate::operations::hint::suggest_command;
 use crate::operations::tools::backup::snapshot;
 use clap::Args;
 use std::path::PathBuf;
@@ -43,9 +44,11 @@ pub(super) fn run(args: &ImportSnapshotArgs, context: &CommandContext) -> Result
     let name = &set.manifest.set;
     match context.format {
         OutputFormat::Json => context.print_json(&serde_json::json!(set.manifest))?,
-        OutputFormat::Text => context.print(&format!(
-            "imported as {name}\nverify it: kopsrun backup drill {name}\n"
-        ))?,
+        OutputFormat::Text => {
+            let drill = suggest_command("verify it", "kopsrun backup drill").value(name);
+            let drill = context.hint_completer.complete_hint(&drill);
+            context.print(&format!("imported as {name}\n{drill}\n"))?;
+        }
     }
     Ok(0)
 }

@@ -21,12 +21,12 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::stderr_progress::StderrProgress;
-use crate::journal::{EventSink, RecordedRun, RunEnd, RunEvent};
+use crate::journal::{EventSink, RecordedRun, RunEnd};
 use crate::language::inventory::UnknownNamePolicy;
-use crate::language::source_location::Diagnostic;
 use crate::operations::engine;
 use crate::operations::engine::cluster_site::BackupLocations;
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::hint::{OperatorHint, suggest_command};
 use crate::operations::tools::backup::backup_locations;
 use crate::operations::tools::backup_certs;
 use crate::operations::wording::count_of;
@@ -175,7 +175,7 @@ async fn finish(
     taken: Result<BackupSet, engine::StepFailure>,
     sentence: impl Fn(&BackupSet) -> String,
 ) -> Result<u8, CliFailure> {
-    let mut next = Vec::new();
+    let mut next: Vec<OperatorHint> = Vec::new();
     let (end, exit_code, message) = match &taken {
         Ok(set) => {
             let place = set.dir.display().to_string();
@@ -188,8 +188,9 @@ async fn finish(
                 &backup_locations::copy(places, set, is_plain, record, &context.cancel).await,
             );
             if !everywhere {
-                let plain = if is_plain { " --plain" } else { "" };
-                next.push(format!("kopsrun backup copy {}{plain}", set.manifest.set));
+                let plain = if is_plain { "--plain" } else { "" };
+                let copy = suggest_command("", "kopsrun backup copy");
+                next.push(copy.value(&set.manifest.set).words(plain));
             }
 
             let missing = backup::manifest::describe_missing(&set.manifest.missing);
@@ -212,11 +213,14 @@ async fn finish(
             }
 
             if set.manifest.lacks_keys() {
-                next.push("include the control-plane nodes, or name their encryption configuration: kopsrun backup create --path FILE".to_owned());
+                next.push(suggest_command(
+                    "include the control-plane nodes, or name their encryption configuration",
+                    "kopsrun backup create --path FILE",
+                ));
             }
             let is_usable = everywhere && !set.manifest.lacks_keys();
             if is_usable && !missing.is_empty() && set.manifest.snapshot.is_some() {
-                next.push("the etcd snapshot is whole, and can be restored; to leave a dead host out: --limit '!HOST'".to_owned());
+                next.push("the etcd snapshot is whole, and can be restored; to leave a dead host out: --limit '!HOST'".into());
             }
             if is_usable {
                 record
@@ -239,12 +243,9 @@ async fn finish(
         }
     };
 
-    let finished = RunEvent::RunFinished {
-        end,
-        exit_code,
-        message: Some(message),
-        next,
-    };
+    let finished = context
+        .hint_completer
+        .build_end_event(end, exit_code, Some(message), &next);
     record
         .emit_synced(finished)
         .map_err(run_record::unwritable)?;
@@ -262,11 +263,7 @@ fn describe_copies(
             Ok(CopyOutcome::New) => format!("copied to {store}"),
             Ok(CopyOutcome::There) => format!("already in {store} and intact"),
             Ok(CopyOutcome::Mended) => format!("was damaged in {store}, copied again"),
-            Err(why) => {
-                let why = std::iter::once(&why.message).chain(&why.hints);
-                let why: Vec<&str> = why.map(String::as_str).collect();
-                format!("NOT COPIED: {}", why.join("; "))
-            }
+            Err(why) => format!("NOT COPIED: {}", why.to_line()),
         })
         .collect();
     (lines.join("; "), is_everywhere)
@@ -288,8 +285,11 @@ fn find_set(
 
 fn set_not_found(name: &str) -> CliFailure {
     CliFailure::new(ExitKind::Input, format!("there is no backup set {name}"))
-        .hint("list them: kopsrun backup list")
-        .hint("to use a snapshot file, import it first: kopsrun backup import FILE")
+        .hint(suggest_command("list them", "kopsrun backup list"))
+        .hint(suggest_command(
+            "to use a snapshot file, import it first",
+            "kopsrun backup import FILE",
+        ))
 }
 
 /// Fails with the errors of the stores that could not be listed, if there are any. Call it after
@@ -298,13 +298,8 @@ fn fail_if_unlisted(listing_errors: Vec<engine::StepFailure>) -> Result<u8, CliF
     if listing_errors.is_empty() {
         return Ok(0);
     }
-    let faults = listing_errors
-        .into_iter()
-        .flat_map(|why| CliFailure::from(why).faults);
-    Err(CliFailure {
-        kind: ExitKind::Failed,
-        faults: faults.collect(),
-    })
+    let failures = listing_errors.into_iter().map(CliFailure::from);
+    Err(CliFailure::from_failures(ExitKind::Failed, failures))
 }
 
 /// Fails with the errors of the sets that can't be read, if there are any. Call it after the
@@ -314,19 +309,23 @@ fn report_damaged(damaged: Vec<(String, BackupError)>) -> Result<u8, CliFailure>
         return Ok(0);
     }
 
-    let messages = damaged.into_iter().map(|(name, error)| match error {
+    let failures = damaged.into_iter().map(|(name, error)| match error {
         // The set's author is unknown, which is not the same as damage.
         BackupError::Refused { message, hints } => hints
             .into_iter()
-            .fold(Diagnostic::new(message), Diagnostic::hint),
-        error => Diagnostic::new(format!("the backup set {name} is damaged: {error}"))
-            .hint("it can't be restored: use a copy from another store, or remove it")
-            .hint(format!(
-                "if only its copy to a store was interrupted: kopsrun backup copy {name}"
-            )),
+            .fold(CliFailure::new(ExitKind::Failed, message), CliFailure::hint),
+        error => CliFailure::new(
+            ExitKind::Failed,
+            format!("the backup set {name} is damaged: {error}"),
+        )
+        .hint("it can't be restored: use a copy from another store, or remove it")
+        .hint(
+            suggest_command(
+                "if only its copy to a store was interrupted",
+                "kopsrun backup copy",
+            )
+            .value(&name),
+        ),
     });
-    Err(CliFailure {
-        kind: ExitKind::Failed,
-        faults: messages.collect(),
-    })
+    Err(CliFailure::from_failures(ExitKind::Failed, failures))
 }

@@ -97,6 +97,7 @@ pub(super) fn run(args: &PruneBackupsArgs, context: &CommandContext) -> Result<u
             exit_code,
             message: Some(message),
             next: Vec::new(),
+            commands: None,
         };
         record
             .emit_synced(finished)

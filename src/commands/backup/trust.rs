@@ -10,6 +10,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::operations::engine;
+use crate::operations::hint::suggest_command;
 use clap::Args;
 use serde_json::json;
 use std::sync::Arc;
@@ -64,14 +65,14 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
             if !was_trusted {
                 let wrong = format!("{whom} is not in the list of trusted keys and sets");
                 return Err(CliFailure::new(ExitKind::Input, wrong)
-                    .hint("show the list: kopsrun backup trust"));
+                    .hint(suggest_command("show the list", "kopsrun backup trust")));
             }
         }
         Some(key) if is_fingerprint(key) => signer.trust_key(key).map_err(backup_failure)?,
         Some(key) if key.starts_with("SHA256:") => {
             let wrong = format!("'{key}' is not a key fingerprint");
             return Err(CliFailure::new(ExitKind::Usage, wrong)
-                .hint("a fingerprint has 43 characters after `SHA256:`; show it on the old controller: kopsrun backup trust"));
+                .hint(suggest_command("a fingerprint has 43 characters after `SHA256:`; show it on the old controller", "kopsrun backup trust")));
         }
         Some(set) => {
             let places = args.operation.places(context)?;

@@ -12,6 +12,7 @@ use crate::language::inventory::UnknownNamePolicy;
 use crate::operations::facts::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
+use crate::operations::hint::{HintCompleter, suggest_command};
 use crate::operations::reports::list_certs::list_certificates;
 use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
@@ -80,6 +81,7 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
     block_on(context, async {
         let read = list_certificates(&site, &hosts, &args.paths, limits);
         let mut listing = slow_hosts::with_notice(&site, context, read).await??;
+        listing.advice = context.hint_completer.complete_hints(&listing.advice);
         let code = if listing.needs_attention() {
             ExitKind::Failed.code()
         } else {
@@ -94,7 +96,9 @@ pub(super) fn run(args: &ListCertsArgs, context: &CommandContext) -> Result<u8, 
                 let document = serde_json::to_value(&listing).map_err(CliFailure::internal)?;
                 context.print_json(&document)?;
             }
-            OutputFormat::Text => context.print_report(&draw(&listing, args))?,
+            OutputFormat::Text => {
+                context.print_report(&draw(&listing, args, &context.hint_completer))?;
+            }
         }
         Ok(code)
     })
@@ -104,7 +108,11 @@ fn needs_attention(line: &CertificateLine) -> bool {
     line.state > CertificateState::Fine || !line.problems.is_empty()
 }
 
-fn draw(listing: &CertificateListing, args: &ListCertsArgs) -> ReportText {
+fn draw(
+    listing: &CertificateListing,
+    args: &ListCertsArgs,
+    completer: &HintCompleter,
+) -> ReportText {
     let mut report = ReportText::default();
     let all = listing.certificates.iter();
     let mut shown: Vec<_> = all.filter(|l| args.all || needs_attention(l)).collect();
@@ -126,10 +134,8 @@ fn draw(listing: &CertificateListing, args: &ListCertsArgs) -> ReportText {
         report.table(&table);
     }
     if hidden > 0 {
-        report.line(
-            LineTone::Plain,
-            &format!("and {hidden} more: kopsrun certs list --bad"),
-        );
+        let hint = suggest_command(format!("and {hidden} more"), "kopsrun certs list --bad");
+        report.line(LineTone::Plain, &completer.complete_hint(&hint));
     }
 
     report.gap();
@@ -138,7 +144,8 @@ fn draw(listing: &CertificateListing, args: &ListCertsArgs) -> ReportText {
         report.gap();
         report.line(LineTone::Plain, &summarize(listing));
         if is_summary {
-            report.line(LineTone::Plain, "list them all: kopsrun certs list --all");
+            let hint = suggest_command("list them all", "kopsrun certs list --all");
+            report.line(LineTone::Plain, &completer.complete_hint(&hint));
         }
     }
     report

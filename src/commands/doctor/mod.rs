@@ -9,7 +9,8 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::build_recorded_site;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
-use crate::cluster::common_cause::{group_by_cause, merge_hints};
+use crate::cluster::common_cause::group_by_cause;
+use crate::operations::hint::{deduplicate_hints, list_commands};
 use crate::operations::reports::doctor::{
     self, DoctorFinding, FindingCheck, FindingSeverity, FindingSubject,
 };
@@ -71,21 +72,25 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
             slow_hosts::with_notice(&site, context, doctor::run_checks(&site)).await?
         };
 
+        // The bug report gets the original findings: it must not hold the login options.
+        let mut shown = findings.clone();
+        for finding in &mut shown {
+            finding.advice = site.hint_completer.complete_hints(&finding.advice);
+        }
+
         match context.format {
             OutputFormat::Json => {
-                let objects = findings.iter().map(|finding| {
+                let objects = shown.iter().map(|finding| {
                     let mut object = serde_json::json!(finding);
-                    object["commands"] = serde_json::json!(
-                        crate::operations::hint_commands::find_commands(&finding.advice)
-                    );
+                    object["commands"] = serde_json::json!(list_commands(&finding.advice));
                     object
                 });
                 context.print_json(&objects.collect())?;
             }
             OutputFormat::Text if args.all || context.verbosity > 0 => {
-                context.print_report(&draw(&findings, context.verbosity > 0))?;
+                context.print_report(&draw(&shown, context.verbosity > 0))?;
             }
-            OutputFormat::Text => context.print_report(&draw_short(&findings))?,
+            OutputFormat::Text => context.print_report(&draw_short(&shown))?,
         }
 
         if let Some((path, recording)) = report {
@@ -195,7 +200,7 @@ fn draw_checks(
             report.paragraph(lead, LineTone::Plain, &text);
         }
 
-        let hints = merge_hints(same_check.iter().flat_map(|finding| &finding.advice));
+        let hints = deduplicate_hints(same_check.iter().flat_map(|finding| &finding.advice));
         for hint in hints.into_iter().take(most_hints) {
             let lead = format!("{:STATE_WIDTH$}{:<check_width$}", "", "hint");
             if advice_given.insert(hint.clone()) {
@@ -231,7 +236,7 @@ mod tests {
             check,
             severity: FindingSeverity::Bad,
             message: format!("{number} s behind"),
-            advice: vec![format!("repair w{number}")],
+            advice: vec![format!("repair w{number}").into()],
         };
         let clocks = (0..2000).map(|number| finding(number, FindingCheck::Clock));
         let findings: Vec<_> = clocks.chain([finding(7, FindingCheck::Disk)]).collect();
@@ -257,7 +262,7 @@ mod tests {
             check,
             severity,
             message: message.to_owned(),
-            advice: vec![advice.to_owned()],
+            advice: vec![advice.into()],
         };
         let findings = [
             finding(

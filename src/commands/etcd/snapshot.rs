@@ -7,7 +7,7 @@ use crate::cli::encryption_args::{EncryptionArgs, KeyChoice};
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
-use crate::journal::{EventSink, RunEnd, RunEvent};
+use crate::journal::{EventSink, RunEnd};
 use crate::operations::tools::backup::snapshot;
 use crate::operations::wording::count_of;
 use clap::Args;
@@ -58,12 +58,12 @@ pub(super) fn run(args: &SnapshotArgs, context: &CommandContext) -> Result<u8, C
                 (end, exit_code, why.message.clone(), why.hints.clone())
             }
         };
-        run.emit_synced(RunEvent::RunFinished {
+        run.emit_synced(context.hint_completer.build_end_event(
             end,
             exit_code,
-            message: Some(message),
-            next,
-        })
+            Some(message),
+            &next,
+        ))
         .map_err(run_record::unwritable)?;
         Ok(exit_code)
     })

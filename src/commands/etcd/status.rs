@@ -11,6 +11,7 @@ use crate::cluster::common_cause::describe_causes;
 use crate::cluster::{ClusterView, MemberHealth, ObservedMember};
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::facts::etcd::status::{self, EtcdStatus};
+use crate::operations::hint::{HintCompleter, suggest_command};
 use crate::operations::steps::members;
 use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
@@ -72,7 +73,7 @@ pub(super) fn run(args: &StatusArgs, context: &CommandContext) -> Result<u8, Cli
                 context.print_json(&to_json(&status, args.failures, hashes.as_ref())?)?;
             }
             OutputFormat::Text => {
-                let mut report = draw(&status, context.verbosity > 0);
+                let mut report = draw(&status, context.verbosity > 0, &context.hint_completer);
                 if let Some(failures) = args.failures {
                     tolerance::draw(&mut report, &status.view, failures);
                 }
@@ -205,7 +206,7 @@ fn member_table(view: &ClusterView) -> TextTable {
     table
 }
 
-fn draw(status: &EtcdStatus, with_addresses: bool) -> ReportText {
+fn draw(status: &EtcdStatus, with_addresses: bool, completer: &HintCompleter) -> ReportText {
     let view = &status.view;
     let mut table = member_table(view);
     if !with_addresses {
@@ -244,7 +245,8 @@ fn draw(status: &EtcdStatus, with_addresses: bool) -> ReportText {
     );
     if let Some(split) = &status.split {
         report.line(LineTone::Bad, split);
-        report.line(LineTone::Plain, status::SPLIT_ADVICE);
+        let hint = completer.complete_hint(&status::advise_on_split());
+        report.line(LineTone::Plain, &hint);
     } else if voters.has_quorum() {
         let tone = match voters.dead() {
             0 => LineTone::Good,
@@ -257,10 +259,8 @@ fn draw(status: &EtcdStatus, with_addresses: bool) -> ReportText {
     } else {
         let lost = format!("QUORUM IS LOST: {healthy}, {quorum} needed, no writes are possible");
         report.line(LineTone::Bad, &lost);
-        report.line(
-            LineTone::Plain,
-            "recover with the least data loss: kopsrun recover",
-        );
+        let hint = suggest_command("recover with the least data loss", "kopsrun recover");
+        report.line(LineTone::Plain, &completer.complete_hint(&hint));
     }
 
     for alarm in &view.alarms {

@@ -105,10 +105,7 @@ pub(crate) fn read(path: &Path, context: &CommandContext) -> Result<HealSettings
     let text = fs::read_to_string(&file).map_err(|error| {
         CliFailure::new(ExitKind::Input, format!("{}: {error}", file.display()))
     })?;
-    let mut settings = settings::read(&text, &file).map_err(|faults| CliFailure {
-        kind: ExitKind::Input,
-        faults,
-    })?;
+    let mut settings = settings::read(&text, &file).map_err(CliFailure::from)?;
     for cloud in settings.clouds.values_mut() {
         if cloud["kind"] == "digitalocean"
             && cloud.get("cluster").is_none()

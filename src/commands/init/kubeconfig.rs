@@ -7,6 +7,7 @@ use super::{InitArgs, ask};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::file_failure;
+use crate::operations::hint::{suggest_command, suggest_options};
 use crate::output::table::TextTable;
 use kube::config::{Kubeconfig, NamedContext};
 use std::path::PathBuf;
@@ -33,8 +34,10 @@ pub(super) fn choose_context(
         // A parser's message may quote the file, which holds keys.
         let next = Kubeconfig::read_from(&file).and_then(|next| config.merge(next));
         config = next.map_err(|_| {
-            file_failure(&file, "it can't be read as a kubeconfig")
-                .hint("read the cluster over SSH instead: kopsrun init --host ADDRESS")
+            file_failure(&file, "it can't be read as a kubeconfig").hint(suggest_command(
+                "read the cluster over SSH instead",
+                "kopsrun init --host ADDRESS",
+            ))
         })?;
     }
 
@@ -84,10 +87,9 @@ fn server<'a>(config: &'a Kubeconfig, entry: &NamedContext) -> &'a str {
 }
 
 fn refusal(message: String, config: &Kubeconfig) -> CliFailure {
-    let choices = config
-        .contexts
-        .iter()
-        .map(|entry| format!("for {}: --context {}", server(config, entry), entry.name));
+    let choices = config.contexts.iter().map(|entry| {
+        suggest_options(format!("for {}", server(config, entry)), "--context").value(&entry.name)
+    });
     choices.fold(CliFailure::new(ExitKind::Usage, message), CliFailure::hint)
 }
 

@@ -13,10 +13,16 @@ use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::groups;
 use crate::operations::facts::node;
+use crate::operations::hint::{OperatorHint, suggest_command};
 use crate::operations::reports::discover;
 use std::sync::Arc;
 
-const USE_HOST: &str = "or read the cluster over SSH: kopsrun init --host ADDRESS -u USER";
+fn advise_ssh() -> OperatorHint {
+    suggest_command(
+        "or read the cluster over SSH",
+        "kopsrun init --host ADDRESS -u USER",
+    )
+}
 
 pub(super) fn read_through_host(
     args: &InitArgs,
@@ -48,7 +54,7 @@ pub(super) fn read_through_kubeconfig(
         let unreadable = |why| {
             CliFailure::new(ExitKind::Failed, format!("{label}: {why}"))
                 .hint("check the kubeconfig: kubectl get nodes")
-                .hint(USE_HOST)
+                .hint(advise_ssh())
         };
         let kube = KubeClient::from_kubeconfig(config).await;
         let kube = kube.map_err(unreadable)?;
@@ -78,7 +84,7 @@ fn require_control_plane(site: &ClusterSite, logins: &HostLogins) -> Result<(), 
     let hints = logins::explain(first).into_iter();
     Err(hints
         .fold(CliFailure::new(ExitKind::Failed, message), CliFailure::hint)
-        .hint(USE_HOST))
+        .hint(advise_ssh()))
 }
 
 /// Refuses if SSH and the kubeconfig lead to different clusters. Private addresses are not unique,

@@ -4,6 +4,7 @@ use super::ask;
 use crate::connection::LinkError;
 use crate::operations::engine::StepFailure;
 use crate::operations::engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::operations::hint::list_texts;
 use crate::operations::wording::count_of;
 use futures::future::join_all;
 use indexmap::IndexMap;
@@ -69,5 +70,5 @@ impl HostLogins {
 /// Returns the error's message, followed by its hints.
 pub(super) fn explain(error: &LinkFailure) -> Vec<String> {
     let StepFailure { message, hints } = error.clone().into();
-    [vec![message], hints].concat()
+    [vec![message], list_texts(&hints)].concat()
 }

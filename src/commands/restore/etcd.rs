@@ -152,6 +152,7 @@ pub(super) fn commit(args: &CommitArgs, context: &CommandContext) -> Result<u8, 
             exit_code,
             message: Some(message),
             next: Vec::new(),
+            commands: None,
         })
         .map_err(run_record::unwritable)?;
         Ok(exit_code)

@@ -11,7 +11,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::slow_hosts;
 use crate::cli::stderr_progress::StderrProgress;
-use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
+use crate::journal::{EventSink, LockHolder, RunEnd};
 use crate::operations::tools::backup::backup_locations;
 use crate::operations::tools::backup_certs::{self, RestoreCertsOptions, RestoreFailure};
 use crate::operations::wording::count_of;
@@ -142,14 +142,12 @@ fn certs(args: &RestoreCertsArgs, context: &CommandContext) -> Result<u8, CliFai
             }
         };
 
-        let finished = RunEvent::RunFinished {
-            end,
-            exit_code,
-            message: Some(message),
-            next: restored
-                .err()
-                .map_or_else(Vec::new, |error| error.failure().hints.clone()),
-        };
+        let next = restored
+            .err()
+            .map_or_else(Vec::new, |error| error.failure().hints.clone());
+        let finished = context
+            .hint_completer
+            .build_end_event(end, exit_code, Some(message), &next);
         record
             .emit_synced(finished)
             .map_err(run_record::unwritable)?;

@@ -9,6 +9,7 @@ use crate::cli::shared_args::OutputFormat;
 use crate::cli::stderr_progress::StderrProgress;
 use crate::cli::{block_on, set_objects, slow_hosts};
 use crate::operations::engine::cluster_site::ClusterSite;
+use crate::operations::hint::{suggest_command, suggest_options};
 use crate::operations::ops::restore_objects::RestoreObjectsOptions;
 use crate::operations::tools::backup::backup_locations;
 use crate::operations::tools::backup::stored_objects::{ObjectSelection, deleted};
@@ -95,19 +96,22 @@ impl RestoreObjectsArgs {
         let (message, hint) = match names.iter().find(|word| !is_object(word)) {
             Some(word) => (
                 format!("'{word}' is not TYPE/NAME"),
-                "write objects like this: namespace/shop, or: deployment/web -n shop",
+                "write objects like this: namespace/shop, or: deployment/web -n shop".into(),
             ),
             None if set.is_none() && !self.deleted => (
                 "no backup set is named".to_owned(),
-                "put a set or `latest` before the objects, or add: --deleted",
+                suggest_options(
+                    "put a set or `latest` before the objects, or add",
+                    "--deleted",
+                ),
             ),
             None if self.all && !names.is_empty() => (
                 "--all can't be used with named objects".to_owned(),
-                "for all objects of one namespace: --all -n NAMESPACE",
+                "for all objects of one namespace: --all -n NAMESPACE".into(),
             ),
             None if !self.all && names.is_empty() && !only_lists => (
                 "no object is named".to_owned(),
-                "name one, such as namespace/shop, or add: --all",
+                suggest_options("name one, such as namespace/shop, or add", "--all"),
             ),
             None => return Ok((set, names)),
         };
@@ -188,7 +192,14 @@ fn list_deletions(
     if context.format == OutputFormat::Json {
         context.print_json(&json!({ "set": name, "deleted": deletions }))?;
     } else if deletions.is_empty() {
-        context.print("etcd's history has no deleted object, apart from those with an owner\nto search the backup sets, name it: kopsrun restore objects --deleted TYPE/NAME\n")?;
+        let hint = suggest_command(
+            "to search the backup sets, name it",
+            "kopsrun restore objects --deleted TYPE/NAME",
+        );
+        let hint = context.hint_completer.complete_hint(&hint);
+        context.print(&format!(
+            "etcd's history has no deleted object, apart from those with an owner\n{hint}\n"
+        ))?;
     } else {
         let mut table = TextTable::new(["DELETED (NEWEST FIRST)", "OBJECTS IN IT", "NOW"]);
         for deletion in &deletions {
@@ -205,8 +216,21 @@ fn list_deletions(
                 .to_owned(),
             ]);
         }
-        let place = namespace.map_or_else(String::new, |name| format!(" -n {name}"));
-        context.print(&format!("{}objects with an owner are not listed\nto restore one: kopsrun restore objects {name} --deleted TYPE/NAME{place}\nto restore all: kopsrun restore objects {name} --deleted --all{place}\n", table.text()))?;
+        let table = table.text();
+        context.print(&format!("{table}objects with an owner are not listed\n"))?;
+        for (purpose, objects) in [("to restore one", "TYPE/NAME"), ("to restore all", "--all")] {
+            let mut hint = suggest_command(purpose, "kopsrun restore objects")
+                .value(name)
+                .words("--deleted")
+                .words(objects);
+            if let Some(namespace) = namespace {
+                hint = hint.words("-n").value(namespace);
+            }
+            context.print(&format!(
+                "{}\n",
+                context.hint_completer.complete_hint(&hint)
+            ))?;
+        }
     }
     Ok(0)
 }

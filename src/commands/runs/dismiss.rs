@@ -6,6 +6,7 @@ use crate::cli::shared_args::{OutputFormat, RecordArgs};
 use crate::cli::{prompt, run_record};
 use crate::journal::{self, EventSink, RecordedRun, RunEnd, RunEvent};
 use crate::operations::engine::list_shared_intents;
+use crate::operations::hint::suggest_command;
 use clap::Args;
 
 /// Dismiss an unfinished run that you will not resume
@@ -44,10 +45,12 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
         let risk = format!("run {id} has started its steps, and their changes are not rolled back");
         if !(context.interactive && prompt::confirm(&format!("The {risk}. Dismiss it?"))) {
             return Err(CliFailure::new(ExitKind::Refused, format!("the {risk}"))
-                .hint(format!("finish it: kopsrun resume {id}"))
-                .hint(format!(
-                    "or dismiss it anyway: kopsrun runs dismiss {id} --yes"
-                )));
+                .hint(suggest_command("finish it", "kopsrun resume").value(&id))
+                .hint(
+                    suggest_command("or dismiss it anyway", "kopsrun runs dismiss")
+                        .value(&id)
+                        .words("--yes"),
+                ));
         }
     }
 
@@ -70,6 +73,7 @@ pub(super) fn run(args: &DismissRunArgs, context: &CommandContext) -> Result<u8,
             exit_code: exit.code(),
             message: Some(format!("dismissed by {user}")),
             next: Vec::new(),
+            commands: None,
         })
         .map_err(run_record::unwritable)?;
     }

@@ -313,10 +313,15 @@ impl TestLab {
         ran
     }
 
+    /// Removes the test's `-i` from the hints in `text`, because [`Self::command`] adds it again.
+    pub fn remove_inventory_option(&self, text: &str) -> String {
+        text.replace(&format!(" -i {}", self.inventory().display()), "")
+    }
+
     /// Types the command that was advised, as it stands there; it must succeed.
     #[track_caller]
     pub fn follow_hint(&self, said: &FinishedCommand, verb: &str) -> FinishedCommand {
-        let text = said.text();
+        let text = self.remove_inventory_option(&said.text());
         let at = text
             .find(&format!("kopsrun {verb}"))
             .unwrap_or_else(|| panic!("no hint of {verb}: {said}"));

@@ -170,6 +170,7 @@ impl ShopCluster {
         let failed = self.run_line("restore objects --deleted pvc/data-db-0 -n shop --yes");
         let text = failed.says(2, &["doesn't use its old volume"]).text();
         self.kubectl("delete pvc data-db-0");
+        let text = self.0.0.remove_inventory_option(&text);
         let hinted = text
             .lines()
             .find_map(|line| line.split_once(": kopsrun restore"))

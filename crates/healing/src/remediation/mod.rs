@@ -92,7 +92,9 @@ impl Remediator {
 
         let limit = limit(sick_node.rule, act);
         match timeout(limit, done).await {
-            Ok(done) => done.unwrap_or_else(|why| ActionResult::Failed(why.to_line())),
+            Ok(done) => {
+                done.unwrap_or_else(|why| ActionResult::Failed(self.describe_failure(&why)))
+            }
             Err(_) => ActionResult::Failed(format!("timed out after {} s", limit.as_secs())),
         }
     }
@@ -101,8 +103,13 @@ impl Remediator {
     pub async fn return_to_service(&self, name: &str, ours: &AppliedChanges) -> ActionResult {
         match self.undo(name, ours).await {
             Ok(()) => ActionResult::Done,
-            Err(why) => ActionResult::Failed(why.to_line()),
+            Err(why) => ActionResult::Failed(self.describe_failure(&why)),
         }
+    }
+
+    /// Returns the failure as one line, in which each command has the daemon's own options.
+    fn describe_failure(&self, why: &StepFailure) -> String {
+        why.complete_hints(&self.site.hint_completer).to_line()
     }
 
     /// Checks for a pause, a closed maintenance window or an uncordon that came after the guards.
@@ -228,7 +235,7 @@ impl Remediator {
             WhenDrainBlocked::GoOn => Ok(ActionResult::Done),
             WhenDrainBlocked::Undo => {
                 self.undo(sick_node.name, &sick_node.record.ours).await?;
-                Ok(ActionResult::GivenUp(why.to_line()))
+                Ok(ActionResult::GivenUp(self.describe_failure(&why)))
             }
         }
     }

@@ -5,6 +5,7 @@ use crate::engine::host_attempts::{DownHosts, PendingHosts};
 use crate::engine::host_variables::{HostVariables, RenderVariable};
 use crate::engine::playbook_path::StepFiles;
 use crate::engine::{StepFailure, until_stopped};
+use crate::hint::HintCompleter;
 use kopsrun_backup::DecryptionKeys;
 use kopsrun_backup::store::BackupStore;
 use kopsrun_backup::{HostRoles, SetDirectory};
@@ -76,6 +77,8 @@ pub struct ClusterSite {
     /// (see `engine::run_identity`).
     pub cluster: String,
     pub consent: Arc<dyn ConfirmPlan>,
+    /// The source of the options with which a suggested command reaches this cluster.
+    pub hint_completer: HintCompleter,
     /// The id of the run whose plan the operator has approved. If set, no other steps may run.
     pub shown_plan: Option<String>,
     pub pending: PendingHosts,
@@ -119,19 +122,13 @@ impl ConfirmPlan for NoConfirmation {
 
 impl From<RemoteHostError> for StepFailure {
     fn from(error: RemoteHostError) -> Self {
-        Self {
-            message: error.message,
-            hints: error.hints,
-        }
+        Self::new(error.message).hints(error.hints)
     }
 }
 
 impl From<LinkError> for StepFailure {
     fn from(error: LinkError) -> Self {
-        Self {
-            hints: error.advice(),
-            message: error.to_string(),
-        }
+        Self::new(error.to_string()).hints(error.advice())
     }
 }
 

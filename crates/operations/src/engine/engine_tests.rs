@@ -116,9 +116,14 @@ fn steps(world: &Arc<Mutex<TestWorld>>, fault: impl Fn(&str) -> InjectedFault) -
 async fn play(root: &Path, steps: &[SharedStep]) -> StepsEnd {
     let run =
         RecordedRun::create(root, RunMeta::new("test", &[], Vec::new()), None).expect("a run");
-    let ended = super::run(steps, &run, &CancellationToken::new())
-        .await
-        .expect("recorded");
+    let ended = super::run(
+        steps,
+        &run,
+        &HintCompleter::default(),
+        &CancellationToken::new(),
+    )
+    .await
+    .expect("recorded");
     let id = run.id().to_owned();
     drop(run);
     open(root, &id).expect("the record is legal");
@@ -239,7 +244,7 @@ async fn after_the_point_of_no_return_it_is_stuck_and_keeps_what_is_before() {
     let (step, failure) = ended.failure.expect("a failure");
     assert_eq!(
         (step.as_str(), failure.hints),
-        ("d", vec!["mend it".to_owned()])
+        ("d", vec![OperatorHint::from("mend it")])
     );
     assert_eq!(ran(&world), ["a", "b", "c", "d", "undo d"]);
 
@@ -294,9 +299,14 @@ async fn a_stop_between_steps_takes_the_same_path() {
     let stop = CancellationToken::new();
     stop.cancel();
 
-    let ended = super::run(&steps(&world, |_| InjectedFault::None), &run, &stop)
-        .await
-        .expect("recorded");
+    let ended = super::run(
+        &steps(&world, |_| InjectedFault::None),
+        &run,
+        &HintCompleter::default(),
+        &stop,
+    )
+    .await
+    .expect("recorded");
     assert_eq!(ended.end, RunEnd::Interrupted);
     assert!(ran(&world).is_empty());
 }

@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
+use crate::hint::{OperatorHint, suggest_options};
 use std::collections::BTreeSet;
 
 /// The groups whose hosts run the control plane: kubespray's, and its older names.
@@ -101,9 +102,14 @@ pub fn etcd_hosts(site: &ClusterSite) -> Vec<String> {
     group.iter().map(ToString::to_string).collect()
 }
 
-/// Returns the end of a hint that shows how to exclude the hosts `left_out` with `--limit`.
+/// Returns a hint that shows how to exclude the hosts `left_out` with `--limit`.
 /// `selected` are the hosts of the operator's own `--limit`, which the hint must not widen.
-pub(crate) fn advise_limit(site: &ClusterSite, selected: &[String], left_out: &[&str]) -> String {
+pub(crate) fn advise_limit(
+    purpose: &str,
+    site: &ClusterSite,
+    selected: &[String],
+    left_out: &[&str],
+) -> OperatorHint {
     const MAX_NAMES: usize = 8;
 
     let without = left_out.join(":!");
@@ -113,11 +119,12 @@ pub(crate) fn advise_limit(site: &ClusterSite, selected: &[String], left_out: &[
     let mut rest: Vec<_> = selected.iter().map(String::as_str).collect();
     rest.retain(|host| !left_out.contains(host));
 
+    let limit = |pattern: String| suggest_options(purpose, "--limit").value(&pattern);
     match rest.len() {
-        _ if all.all(|host| selected.contains(&host)) => format!("--limit 'all:!{without}'"),
-        0 => "choose other hosts for --limit".to_owned(),
-        1..=MAX_NAMES => format!("--limit {}", rest.join(",")),
-        _ => format!("add ':!{without}' to the pattern of --limit"),
+        _ if all.all(|host| selected.contains(&host)) => limit(format!("all:!{without}")),
+        0 => format!("{purpose}: choose other hosts for --limit").into(),
+        1..=MAX_NAMES => limit(rest.join(",")),
+        _ => format!("{purpose}: add ':!{without}' to the pattern of --limit").into(),
     }
 }
 
@@ -131,7 +138,8 @@ mod tests {
         let site = &TestCluster::new().cx.site;
         let hosts = site.inventory.hosts();
         let all: Vec<_> = hosts.iter().map(ToString::to_string).collect();
-        assert_eq!(advise_limit(site, &all, &["node2"]), "--limit 'all:!node2'");
-        assert_eq!(advise_limit(site, &all[..2], &["node2"]), "--limit node1");
+        let advise = |selected: &[String]| advise_limit("or", site, selected, &["node2"]);
+        assert_eq!(advise(&all), "or: --limit 'all:!node2'");
+        assert_eq!(advise(&all[..2]), "or: --limit node1");
     }
 }

@@ -8,6 +8,7 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationStop;
 use crate::engine::{RunContext, StepFailure, overtaken, run_identity};
+use crate::hint::suggest_command;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_journal::{EventSink, LockHolder, RunSummary};
@@ -195,7 +196,7 @@ impl RunContext {
             store.etcd.is_some() && self.site.runs.entry(&run.meta.id).join(SHARED).exists();
         if is_over && run.meta.id == self.run.id() {
             return Err(StepFailure::new(format!("another run has replaced, added or removed {node} since this one stopped; nothing was changed"))
-                .hint("see how the cluster is now: kopsrun status"));
+                .hint(suggest_command("see how the cluster is now", "kopsrun status")));
         }
         Ok((!is_over).then_some(intent))
     }

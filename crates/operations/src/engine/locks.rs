@@ -6,6 +6,7 @@
 use crate::engine::report::OperationStop;
 use crate::engine::run_identity::RunIdentity;
 use crate::engine::{RunContext, StepFailure};
+use crate::hint::suggest_command;
 use kopsrun_cluster::{ClusterLock, EtcdCluster, LeaseError};
 use kopsrun_journal::{EventSink, FileLock, LockError, LockHolder, is_dead};
 use std::sync::Arc;
@@ -86,7 +87,7 @@ impl RunContext {
         match self.lease.lock().await.as_mut() {
             Some(lease) => lease.reacquire_if_lost().await.map_err(|error| {
                 StepFailure::new(format!("the cluster lock was lost: {error}")).hint(
-                    "another run may be changing the cluster; before you resume, check on each controller: kopsrun runs",
+                    suggest_command("another run may be changing the cluster; before you resume, check on each controller", "kopsrun runs"),
                 )
             }),
             None => Err(StepFailure::new("this run does not hold the cluster lock")),

@@ -36,6 +36,7 @@ pub use run_context::{RunContext, RunMode};
 pub(crate) use wait::pause;
 pub use wait::{WaitControl, until_stopped};
 
+use crate::hint::{HintCompleter, OperatorHint, list_texts, suggest_command};
 use futures::future::LocalBoxFuture;
 use kopsrun_journal::{EventSink, PlannedStep, RunEnd, RunEvent, StepOutcome};
 use std::io;
@@ -54,8 +55,7 @@ pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 #[error("{message}")]
 pub struct StepFailure {
     pub message: String,
-    /// Advice for the operator. Each entry is one sentence or one command.
-    pub hints: Vec<String>,
+    pub hints: Vec<OperatorHint>,
 }
 
 impl StepFailure {
@@ -74,9 +74,20 @@ impl StepFailure {
     pub const STOPPED: &str = "stopped by the operator";
 
     #[must_use]
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub fn hint(mut self, hint: impl Into<OperatorHint>) -> Self {
         self.hints.push(hint.into());
         self
+    }
+
+    #[must_use]
+    pub fn hints(self, hints: impl IntoIterator<Item = impl Into<OperatorHint>>) -> Self {
+        hints.into_iter().fold(self, Self::hint)
+    }
+
+    /// Returns the failure with commands in its hints that can be pasted.
+    #[must_use]
+    pub fn complete_hints(&self, completer: &HintCompleter) -> Self {
+        Self::new(&self.message).hints(completer.complete_hints(&self.hints))
     }
 
     /// Returns the message and its hints as a single line.
@@ -103,13 +114,13 @@ impl From<kopsrun_cluster::EtcdError> for StepFailure {
         match error {
             kopsrun_cluster::EtcdError::NoWayIn { closed } => Self::no_access("etcd", &[], closed),
             kopsrun_cluster::EtcdError::Unreachable(_) => failure
-                .hint("if etcd is down, recover it with the least data loss: kopsrun recover"),
+                .hint(suggest_command("if etcd is down, recover it with the least data loss", "kopsrun recover")),
             kopsrun_cluster::EtcdError::Denied(_) => failure.hint(
                 "as etcd's root, for each member's client certificate: etcdctl user add CN --no-password && etcdctl user grant-role CN root",
             ),
             // Under the NOSPACE alarm, even taking the cluster lock fails.
             _ if failure.message.contains("database space exceeded") => {
-                failure.hint("clear the NOSPACE alarm first: kopsrun recover")
+                failure.hint(suggest_command("clear the NOSPACE alarm first", "kopsrun recover"))
             }
             _ => failure,
         }
@@ -205,13 +216,14 @@ impl StepsEnd {
 pub async fn run(
     steps: &[SharedStep],
     sink: &dyn EventSink,
+    completer: &HintCompleter,
     stop: &CancellationToken,
 ) -> io::Result<StepsEnd> {
     for (index, step) in steps.iter().enumerate() {
         let (begun, failure) = if stop.is_cancelled() {
             (index, StepFailure::stopped_by_operator())
         } else {
-            match run_recorded(step.as_ref(), sink).await? {
+            match run_recorded(step.as_ref(), sink, completer).await? {
                 Ok(()) => continue,
                 Err(failure) => (index + 1, failure),
             }
@@ -221,7 +233,8 @@ pub async fn run(
         } else {
             RunEnd::Unwound
         };
-        return unwind(&steps[..begun], step.as_ref(), failure, unwound, sink).await;
+        let started = &steps[..begun];
+        return unwind(started, step.as_ref(), failure, unwound, sink, completer).await;
     }
     Ok(StepsEnd::DONE)
 }
@@ -229,6 +242,7 @@ pub async fn run(
 async fn run_recorded(
     step: &dyn OperationStep,
     sink: &dyn EventSink,
+    completer: &HintCompleter,
 ) -> io::Result<Result<(), StepFailure>> {
     let id = step.id().to_owned();
     let begin = Instant::now();
@@ -254,7 +268,7 @@ async fn run_recorded(
             sink.emit_synced(RunEvent::StepFailed {
                 step: id,
                 message: failure.message.clone(),
-                hints: failure.hints.clone(),
+                hints: list_texts(&completer.complete_hints(&failure.hints)),
                 duration,
             })?;
             Ok(Err(failure))
@@ -304,6 +318,7 @@ async fn unwind(
     mut failure: StepFailure,
     unwound: RunEnd,
     sink: &dyn EventSink,
+    completer: &HintCompleter,
 ) -> io::Result<StepsEnd> {
     let mut end = unwound;
     for step in started.iter().rev() {
@@ -311,9 +326,9 @@ async fn unwind(
             end = RunEnd::Stuck;
             break;
         }
-        if let Err(why) = undo(step.as_ref(), sink).await? {
+        if let Err(why) = undo(step.as_ref(), sink, completer).await? {
             let hint = format!("'{}' can't be undone: {}", step.title(), why.message);
-            failure.hints.push(hint);
+            failure.hints.push(hint.into());
             failure.hints.extend(why.hints);
             end = RunEnd::Stuck;
             break;
@@ -329,6 +344,7 @@ async fn unwind(
 async fn undo(
     step: &dyn OperationStep,
     sink: &dyn EventSink,
+    completer: &HintCompleter,
 ) -> io::Result<Result<(), StepFailure>> {
     let Some(undoing) = step.undo() else {
         return Ok(Ok(()));
@@ -351,7 +367,7 @@ async fn undo(
             sink.emit_synced(RunEvent::UndoFailed {
                 step: id,
                 message: why.message.clone(),
-                hints: why.hints.clone(),
+                hints: list_texts(&completer.complete_hints(&why.hints)),
             })?;
             Ok(Err(why))
         }

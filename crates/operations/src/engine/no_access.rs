@@ -2,7 +2,8 @@
 //! cause once, with its advice.
 
 use super::StepFailure;
-use kopsrun_cluster::common_cause::{describe_causes, merge_hints};
+use crate::hint::deduplicate_hints;
+use kopsrun_cluster::common_cause::describe_causes;
 use kopsrun_cluster::kube::KubeError;
 use kopsrun_cluster::{EtcdError, RemoteHostError};
 
@@ -15,11 +16,9 @@ impl AsRef<str> for StepFailure {
 impl StepFailure {
     /// Adds hints that explain why `hosts` can't be used, and what to do about it.
     #[must_use]
-    pub(crate) fn with_causes(mut self, hosts: &[(String, Self)]) -> Self {
-        self.hints.extend(describe_causes(hosts));
-        let hints = hosts.iter().flat_map(|(_, why)| &why.hints);
-        self.hints.extend(merge_hints(hints));
-        self
+    pub(crate) fn with_causes(self, hosts: &[(String, Self)]) -> Self {
+        let hints = deduplicate_hints(hosts.iter().flat_map(|(_, why)| &why.hints));
+        self.hints(describe_causes(hosts)).hints(hints)
     }
 
     /// Converts an error from reading a file of `host`. The message names the host once, and the
@@ -68,7 +67,7 @@ impl StepFailure {
         }
         Self {
             message,
-            hints: merge_hints(hosts.iter().flat_map(|(_, why)| &why.hints)),
+            hints: deduplicate_hints(hosts.iter().flat_map(|(_, why)| &why.hints)),
         }
     }
 }

@@ -4,6 +4,7 @@
 use super::cluster_site::ClusterSite;
 use super::intents::NODE_JOINS;
 use super::{RunContext, StepFailure};
+use crate::hint::suggest_command;
 use jiff::Timestamp;
 use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent, RunMeta, RunState, RunSummary};
 use kopsrun_safe_types::foreign::JoinName;
@@ -40,7 +41,10 @@ pub(crate) fn refuse_closed(run: &RecordedRun) -> Result<(), StepFailure> {
         let nodes = crate::wording::list_some(list_nodes(run.meta(), &["node", "nodes"]));
         format!("another run has replaced, added or removed {nodes} since this one stopped: {by}")
     };
-    Err(StepFailure::new(why).hint("see how the cluster is now: kopsrun status"))
+    Err(StepFailure::new(why).hint(suggest_command(
+        "see how the cluster is now",
+        "kopsrun status",
+    )))
 }
 
 /// Returns the node names in the given options of a run. Each option is a name or a list of names.
@@ -133,6 +137,7 @@ fn close_run(cx: &RunContext, run: &RunSummary) -> std::io::Result<()> {
             current.short_line()
         )),
         next: Vec::new(),
+        commands: None,
     })
 }
 

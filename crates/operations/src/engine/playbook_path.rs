@@ -5,6 +5,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step_directory::{self, OwnStepFiles};
 use crate::engine::variables::KOPSRUN_STEPS;
+use crate::hint::suggest_command;
 use kopsrun_journal::{RecordedRun, RunMeta};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -46,10 +47,9 @@ impl StepFiles {
             );
             return Err(StepFailure::new(format!("the run {} uses {used}", meta.id))
                 .hint("to change the step files, run the command again: it skips completed steps")
-                .hint(format!(
-                    "resume it without --steps: kopsrun resume {}",
-                    meta.id
-                )));
+                .hint(
+                    suggest_command("resume it without --steps", "kopsrun resume").value(&meta.id),
+                ));
         }
 
         let directory = meta

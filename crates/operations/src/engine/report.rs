@@ -1,6 +1,7 @@
 //! The outcome of an operation, for the run record and for the operator.
 
 use crate::engine::{RunContext, StepFailure, StepsEnd};
+use crate::hint::{OperatorHint, suggest_command};
 use kopsrun_journal::RunEnd;
 
 /// The outcome of an operation. All of it is also in the run record.
@@ -10,8 +11,8 @@ pub struct OperationReport {
     /// 0 done, 2 undone or failed, 3 stuck, 5 refused, 6 locked, 99 interrupted.
     pub exit_code: u8,
     pub message: Option<String>,
-    /// Suggested next actions. Each entry is one sentence or one command.
-    pub next: Vec<String>,
+    /// Suggested next actions.
+    pub next: Vec<OperatorHint>,
 }
 
 impl OperationReport {
@@ -42,15 +43,14 @@ impl OperationReport {
     }
 
     #[must_use]
-    pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub(crate) fn hint(mut self, hint: impl Into<OperatorHint>) -> Self {
         self.next.push(hint.into());
         self
     }
 
     #[must_use]
-    pub(crate) fn hints(mut self, hints: impl IntoIterator<Item = String>) -> Self {
-        self.next.extend(hints);
-        self
+    pub(crate) fn hints(self, hints: impl IntoIterator<Item = impl Into<OperatorHint>>) -> Self {
+        hints.into_iter().fold(self, Self::hint)
     }
 
     /// Converts the report to a failure, for an operation that ran as a step of another one.
@@ -88,7 +88,7 @@ impl OperationStop {
 
     /// Adds the hint to a refusal.
     #[must_use]
-    pub(crate) fn hint_refusal(self, hint: impl FnOnce() -> Option<String>) -> Self {
+    pub(crate) fn hint_refusal(self, hint: impl FnOnce() -> Option<OperatorHint>) -> Self {
         match self {
             Self::Refused(mut why) => {
                 why.hints.extend(hint());
@@ -151,17 +151,17 @@ impl StepsEnd {
         };
 
         why.message = format!("{step}: {}", why.message);
-        let resume = format!("kopsrun resume {}", cx.run.id());
+        let resume = |purpose: &str| suggest_command(purpose, "kopsrun resume").value(cx.run.id());
         let (exit_code, why) = match self.end {
-            RunEnd::Interrupted => (99, why.hint(format!("to resume: {resume}"))),
+            RunEnd::Interrupted => (99, why.hint(resume("to resume"))),
             RunEnd::Unwound => (
                 2,
-                why.hint(format!("{undone}; fix the cause, then: {resume}")),
+                why.hint(resume(&format!("{undone}; fix the cause, then"))),
             ),
             _ => (
                 3,
-                why.hint(format!("fix the cause, then: {resume}"))
-                    .hint("check the cluster: kopsrun status"),
+                why.hint(resume("fix the cause, then"))
+                    .hint(suggest_command("check the cluster", "kopsrun status")),
             ),
         };
         OperationReport::with_end(self.end, exit_code, why)

@@ -3,6 +3,7 @@
 
 use crate::engine::playbook_path::StepFile;
 use crate::engine::{StepFailure, tagged_playbook};
+use crate::hint::{list_texts, suggest_command};
 use include_dir::{Dir, DirEntry, include_dir};
 use kopsrun_runner::PlaybookRequest;
 use kopsrun_safe_types::foreign;
@@ -165,9 +166,13 @@ pub(crate) fn open(dir: &Path) -> Result<PathBuf, StepFailure> {
 
     let dir = dir.display();
     Err(
-        StepFailure::new(format!("the step directory {dir} {why}")).hint(format!(
-            "correct the path, or write the built-in files there: kopsrun util eject {dir}"
-        )),
+        StepFailure::new(format!("the step directory {dir} {why}")).hint(
+            suggest_command(
+                "correct the path, or write the built-in files there",
+                "kopsrun util eject",
+            )
+            .value(&dir),
+        ),
     )
 }
 
@@ -223,10 +228,8 @@ impl OwnStepFiles {
                 })
             };
             let message = format!("the step files in {} can't be used: {why}", dir.display());
-            let failure = StepFailure {
-                message: to_original(message),
-                hints: why.hints.into_iter().map(to_original).collect(),
-            };
+            let hints = list_texts(&why.hints).into_iter().map(to_original);
+            let failure = StepFailure::new(to_original(message)).hints(hints);
             failure.hint("correct your file, or move it away to use the built-in one")
         })?;
         Ok(own)

@@ -154,10 +154,8 @@ pub(crate) fn check_edited(
     let mut findings = kopsrun_runner::lint(request).into_iter();
     if let Some(error) = findings.find(|finding| finding.rule.level == LintLevel::Error) {
         let place = error.place.map(|place| format!("{place}: "));
-        return Err(StepFailure {
-            message: place.unwrap_or_default() + &error.message,
-            hints: error.hints,
-        });
+        let message = place.unwrap_or_default() + &error.message;
+        return Err(StepFailure::new(message).hints(error.hints));
     }
 
     kopsrun_runner::check(request).map_err(|error| {
@@ -282,9 +280,9 @@ pub(crate) fn describe_faults(error: &PlayError) -> StepFailure {
     let mut failure = StepFailure::new(error.to_string());
     for fault in error.faults() {
         if let Some(place) = &fault.place {
-            failure.hints.push(format!("{place}: {}", fault.message));
+            failure = failure.hint(format!("{place}: {}", fault.message));
         }
-        failure.hints.extend(fault.hints.iter().cloned());
+        failure = failure.hints(&fault.hints);
     }
     failure
 }

@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::facts::workloads::workload_name;
+use crate::hint::suggest_command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kopsrun_cluster::kube::{KubeClient, KubeError, Pod, pod_is_ready};
 use serde::{Deserialize, Serialize};
@@ -39,9 +40,9 @@ impl AdmissionFault {
                 "{workload} would get no new pod, because admission rejects it: {message:.400}"
             ))
             .hint(if *is_webhook_down {
-                "see webhooks without a backend: kopsrun doctor"
+                suggest_command("see webhooks without a backend", "kopsrun doctor")
             } else {
-                "repair that, then run this command again"
+                "repair that, then run this command again".into()
             }),
         }
     }

@@ -3,6 +3,7 @@
 
 use crate::engine::StepFailure;
 use crate::facts::node;
+use crate::hint::suggest_options;
 use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{KubeClient, Node, WrittenBy, annotations, cordoned_by, taints};
@@ -99,7 +100,10 @@ pub fn refuse(at_work: &[String], agreed: bool) -> Result<(), StepFailure> {
     }
     let all = at_work.join("; ");
     let failure = StepFailure::new(format!("other maintenance may be in progress: {all}"));
-    Err(failure.hint("wait until it has finished; or, to continue anyway: --despite-others"))
+    Err(failure.hint(suggest_options(
+        "wait until it has finished; or, to continue anyway",
+        "--despite-others",
+    )))
 }
 
 fn foreign_cordons<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<String> {

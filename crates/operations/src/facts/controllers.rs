@@ -3,6 +3,7 @@
 
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::settings::items;
+use crate::hint::{OperatorHint, suggest_command};
 use futures::future::try_join_all;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
@@ -197,11 +198,8 @@ pub(crate) fn describe_stalled(program: &str) -> StepFailure {
     .hint(advise_start(program))
 }
 
-pub(crate) fn advise_start(program: &str) -> String {
-    format!(
-        "if it was only stopped: kopsrun recover; {}",
-        advise_log(program)
-    )
+pub(crate) fn advise_start(program: &str) -> OperatorHint {
+    suggest_command("if it was only stopped", "kopsrun recover").followed_by(advise_log(program))
 }
 
 pub(crate) fn advise_log(program: &str) -> String {

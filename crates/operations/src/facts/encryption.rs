@@ -6,6 +6,7 @@
 use crate::engine::{StepFailure, host_files};
 use crate::facts::machine::{has_changed_since_start, read_machine};
 use crate::facts::settings::parse_document;
+use crate::hint::suggest_command;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use constcat::concat;
 use kopsrun_backup::find_certificates::HostFile;
@@ -347,8 +348,14 @@ impl NodeEncryption {
             (file, retired) =
                 tokio::try_join!(read_keys(remote, &path), read_keys(remote, RETIRED_FILE))?;
             if file.is_none() {
-                return Err(StepFailure::new(format!("{}: the API server's encryption configuration {path} is missing", remote.name))
-                    .hint("copy it from another control-plane node, or from a backup set: kopsrun restore certs"));
+                return Err(StepFailure::new(format!(
+                    "{}: the API server's encryption configuration {path} is missing",
+                    remote.name
+                ))
+                .hint(suggest_command(
+                    "copy it from another control-plane node, or from a backup set",
+                    "kopsrun restore certs",
+                )));
             }
             is_loaded = api_server.flag(&format!("{FLAG}-automatic-reload")) == Some("true")
                 || !has_changed_since_start(remote, state, &path).await?;

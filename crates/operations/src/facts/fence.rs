@@ -4,6 +4,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::engine::variables::FENCE;
 use crate::facts::node;
+use crate::hint::suggest_command;
 use kopsrun_cluster::kube::{Node, labels, machine_id, provider_id, system_info, taints};
 use kopsrun_power::clouds::CloudMachine;
 use kopsrun_power::{CloudError, FenceDevice, PowerState, is_same_uuid};
@@ -105,8 +106,12 @@ impl HostPower {
 
         let resolve_path = |path: &str| site.resolve_path(host, path);
         let device = FenceDevice::open(&fence, &resolve_path).map_err(|why| {
-            StepFailure::new(format!("{host}: the variable `fence` is wrong: {why}"))
-                .hint("fix it in the inventory; for examples: kopsrun node fence --help")
+            StepFailure::new(format!("{host}: the variable `fence` is wrong: {why}")).hint(
+                suggest_command(
+                    "fix it in the inventory; for examples",
+                    "kopsrun node fence --help",
+                ),
+            )
         })?;
 
         let info = node.and_then(|node| system_info(node).take_to_confirm());
@@ -130,7 +135,7 @@ impl HostPower {
     ) -> Result<Self, StepFailure> {
         Self::from_inventory(site, host, node)?.ok_or_else(|| {
             StepFailure::new(format!("{host} has no variable `fence` in the inventory"))
-                .hint("for examples: kopsrun node fence --help")
+                .hint(suggest_command("for examples", "kopsrun node fence --help"))
         })
     }
 

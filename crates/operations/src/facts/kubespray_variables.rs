@@ -72,7 +72,7 @@ pub(crate) fn refuse_unsupported(site: &ClusterSite, hosts: &[String]) -> Result
         return Ok(());
     }
     let message = "the inventory has variables of kubespray that kopsrun can't follow".to_owned();
-    Err(StepFailure { message, hints }.hint(
+    Err(StepFailure::new(message).hints(hints).hint(
         "remove them, or create the cluster with kubespray; kopsrun can maintain it afterwards",
     ))
 }

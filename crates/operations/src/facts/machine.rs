@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::facts::settings;
+use crate::hint::OperatorHint;
 use jiff::Timestamp;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::{clean_path, paths_of_flag};
@@ -126,7 +127,7 @@ pub(crate) fn describe_obstacles(host: &str, obstacles: &[LayoutObstacle]) -> St
         message: format!("{host}: {}", reasons.join("; ")),
         hints: obstacles
             .iter()
-            .map(|obstacle| obstacle.hint.clone())
+            .map(|obstacle| OperatorHint::from(&obstacle.hint))
             .collect(),
     }
 }

@@ -4,6 +4,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::backup_catalog::{ListedSet, SetCatalog};
+use crate::hint::suggest_command;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::KnownCluster;
 use std::time::Duration;
@@ -57,12 +58,17 @@ pub(crate) fn require_recent(
         refusal = refusal.hint(format!("there may be newer backup sets: {failure}"));
     }
     refusal = match sets.last() {
-        Some(set) if is_recent(set, limit, now) => refusal.hint(format!(
-            "the newest set only lacks its restore drill: kopsrun backup drill {}",
-            set.name
-        )),
-        _ => refusal
-            .hint("take a backup: kopsrun backup create; then verify it: kopsrun backup drill"),
+        Some(set) if is_recent(set, limit, now) => refusal.hint(
+            suggest_command(
+                "the newest set only lacks its restore drill",
+                "kopsrun backup drill",
+            )
+            .value(&set.name),
+        ),
+        _ => refusal.hint(
+            suggest_command("take a backup", "kopsrun backup create")
+                .followed_by(suggest_command("then verify it", "kopsrun backup drill")),
+        ),
     };
 
     let older = if verified.is_some() {

@@ -6,6 +6,7 @@ use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
+use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::ops::replace_node::{NewMachine, NodeReplacement, ReplaceOptions};
 use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
@@ -189,7 +190,7 @@ impl AddOptions {
             return Err(StepFailure::new(format!(
                 "{host} will be an etcd member, and members must be added one at a time"
             ))
-            .hint(format!("add it alone first: kopsrun add-node {host}"))
+            .hint(suggest_command("add it alone first", "kopsrun add-node").value(&host))
             .into());
         }
 

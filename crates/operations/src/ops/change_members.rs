@@ -4,6 +4,7 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::etcd::status::{self, EtcdAccess};
+use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult, StateReader};
 use crate::steps::members::{self, CheckedChange, MemberChange};
@@ -80,8 +81,11 @@ impl Operation for MemberChange {
         Ok(match ended.failure {
             None => OperationReport::done(facts.result.get().cloned().unwrap_or_default())
                 .hints(matches!(self, Self::Promote(_)).then(|| {
-                    "the API servers use it only when their --etcd-servers names it; to check that: kopsrun doctor".to_owned()
-                })),
+                suggest_command(
+                    "the API servers use it only when their --etcd-servers names it; to check that",
+                    "kopsrun doctor",
+                )
+            })),
             Some((_, why)) if ended.end == RunEnd::Interrupted => {
                 OperationReport::from_interruption(why)
             }

@@ -7,6 +7,7 @@
 use crate::OperationRequest;
 use crate::engine::report::OperationReport;
 use crate::engine::{RunContext, RunMode};
+use crate::hint::suggest_command;
 use crate::wording::format_duration;
 use kopsrun_journal::{
     EventObserver, EventRecord, EventSink, RecordedRun, RunEnd, RunEvent, RunMeta, StepOutcome,
@@ -56,12 +57,12 @@ impl ChildRun<'_> {
         );
         let mut report = Box::pin(self.request.run(&cx)).await?;
 
-        let [own, outer] = [&id, parent.run.id()].map(|id| format!("kopsrun resume {id}"));
         for hint in &mut report.next {
-            *hint = hint.replace(&own, &outer);
+            *hint = hint.redirect_resume(&id, parent.run.id());
         }
         if self.is_step && report.end != RunEnd::Done {
-            report = report.hint(format!("the record of this step: kopsrun runs show {id}"));
+            report = report
+                .hint(suggest_command("the record of this step", "kopsrun runs show").value(&id));
         }
         Ok((report, id))
     }
@@ -109,7 +110,7 @@ pub(super) fn report_failure(
             .message
             .map(|text| text.replace("; nothing was changed", ""));
         let hint = "the steps before it stay done; to continue, run the same command again";
-        report.next.push(hint.to_owned());
+        report.next.push(hint.into());
     }
     report
 }

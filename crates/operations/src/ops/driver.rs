@@ -60,7 +60,7 @@ async fn execute_locked<O: Operation>(
         cx.write_intents(&plan.part.intents).await?;
     }
 
-    let ended = engine::run(steps, cx, &cx.stop).await?;
+    let ended = engine::run(steps, cx, &cx.site.hint_completer, &cx.stop).await?;
     let is_done = ended.is_done() && !cx.mode.plan_only;
 
     let mut report = Box::pin(operation.report(cx, &facts, ended)).await?;
@@ -91,7 +91,7 @@ async fn run_first_wait<'a>(
     let is_wait = |step: &&SharedStep| step.id() == shown_plan::WAIT_FOR_KUBELET;
     let (waits, changes) = steps.split_at(steps.iter().take_while(is_wait).count());
 
-    let ended = engine::run(waits, cx, &cx.stop).await?;
+    let ended = engine::run(waits, cx, &cx.site.hint_completer, &cx.stop).await?;
     match ended.failure {
         None => Ok(changes),
         Some((_, why)) if ended.end == RunEnd::Interrupted => {

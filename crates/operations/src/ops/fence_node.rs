@@ -2,8 +2,9 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult};
 use crate::steps::fence::{self, HostFence};
@@ -11,8 +12,6 @@ use crate::steps::lock_cluster;
 use kopsrun_cluster::kube::Node;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-
-const CLUSTER_DOWN_HINT: &str = "if the cluster is down: kopsrun recover --plan";
 
 /// Options of `node fence`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +37,13 @@ pub(super) fn find_node(
     Ok(node::find(site, &nodes, host).cloned())
 }
 
+fn advise_recovery(why: StepFailure) -> StepFailure {
+    why.hint(suggest_command(
+        "if the cluster is down",
+        "kopsrun recover --plan",
+    ))
+}
+
 impl Operation for FenceOptions {
     type Facts = Arc<HostFence>;
 
@@ -56,7 +62,7 @@ impl Operation for FenceOptions {
         }
         // Without a quorum, the lock is the first thing that fails.
         lock_cluster(cx).await.map_err(|stop| match stop {
-            OperationStop::Refused(why) => OperationStop::Refused(why.hint(CLUSTER_DOWN_HINT)),
+            OperationStop::Refused(why) => OperationStop::Refused(advise_recovery(why)),
             stop => stop,
         })
     }
@@ -66,8 +72,7 @@ impl Operation for FenceOptions {
         let mut node = None;
         let mut quorum = Ok(());
         if !self.is_cluster_down {
-            node = find_node(&cx.site, host.name, state)
-                .map_refusals(|why| why.hint(CLUSTER_DOWN_HINT))?;
+            node = find_node(&cx.site, host.name, state).map_refusals(advise_recovery)?;
             quorum = fence::check_quorum(cx, host.name, state);
         }
         PlanChecks::default()
@@ -109,7 +114,7 @@ impl Operation for FenceOptions {
         };
         let done = OperationReport::done(format!("{host} is {state}")).hints(
             (!self.is_cluster_down)
-                .then(|| format!("to bring it back: kopsrun node unfence {host}")),
+                .then(|| suggest_command("to bring it back", "kopsrun node unfence").value(&host)),
         );
         let is_on = ended
             .failure
@@ -122,15 +127,14 @@ impl Operation for FenceOptions {
 }
 
 impl FenceOptions {
-    fn advise_by_hand(&self) -> String {
+    fn advise_by_hand(&self) -> OperatorHint {
         let host = &self.node;
-        let next = if self.is_cluster_down {
-            format!("kopsrun recover --fenced {host}")
-        } else {
-            format!(
-                "kopsrun node taint {host} node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
-            )
-        };
-        format!("{host} is NOT fenced; if you power it off by hand, then: {next}")
+        let purpose = format!("{host} is NOT fenced; if you power it off by hand, then");
+        if self.is_cluster_down {
+            return suggest_command(purpose, "kopsrun recover --fenced").value(host);
+        }
+        suggest_command(purpose, "kopsrun node taint")
+            .value(host)
+            .words("node.kubernetes.io/out-of-service=nodeshutdown:NoExecute")
     }
 }

@@ -3,6 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, RunContext, StepsEnd};
+use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
 use crate::steps::lock_cluster;
@@ -76,7 +77,8 @@ impl Operation for RemoveOptions {
 /// Builds the report of a finished drain. Reads the node again, because somebody may have
 /// uncordoned it since the drain began.
 async fn report_drained(cx: &RunContext, kube: &KubeClient, node: &str) -> OperationReport {
-    let uncordon = format!("to put it back into service: kopsrun node uncordon {node}");
+    let uncordon =
+        suggest_command("to put it back into service", "kopsrun node uncordon").value(&node);
     match maintenance_cordon::keep_cordon(kube, node, &cx.run).await {
         Ok(true) => OperationReport::done(format!("{node} is drained and cordoned")).hint(uncordon),
         Ok(false) => OperationReport::failed(StepFailure::new(format!(

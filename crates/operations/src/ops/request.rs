@@ -8,7 +8,7 @@ use crate::ops::Operation;
 use crate::ops::recovery::{self, RecoverOptions};
 use crate::ops::{OperationRequest, driver};
 use crate::state::{ClusterState, PlanResult};
-use kopsrun_journal::{EventSink, RunEnd, RunEvent, RunMeta};
+use kopsrun_journal::{EventSink, RunEnd, RunMeta};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tracing::Instrument;
@@ -85,12 +85,12 @@ pub(super) fn finish_run(
     ended: Result<OperationReport, OperationStop>,
 ) -> std::io::Result<OperationReport> {
     let report = ended.or_else(OperationStop::into_report)?;
-    cx.emit_synced(RunEvent::RunFinished {
-        end: report.end,
-        exit_code: report.exit_code,
-        message: report.message.clone(),
-        next: report.next.clone(),
-    })?;
+    cx.emit_synced(cx.site.hint_completer.build_end_event(
+        report.end,
+        report.exit_code,
+        report.message.clone(),
+        &report.next,
+    ))?;
     Ok(report)
 }
 

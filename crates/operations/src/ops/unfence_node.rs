@@ -10,6 +10,7 @@ use crate::engine::{
 use crate::facts::etcd::host_members;
 use crate::facts::fence::{HostPower, has_device, is_out_of_service};
 use crate::facts::node;
+use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanOutcome, PlanResult};
 use crate::steps::fence::release_pods::{FencedNode, set_out_of_service};
@@ -74,8 +75,16 @@ impl Operation for UnfenceOptions {
             node.is_some()
         };
         if !belongs {
-            return Err(StepFailure::new(format!("{host} is no longer a part of the cluster, and would start with its old data"))
-                .hint(format!("reinstall its machine, then: kopsrun replace-node {host} --accept-new-host-key {host}")).into());
+            return Err(StepFailure::new(format!(
+                "{host} is no longer a part of the cluster, and would start with its old data"
+            ))
+            .hint(
+                suggest_command("reinstall its machine, then", "kopsrun replace-node")
+                    .value(&host)
+                    .words("--accept-new-host-key")
+                    .value(&host),
+            )
+            .into());
         }
 
         let mut power = None;

@@ -1,6 +1,7 @@
 //! The findings of `status` and `doctor`.
 
 use crate::engine::StepFailure;
+use crate::hint::OperatorHint;
 use serde::{Serialize, Serializer};
 
 /// The result of one check.
@@ -14,7 +15,7 @@ pub struct DoctorFinding {
     pub severity: FindingSeverity,
     pub message: String,
     /// Hints for fixing the problem, the most likely one first.
-    pub advice: Vec<String>,
+    pub advice: Vec<OperatorHint>,
 }
 
 /// The part of the cluster that a finding is about.
@@ -166,12 +167,15 @@ pub enum FindingSeverity {
 }
 
 impl DoctorFinding {
-    pub(super) fn advise(mut self, advice: impl Into<String>) -> Self {
+    pub(super) fn advise(mut self, advice: impl Into<OperatorHint>) -> Self {
         self.advice.push(advice.into());
         self
     }
 
-    pub(super) fn advise_all(self, advice: impl IntoIterator<Item = impl Into<String>>) -> Self {
+    pub(super) fn advise_all(
+        self,
+        advice: impl IntoIterator<Item = impl Into<OperatorHint>>,
+    ) -> Self {
         advice.into_iter().fold(self, Self::advise)
     }
 }

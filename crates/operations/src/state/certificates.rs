@@ -9,10 +9,10 @@ use crate::facts::certs::host_certificates::HostCertificates;
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::certs::host_keys::{self, AuthorityExpiry};
 use crate::facts::certs::list_certs::{self, CertificateListing, ExpiryLimits, ServedCertificate};
-use crate::facts::certs::rotation::{self, FINISH_HINT, RotatedFiles, UNDER_WAY};
+use crate::facts::certs::rotation::{self, RotatedFiles, UNDER_WAY, advise_finishing};
+use crate::hint::{deduplicate_hints, suggest_command};
 use jiff::Timestamp;
 use kopsrun_backup::manifest::NodeArchive;
-use kopsrun_cluster::common_cause::merge_hints;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,7 +31,7 @@ impl ClusterState {
     pub(crate) fn refuse_rotation(&self) -> PlanResult<()> {
         if self.is_rotation_under_way()? {
             let why = format!("{UNDER_WAY}, and kubeadm would undo a part of it");
-            return Err(StepFailure::new(why).hint(FINISH_HINT).into());
+            return Err(StepFailure::new(why).hint(advise_finishing()).into());
         }
         Ok(())
     }
@@ -121,13 +121,17 @@ impl ClusterState {
             for path in &stored.damaged {
                 let why = format!("{path} is empty or damaged");
                 listing.unread.push((node.clone(), why));
-                listing.advice.push(format!(
-                    "bring the file back from a backup set: kopsrun restore certs {node}"
-                ));
+                listing.advice.push(
+                    suggest_command(
+                        "bring the file back from a backup set",
+                        "kopsrun restore certs",
+                    )
+                    .value(&node),
+                );
             }
         }
 
-        listing.advice = merge_hints(&listing.advice);
+        listing.advice = deduplicate_hints(&listing.advice);
         listing.sort();
         Ok(listing)
     }

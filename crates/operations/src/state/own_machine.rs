@@ -5,6 +5,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
 use crate::facts::node;
 use crate::facts::node::own_machine::{self, MachineOwner};
+use crate::hint::suggest_command;
 use kopsrun_cluster::kube::{Node, is_on};
 
 impl ClusterState {
@@ -79,7 +80,7 @@ impl<'a> ClusterHost<'a> {
             MachineOwner::Successor if self.has_kubelet()? => return Ok(()),
             MachineOwner::Successor => {
                 let refusal = format!("{host} has a new machine, which is not a node yet");
-                let hint = format!("make it the node: kopsrun replace-node {host}");
+                let hint = suggest_command("make it the node", "kopsrun replace-node").value(&host);
                 return Err(StepFailure::new(refusal).hint(hint).into());
             }
         };

@@ -44,8 +44,14 @@ impl From<PlanStop> for StepFailure {
 
         let join = |mut failure: Self, refusal: Self| {
             let message = format!("also refused: {}", refusal.message);
-            failure.hints.push(message);
-            failure.hints.extend(refusal.hints);
+            failure.hints.push(message.into());
+
+            // Several hosts often need the same advice.
+            for hint in refusal.hints {
+                if !failure.hints.contains(&hint) {
+                    failure.hints.push(hint);
+                }
+            }
             failure
         };
         let left_out = refusals.len().saturating_sub(MAX_REFUSALS);

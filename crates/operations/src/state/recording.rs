@@ -10,6 +10,7 @@ use crate::engine::host_variables::HostVariables;
 use crate::engine::variables::{self, Variable};
 use crate::engine::{StepFailure, groups};
 use crate::facts::{fence, inventory_names};
+use crate::hint::HintCompleter;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{Node, Redacted};
 use kopsrun_cluster::machine::{MachineModel, is_plain_text};
@@ -156,6 +157,8 @@ impl StateRecording {
             inventory: Arc::clone(&inventory),
             variables: HostVariables::new(Arc::new(read_variable)),
             target: Arc::new(|_| Err(StepFailure::new("a report leads to no host"))),
+            // The options of this command lead to another cluster than the recorded one.
+            hint_completer: HintCompleter::default(),
             kubeconfig: None,
             stores: Vec::new(),
             runs: recording.runs.path().to_owned(),

@@ -38,11 +38,8 @@ pub(crate) fn refuse_closed(closed: &[ClosedPort], state: &ClusterState) -> Plan
     let all = closed
         .iter()
         .map(|one| format!("{} from {} to {}", one.port, one.from, one.to));
-    Err(StepFailure {
-        message: format!("these TCP ports are closed: {}", list_some(all)),
-        hints: group_by_text(advice),
-    }
-    .into())
+    let why = StepFailure::new(format!("these TCP ports are closed: {}", list_some(all)));
+    Err(why.hints(group_by_text(advice)).into())
 }
 
 /// Returns notes for the machines with firewalld or ufw. Both also drop what pods send to other

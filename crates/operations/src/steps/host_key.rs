@@ -5,6 +5,7 @@ use crate::engine::variables::KOPSRUN_HOST_KEY;
 use crate::engine::{PlanPart, RunContext, StepFailure};
 use crate::facts::addresses;
 use crate::facts::host_key::{UntrustedKey, is_key_rejected};
+use crate::hint::suggest_options;
 use crate::state::{ClusterState, PlanResult};
 use kopsrun_journal::{EventSink, MessageLevel, PlannedStep, RunEvent};
 use serde::{Deserialize, Serialize};
@@ -115,9 +116,7 @@ impl UnconfirmedKey {
             .into_iter()
             .fold(failure, StepFailure::hint)
             .hint(COMPARE)
-            .hint(format!(
-                "if it is the new machine: --accept-new-host-key {host}"
-            ))
+            .hint(suggest_options("if it is the new machine", "--accept-new-host-key").value(&host))
     }
 }
 

@@ -196,10 +196,7 @@ pub(crate) fn apply(
     if problems.is_empty() {
         Ok(notes)
     } else {
-        Err(StepFailure {
-            message: format!("some nodes can't run the v{to} kubelet yet"),
-            hints: problems,
-        })
+        Err(StepFailure::new(format!("some nodes can't run the v{to} kubelet yet")).hints(problems))
     }
 }
 

@@ -11,8 +11,9 @@ use crate::facts::controllers;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
 use crate::facts::workloads::WorkloadSet;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::state::{ClusterState, PlanResult, collect_all};
-use crate::steps::drain::DOWNTIME_HINT;
+use crate::steps::drain::advise_downtime;
 use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::common_cause::shorten_list;
@@ -41,10 +42,7 @@ const OPEN_LIMIT: Duration = Duration::from_secs(20);
 /// The note in the plan of a run that begins while Kubernetes is down.
 pub(crate) const NOT_WATCHED: &str =
     "no API server is ready, so nodes and workloads are not checked";
-const STOPPED_EARLIER: &str =
-    "has not run since an earlier try of this command; see why: kopsrun doctor";
-const STILL_DOWN: &str = "still no API server is ready; see why: kopsrun doctor";
-const NOT_COMPARED: &str = "nodes and workloads were not checked; to do that: kopsrun doctor";
+const STOPPED_EARLIER: &str = "has not run since an earlier try of this command";
 
 #[derive(Serialize, Deserialize)]
 struct WorkloadBaseline {
@@ -384,7 +382,7 @@ impl<'a> ClusterWatch<'a> {
                 let why =
                     StepFailure::new("all steps are done, but the check afterwards was stopped");
                 return OperationReport::from_interruption(why)
-                    .hint(NOT_COMPARED)
+                    .hint(advise_comparing())
                     .hints(report.next);
             };
             if worse.is_empty() || wait.duration() >= HEALTHY_LIMIT {
@@ -409,20 +407,38 @@ pub(crate) fn report_outcome(
     short: Vec<String>,
 ) -> OperationReport {
     if worse.is_empty() {
-        return done.hints(shorten_list(short));
+        return done.hints(shorten_list(short).map(advise_on_shortage));
     }
     let why = StepFailure::new("all steps are done, but the cluster is worse than before");
     OperationReport::failed(why)
         .hints(shorten_list(worse))
-        .hint("find the cause: kopsrun doctor")
+        .hint(suggest_command("find the cause", "kopsrun doctor"))
         .hints(done.next)
 }
 
+/// Turns a line about something that doesn't run into a hint.
+fn advise_on_shortage(line: String) -> OperatorHint {
+    if line.ends_with(STOPPED_EARLIER) {
+        return suggest_command(format!("{line}; see why"), "kopsrun doctor");
+    }
+    line.into()
+}
+
+fn advise_on_outage() -> OperatorHint {
+    suggest_command("still no API server is ready; see why", "kopsrun doctor")
+}
+
+fn advise_comparing() -> OperatorHint {
+    let purpose = "nodes and workloads were not checked; to do that";
+    suggest_command(purpose, "kopsrun doctor")
+}
+
 /// Returns the last hint of a run that began while Kubernetes was down.
-pub(crate) async fn describe_unwatched(cx: &RunContext) -> &'static str {
-    ClusterWatch::connect(cx)
-        .await
-        .map_or(STILL_DOWN, |_| NOT_COMPARED)
+pub(crate) async fn describe_unwatched(cx: &RunContext) -> OperatorHint {
+    match ClusterWatch::connect(cx).await {
+        Ok(_) => advise_comparing(),
+        Err(_) => advise_on_outage(),
+    }
 }
 
 /// Returns the report for hosts whose nodes have joined, or were already in the cluster. Such a
@@ -448,17 +464,22 @@ pub(crate) async fn report_joined(
     if nodes.is_some() && cordoned.is_empty() {
         return OperationReport::done(format!("{subject} Ready and schedulable"));
     }
-    let hint =
-        |host| format!("{host} is cordoned; to let it take pods: kopsrun node uncordon {host}");
+    let hint = |host: &String| {
+        suggest_command(
+            format!("{host} is cordoned; to let it take pods"),
+            "kopsrun node uncordon",
+        )
+        .value(&host)
+    };
     OperationReport::done(format!("{subject} Ready")).hints(cordoned.into_iter().map(hint))
 }
 
 /// Returns true if `hint` is one of the driver's hints about the cluster's health, which a later
 /// operation makes obsolete.
-pub(crate) fn is_about_health(hint: &str) -> bool {
-    [NOT_COMPARED, STILL_DOWN].contains(&hint)
+pub(crate) fn is_about_health(hint: &OperatorHint) -> bool {
+    [advise_comparing(), advise_on_outage()].contains(hint)
         || hint.contains(" pods Ready: ")
-        || hint.ends_with(STOPPED_EARLIER)
+        || hint.contains(STOPPED_EARLIER)
 }
 
 /// Waits until the workloads `names` are as Ready as before the run's first change. `otherwise` is
@@ -519,8 +540,8 @@ pub(crate) async fn wait_for_workloads(
             "{otherwise}, because after {} s {why}",
             limit.as_secs()
         ))
-        .hint("find the cause: kopsrun doctor")
-        .hint(DOWNTIME_HINT)
+        .hint(suggest_command("find the cause", "kopsrun doctor"))
+        .hint(advise_downtime())
     };
     cx.wait()
         .until("the workloads", PAUSE, limit, probe, on_timeout)

@@ -9,6 +9,7 @@ use crate::engine::variables::KOPSRUN_PROBE_IMAGE;
 use crate::engine::{StepFailure, WaitControl};
 use crate::facts::addresses;
 use crate::facts::node;
+use crate::hint::OperatorHint;
 use crate::steps::{maintenance_cordon, readiness};
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{
@@ -218,7 +219,8 @@ impl PodProbe<'_> {
         // because a new node that fails is removed again, together with its pods.
         let any_version = readiness::ReadinessConditions::default();
         let unmet = readiness::unmet_condition(self.kube, name, &any_version).await;
-        why.hints.extend(unmet.unwrap_or_default());
+        why.hints
+            .extend(unmet.unwrap_or_default().map(OperatorHint::from));
         Err(why)
     }
 

@@ -3,6 +3,7 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, RunContext, StepFailure, groups};
+use crate::hint::suggest_options;
 use crate::state::{ClusterHost, ClusterState, PlanOutcome, PlanResult};
 use crate::tools::backup::trial_start::{NO_HOST, NOT_SHOWN, TrialChange, TrialStart};
 use std::sync::Arc;
@@ -67,8 +68,9 @@ async fn run(context: &TrialContext) -> Result<String, StepFailure> {
     match trial.run(&cx.site, cx.wait()).await {
         Ok(result) => Ok(format!("{result}; {NOT_SHOWN}")),
         Err(why) if cx.stop.is_cancelled() => Err(why),
-        Err(why) => Err(why.hint(
-            "if only the trial start has this problem, and not the cluster, add: --without-trial",
-        )),
+        Err(why) => Err(why.hint(suggest_options(
+            "if only the trial start has this problem, and not the cluster, add",
+            "--without-trial",
+        ))),
     }
 }

@@ -6,6 +6,7 @@ use crate::engine::run_identity::lock_machines;
 use crate::facts::certs::etcd_files;
 use crate::facts::certs::rotation;
 use crate::facts::cluster_identity;
+use crate::hint::{list_texts, suggest_command, suggest_options};
 use crate::wording::count_of;
 use futures::future::join_all;
 use kopsrun_backup::certificate::CertificateInfo;
@@ -19,14 +20,14 @@ use std::path::Path;
 impl From<BackupError> for StepFailure {
     fn from(error: BackupError) -> Self {
         match error {
-            BackupError::Refused { message, hints } => Self { message, hints },
+            BackupError::Refused { message, hints } => Self::new(message).hints(hints),
             BackupError::RemoteHost(error) => error.into(),
             BackupError::NoSet { ref sets, .. } => {
-                let hint = if sets.is_empty() { "take one while the nodes are healthy: kopsrun backup certs".to_owned() } else { format!("available sets: {}", sets.join(", ")) };
+                let hint = if sets.is_empty() { suggest_command("take one while the nodes are healthy", "kopsrun backup certs") } else { format!("available sets: {}", sets.join(", ")).into() };
                 Self::new(error.to_string()).hint(hint)
             }
             BackupError::Damaged { .. } => Self::new(error.to_string())
-                .hint("choose another set with --set NAME; to list them: kopsrun backup list"),
+                .hint(suggest_command("choose another set with --set NAME; to list them", "kopsrun backup list")),
             BackupError::Store { denied: true, .. } => Self::new(error.to_string()).hint(
                 "S3 credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials (?profile=NAME)",
             ),
@@ -59,7 +60,10 @@ pub async fn take(
         .zip(connected.into_iter().map(|result| {
             result.map_err(|why| {
                 let StepFailure { message, hints } = why.into();
-                RemoteHostError { message, hints }
+                RemoteHostError {
+                    message,
+                    hints: list_texts(&hints),
+                }
             })
         }))
         .collect();
@@ -300,11 +304,8 @@ async fn live_authorities(
         return Err(StepFailure::new(format!(
             "the CA in the backup of {node} can't be compared with the cluster's CA: no other node could be read"
         ))
-        .hint(format!(
-            "check that {} belongs to this cluster: kopsrun backup show {}",
-            set.manifest.set, set.manifest.set
-        ))
-        .hint("start another node first; or, if you are sure that the CA is correct: --force-ca"));
+        .hint(suggest_command(format!("check that {} belongs to this cluster", set.manifest.set), "kopsrun backup show").value(&set.manifest.set))
+        .hint(suggest_options("start another node first; or, if you are sure that the CA is correct", "--force-ca")));
     }
     Ok(live)
 }

@@ -3,6 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
+use crate::hint::suggest_command;
 use kopsrun_cluster::failover_dialer::FailoverDialer;
 use kopsrun_cluster::kube::{KubeClient, Service, TemporaryAccount};
 
@@ -24,10 +25,10 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ste
     let kube = node::open(site).await?;
     let services = kube.services().await?.keep_namespaces(&NAMESPACES);
     let (namespace, name) = find(&services).ok_or_else(|| {
-        OperationError::new("the Kubernetes dashboard isn't installed in this cluster").hint(
+        StepFailure::new("the Kubernetes dashboard isn't installed in this cluster").hint(
             suggest_command(
                 format!(
-                    "the services {} are not in the namespaces {}; for another service",
+                    "kopsrun looked for the services {} in the namespaces {}; for another service",
                     NAMES.join(", "),
                     NAMESPACES.join(", ")
                 ),

@@ -9,6 +9,7 @@ use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::cli::{output_file, slow_hosts};
 use crate::commands::vault::files;
 use crate::operations::facts::name::guess_name;
+use crate::operations::hint::suggest_command;
 use crate::operations::tools::tunnel;
 use crate::secret::Secret;
 use clap::Args;
@@ -46,8 +47,12 @@ pub(super) fn run(args: &KubeconfigArgs, context: &CommandContext) -> Result<u8,
     if context.terminal && file.is_none() {
         let why =
             "the kubeconfig contains an administrator's key, so it is not shown on a terminal";
-        return Err(CliFailure::new(ExitKind::Refused, why)
-            .hint("write it to a file: kopsrun access kubeconfig --to admin.conf"));
+        return Err(
+            CliFailure::new(ExitKind::Refused, why).hint(suggest_command(
+                "write it to a file",
+                "kopsrun access kubeconfig --to admin.conf",
+            )),
+        );
     }
 
     let site = args.operation.site(context)?;

@@ -3,6 +3,7 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
+use crate::operations::hint::suggest_options;
 use crate::operations::tools::backup::schedule::{SystemdUnit, UNITS};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
@@ -44,7 +45,10 @@ pub(super) fn unit_path(name: &str) -> PathBuf {
 /// has been created yet.
 pub(super) fn require_systemd(context: &CommandContext) -> Result<(), CliFailure> {
     as_root(&["systemctl", "show", "--property=Version"], "", context).map_err(|failure| {
-        failure.hint("a timer needs systemd, and root or sudo; for a line of your own crontab, add: --print cron")
+        failure.hint(suggest_options(
+            "a timer needs systemd, and root or sudo; for a line of your own crontab, add",
+            "--print cron",
+        ))
     })
 }
 

@@ -12,6 +12,7 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::connection::ConnectionMethod;
 use crate::operations::engine::cluster_site::JobDirectory;
+use crate::operations::hint::{suggest_command, suggest_options};
 use crate::operations::tools::backup::schedule::{
     self, CalendarTiming, JobAccount, PodOptions, ScheduledJob, SystemdUnit, UNITS, cronjob,
     crontab, unit_names,
@@ -143,8 +144,12 @@ impl JobFilterArgs {
             return Ok(());
         }
         let message = format!("the job {} is for another inventory", job.name);
-        Err(CliFailure::new(ExitKind::Input, message)
-            .hint("list the jobs: kopsrun backup schedule list"))
+        Err(
+            CliFailure::new(ExitKind::Input, message).hint(suggest_command(
+                "list the jobs",
+                "kopsrun backup schedule list",
+            )),
+        )
     }
 }
 
@@ -201,13 +206,20 @@ fn check_add_args(args: &AddScheduleArgs) -> Result<(), CliFailure> {
     if args.print.is_none() && !host::platform::IS_LINUX {
         return Err(
             CliFailure::new(ExitKind::Input, "systemd timers need a Linux controller")
-                .hint("for a crontab line, add: --print cron"),
+                .hint(suggest_options("for a crontab line, add", "--print cron")),
         );
     }
 
     if let Some(host) = args.operation.connection.accept_new_host_key.first() {
-        return Err(CliFailure::new(ExitKind::Input, "a job can't accept new host keys")
-            .hint(format!("accept the key once, before you add the job: kopsrun status --accept-new-host-key {host}")));
+        return Err(
+            CliFailure::new(ExitKind::Input, "a job can't accept new host keys").hint(
+                suggest_command(
+                    "accept the key once, before you add the job",
+                    "kopsrun status --accept-new-host-key",
+                )
+                .value(&host),
+            ),
+        );
     }
 
     if args.print == Some(PrintFormat::Kubernetes) && args.operation.hosts.inventory.is_empty() {
@@ -236,10 +248,13 @@ fn check_job_conflicts(
             "--print saves the job, and that would change what the timer of {} runs",
             job.name
         );
-        return Err(CliFailure::new(ExitKind::Input, why).hint(format!(
-            "choose another name, or remove that job first: kopsrun backup schedule remove {}",
-            job.name
-        )));
+        return Err(CliFailure::new(ExitKind::Input, why).hint(
+            suggest_command(
+                "choose another name, or remove that job first",
+                "kopsrun backup schedule remove",
+            )
+            .value(&job.name),
+        ));
     }
 
     if args.print.is_none() {
@@ -650,11 +665,15 @@ fn read_job(jobs: &JobDirectory, name: &str) -> Option<io::Result<ScheduledJob>>
 
 fn missing_job(name: &str) -> CliFailure {
     CliFailure::new(ExitKind::Input, format!("there is no job {name}"))
-        .hint("list them: kopsrun backup schedule list")
+        .hint(suggest_command("list them", "kopsrun backup schedule list"))
 }
 
 fn unreadable_job(why: &io::Error, name: &str) -> CliFailure {
-    CliFailure::new(ExitKind::Input, format!("a job can't be read: {why}")).hint(format!(
-        "repair that file, or add the job again after: kopsrun backup schedule remove {name}"
-    ))
+    CliFailure::new(ExitKind::Input, format!("a job can't be read: {why}")).hint(
+        suggest_command(
+            "repair that file, or add the job again after",
+            "kopsrun backup schedule remove",
+        )
+        .value(&name),
+    )
 }

@@ -5,6 +5,7 @@ use super::host_certificates::HostCertificates;
 use super::kubelet_files;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
+use crate::hint::OperatorHint;
 use crate::wording::list_some;
 use futures::future::join_all;
 use jiff::SignedDuration;
@@ -55,7 +56,7 @@ pub struct CertificateListing {
     pub certificates: Vec<CertificateLine>,
     pub unread: Vec<(String, String)>,
     /// Advice about the nodes that could not be read.
-    pub advice: Vec<String>,
+    pub advice: Vec<OperatorHint>,
 }
 
 impl CertificateListing {

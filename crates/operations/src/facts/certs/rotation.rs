@@ -8,6 +8,7 @@ use crate::engine::first_answers::collect_answers;
 use crate::engine::{StepFailure, groups, host_files};
 use crate::facts::settings::items;
 use crate::facts::workloads::has_finished;
+use crate::hint::{OperatorHint, suggest_command};
 use constcat::concat;
 use jiff::Timestamp;
 use kopsrun_backup::fingerprint::history_path;
@@ -24,9 +25,16 @@ use std::time::Duration;
 pub(crate) const DIRECTORY: &str = "/var/lib/kopsrun-rotation";
 pub(crate) const RECORD: &str = concat!(DIRECTORY, "/rotation.json");
 pub(crate) const UNDER_WAY: &str = "a rotation of CAs or of the service account key is under way";
-pub(crate) const FINISH_HINT: &str = "see what is left to do: kopsrun certs rotate --commit --plan";
 /// The time to wait for each further host after one has answered.
 const NEXT_HOST_LIMIT: Duration = Duration::from_millis(500);
+
+/// Returns the hint for a command that finds a rotation under way.
+pub(crate) fn advise_finishing() -> OperatorHint {
+    suggest_command(
+        "see what is left to do",
+        "kopsrun certs rotate --commit --plan",
+    )
+}
 
 /// The purpose for which a key signs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -152,7 +160,7 @@ impl RotatedFiles {
                     "a rotation has changed the CA {path} since the backup of {}",
                     archive.node
                 ))
-                .hint("find a newer set: kopsrun backup list"));
+                .hint(suggest_command("find a newer set", "kopsrun backup list")));
             }
         }
         Ok(())

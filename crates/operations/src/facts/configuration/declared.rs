@@ -272,7 +272,7 @@ mod tests {
 
     fn explain<T>(result: Result<T, StepFailure>) -> String {
         let why = result.err().expect("an error");
-        format!("{why} {}", why.hints.join(" "))
+        why.to_line()
     }
 
     #[test]

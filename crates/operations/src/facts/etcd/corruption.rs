@@ -4,6 +4,7 @@
 //! with itself (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
 
 use crate::engine::StepFailure;
+use crate::hint::suggest_command;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember};
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +55,10 @@ impl DataAgreement {
             "the etcd data of {} differs from the quorum's",
             names.join(", ")
         ))
-        .hint("replace each member that differs: kopsrun recover"))
+        .hint(suggest_command(
+            "replace each member that differs",
+            "kopsrun recover",
+        )))
     }
 }
 
@@ -69,8 +73,14 @@ pub(crate) fn refuse_without_majority(difference: &str, view: &ClusterView) -> S
     }
     failure
         .hint("to see which member is right, read a key from each with etcdctl get")
-        .hint("stop etcd on all members, then keep the data of that one: kopsrun recover --from NODE")
-        .hint("or stop all members, then restore a backup from before the damage: kopsrun restore etcd SET")
+        .hint(suggest_command(
+            "stop etcd on all members, then keep the data of that one",
+            "kopsrun recover --from NODE",
+        ))
+        .hint(suggest_command(
+            "or stop all members, then restore a backup from before the damage",
+            "kopsrun restore etcd SET",
+        ))
 }
 
 /// Returns the IDs of the unhealthy voters during a CORRUPT alarm. Their data can't be compared, so
@@ -90,10 +100,13 @@ pub(crate) fn list_silent_voters(
                 "etcd member {} doesn't answer, so its data can't be compared",
                 member.label()
             ))
-            .hint(format!(
-                "start the member, or remove it if it is lost: kopsrun etcd remove {:x}",
-                member.id
-            )));
+            .hint(
+                suggest_command(
+                    "start the member, or remove it if it is lost",
+                    "kopsrun etcd remove",
+                )
+                .value(&format!("{:x}", member.id)),
+            ));
         }
         ids.push(member.id);
     }

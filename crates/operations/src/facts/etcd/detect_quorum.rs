@@ -5,6 +5,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::require_etcd_hosts;
 use crate::facts::etcd::status;
+use crate::hint::suggest_command;
 use futures::future::join_all;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
 use kopsrun_cluster::etcd::quorum;
@@ -106,7 +107,7 @@ fn refuse_silent_members(hosts: &[&str], why: &EtcdError) -> StepFailure {
         "etcd runs on {}, but no member answers: {why}. It may have quorum and newer data",
         hosts.join(", ")
     ))
-    .hint("if certificates have expired: kopsrun certs renew --only etcd")
+    .hint(suggest_command("if certificates have expired", "kopsrun certs renew --only etcd"))
     .hint("else check the firewall for etcd's client and peer ports, and read etcd's log")
     .hint("if you are sure that it serves nobody, stop etcd on these hosts, then run this command again")
 }

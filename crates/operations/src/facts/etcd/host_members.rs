@@ -3,6 +3,7 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
 use crate::facts::urls::short_name;
+use crate::hint::suggest_command;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
 use std::collections::{BTreeMap, BTreeSet};
@@ -132,10 +133,7 @@ fn identify<'a>(
         "set `etcd_member_name: {}` or `ip: {address}` in the inventory, for the host of that member",
         stray.label()
     ))
-    .hint(format!(
-        "if its host is gone for good: kopsrun etcd remove {:x}",
-        stray.id
-    )))
+    .hint(suggest_command("if its host is gone for good", "kopsrun etcd remove").value(&format!("{:x}", stray.id))))
 }
 
 /// Returns the host of a member, among the hosts of the group `etcd`.

@@ -5,6 +5,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::first_answers::collect_answers;
 use crate::facts::unrecorded::NOT_RECORDED;
+use crate::hint::{OperatorHint, suggest_command};
 use futures::future::join_all;
 use kopsrun_cluster::common_cause::describe_causes;
 use kopsrun_cluster::host_access::HostAccess;
@@ -34,13 +35,18 @@ pub struct EtcdStatus {
     pub split: Option<String>,
 }
 
-/// The hint for a split cluster. Only the operator can decide whose writes are kept.
-pub const SPLIT_ADVICE: &str = "each side takes its own writes: stop etcd on the side whose writes may be lost, then for each of its hosts: kopsrun replace-node NODE --discard-data";
+/// Returns the hint for a split cluster. Only the operator can decide whose writes are kept.
+pub fn advise_on_split() -> OperatorHint {
+    suggest_command(
+        "each side takes its own writes: stop etcd on the side whose writes may be lost, then for each of its hosts",
+        "kopsrun replace-node NODE --discard-data",
+    )
+}
 
 /// Refuses if there is a description of a split. Needed before a membership change.
 pub(crate) fn refuse_split(split: Option<&str>) -> Result<(), StepFailure> {
     split.map_or(Ok(()), |split| {
-        Err(StepFailure::new(split).hint(SPLIT_ADVICE))
+        Err(StepFailure::new(split).hint(advise_on_split()))
     })
 }
 

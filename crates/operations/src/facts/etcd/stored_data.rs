@@ -8,6 +8,7 @@ use crate::engine::groups::ETCD;
 use crate::engine::{StepFailure, host_files};
 use crate::facts::host::list_matching;
 use crate::facts::urls::host_and_port;
+use crate::hint::suggest_command;
 use kopsrun_backup::PlainFile;
 use kopsrun_backup::snapshot::{self, StoredDatabase};
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
@@ -193,7 +194,5 @@ pub(crate) fn refuse_moved_host(host: &str) -> StepFailure {
         "{host} no longer has the address of its etcd member, so etcd can't start there"
     ))
     .hint("give the machine its old address again, also in the inventory, then run this command again")
-    .hint(format!(
-        "or power it off, if another host keeps its address and you don't need the data on {host}, which may be the newest: kopsrun recover --fenced {host}"
-    ))
+    .hint(suggest_command(format!("or power it off, if another host keeps its address and you don't need the data on {host}, which may be the newest"), "kopsrun recover --fenced").value(&host))
 }

@@ -15,6 +15,7 @@ pub mod parse_labels;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{CONTROL_PLANE, control_plane_hosts};
 use crate::engine::{RunContext, StepFailure};
+use crate::hint::suggest_command;
 use crate::wording::list_some;
 use futures::future::join_all;
 use kopsrun_cluster::host_access::HostAccess;
@@ -131,7 +132,10 @@ pub fn check_inventory_groups(
         "{host} has a control-plane label or taint, but is not in the inventory group '{}'",
         CONTROL_PLANE[0]
     ))
-    .hint("add it to that group, and to 'etcd' if it is an etcd member; to generate both groups: kopsrun init --from kubeadm"))
+    .hint(suggest_command(
+        "add it to that group, and to 'etcd' if it is an etcd member; to generate both groups",
+        "kopsrun init --from kubeadm",
+    )))
 }
 
 /// Returns true if the node is Ready and not cordoned.
@@ -395,9 +399,13 @@ pub(crate) fn parse_kubelet_version(node: &Node) -> Result<ReleaseVersion, StepF
         StepFailure::new(format!(
             "{name}: '{reported}' is not a valid kubelet version"
         ))
-        .hint(format!(
-            "its kubelet reports that: repair it, or remove the node: kopsrun remove-node {name}"
-        ))
+        .hint(
+            suggest_command(
+                "its kubelet reports that: repair it, or remove the node",
+                "kopsrun remove-node",
+            )
+            .value(&name),
+        )
     })
 }
 

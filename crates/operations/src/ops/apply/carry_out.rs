@@ -357,10 +357,10 @@ impl ApplyContext {
                 .differences
                 .retain(|difference| difference.kind != DifferenceKind::Remove);
         }
-        let left = [drift.describe_differences(), drift.problems].concat();
-        if !left.is_empty() {
+        let left = drift.describe_differences();
+        if !left.is_empty() || !drift.problems.is_empty() {
             let why = "all steps are done, but the cluster still differs from the inventory";
-            return Err(left.iter().fold(StepFailure::new(why), StepFailure::hint));
+            return Err(StepFailure::new(why).hints(left).hints(drift.problems));
         }
 
         self.options.record_or_warn(&self.cx).await;

@@ -12,6 +12,7 @@ use crate::facts::etcd::host_members;
 use crate::facts::node;
 use crate::facts::node::applied_marks::AppliedMarks;
 use crate::facts::spec::ClusterSpec;
+use crate::hint::{list_texts, suggest_command};
 use crate::ops::renew_certs::{self, RenewOptions};
 use crate::ops::{configure, upgrade};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
@@ -62,7 +63,8 @@ pub(super) fn describe_cluster(
 
     let mut settings = settings?;
     let expiring = expiring?;
-    settings.notes.extend(expiring.hints);
+    let hints = site.hint_completer.complete_hints(&expiring.hints);
+    settings.notes.extend(list_texts(&hints));
     for host in &mut hosts {
         host.has_expiring_certificates = expiring.hosts.contains(&host.name);
     }
@@ -101,7 +103,10 @@ fn require_quorum(state: &ClusterState) -> PlanResult<&ClusterView> {
     let view = state.etcd()?;
     if view.stale || !view.voters().has_quorum() {
         return Err(StepFailure::new("etcd has lost its quorum")
-            .hint("recover it with the least data loss: kopsrun recover")
+            .hint(suggest_command(
+                "recover it with the least data loss",
+                "kopsrun recover",
+            ))
             .into());
     }
     Ok(view)

@@ -9,6 +9,7 @@ use super::facts::{
 use crate::engine::groups::CONTROL_PLANE;
 use crate::engine::groups::ETCD;
 use crate::facts::configuration::group_by_text;
+use crate::hint::{OperatorHint, suggest_command};
 use kopsrun_cluster::ReleaseVersion;
 use serde::Serialize;
 
@@ -40,7 +41,7 @@ pub struct HostDifference {
 pub struct ClusterDrift {
     pub differences: Vec<HostDifference>,
     /// Problems that keep `apply` from changing anything. Each message says what to do.
-    pub problems: Vec<String>,
+    pub problems: Vec<OperatorHint>,
     pub notes: Vec<String>,
 }
 
@@ -65,7 +66,7 @@ pub(super) fn compare(facts: &DriftFacts) -> ClusterDrift {
         .extend(facts.settings.differences.iter().cloned());
     drift
         .problems
-        .extend(facts.settings.problems.iter().cloned());
+        .extend(facts.settings.problems.iter().map(OperatorHint::from));
     drift.notes.extend(facts.settings.notes.iter().cloned());
     if facts.version.is_none() {
         let note = "the inventory has no `kube_version`, so versions are not compared";
@@ -77,31 +78,40 @@ pub(super) fn compare(facts: &DriftFacts) -> ClusterDrift {
 }
 
 /// Returns the problem of this host that keeps `apply` from running, or `None` if it has none.
-fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<String> {
+fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<OperatorHint> {
     let name = &host.name;
     match &host.machine {
         MachineFinding::Reachable => {}
         MachineFinding::Unreachable(why) => {
             return Some(format!(
                 "{name} is unreachable ({why}); repair it, or leave it out with '!{name}' in --limit"
-            ));
+            ).into());
         }
         MachineFinding::Replaced => {
-            return Some(format!(
-                "the node {name} was registered by another machine; if that one is gone: kopsrun replace-node {name}"
-            ));
+            return Some(
+                suggest_command(
+                    format!(
+                        "the node {name} was registered by another machine; if that one is gone"
+                    ),
+                    "kopsrun replace-node",
+                )
+                .value(&name),
+            );
         }
         MachineFinding::RunsNode(node) => {
             return Some(format!(
                 "the machine of {name} runs the node {node}; give the host that name, or set its `ip` to the node's address"
-            ));
+            ).into());
         }
     }
 
     if host.member.is_some() && !host.wants_member {
-        return Some(format!(
-            "{name} is an etcd member, but is not in the group '{ETCD}'; add it to that group"
-        ));
+        return Some(
+            format!(
+                "{name} is an etcd member, but is not in the group '{ETCD}'; add it to that group"
+            )
+            .into(),
+        );
     }
 
     let node = host.node.as_ref()?;
@@ -109,7 +119,7 @@ fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<
     if node.is_control_plane && !host.wants_control_plane {
         return Some(format!(
             "{name} is a control-plane node, but is not in the group '{group}'; to change its role, remove it first"
-        ));
+        ).into());
     }
     // A node that is joining has no role yet.
     if host.wants_control_plane
@@ -119,20 +129,18 @@ fn find_problem(host: &DeclaredHost, version: Option<ReleaseVersion>) -> Option<
     {
         return Some(format!(
             "{name} is in the group '{group}', but no API server answers there; if it is a worker node, remove it before it changes its role"
-        ));
+        ).into());
     }
 
     match (&node.holder, version) {
         (_, Some(version)) if node.kubelet > version => Some(format!(
             "{name} runs v{}, and a downgrade to v{version} is refused; correct `kube_version` in the inventory",
             node.kubelet
-        )),
-        (Some(NodeHolder::Other(run)), _) => Some(format!(
-            "{name} is cordoned by another operation; to keep the node as it is: kopsrun node uncordon {name}; to finish that operation: kopsrun resume {run}"
-        )),
+        ).into()),
+        (Some(NodeHolder::Other(run)), _) => Some(suggest_command(format!("{name} is cordoned by another operation; to keep the node as it is"), "kopsrun node uncordon").value(&name).followed_by(suggest_command("to finish that operation", "kopsrun resume").value(&run))),
         (Some(NodeHolder::Upgrade), None) => Some(format!(
             "the upgrade of {name} is not finished; set `kube_version` in the inventory"
-        )),
+        ).into()),
         _ => None,
     }
 }

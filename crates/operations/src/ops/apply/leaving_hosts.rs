@@ -10,6 +10,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::tagged_playbook::vars;
 use crate::facts::node;
+use crate::hint::{suggest_command, suggest_options};
 use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::{maintenance_cordon, remove};
 use kopsrun_cluster::ObservedMember;
@@ -215,9 +216,11 @@ fn advise_listing(name: &str, why: &str) -> StepFailure {
         .hint(format!(
             "keep {name} in the inventory, but in none of the cluster's groups, until it is removed"
         ))
-        .hint(format!(
-            "if its machine is powered off: kopsrun remove-node {name} --fenced"
-        ))
+        .hint(
+            suggest_command("if its machine is powered off", "kopsrun remove-node")
+                .value(&name)
+                .words("--fenced"),
+        )
 }
 
 /// Refuses unless the machine at the host's address is the one that the cluster knows. `site` includes the host.
@@ -266,9 +269,9 @@ fn refuse_unreachable(host: &SurplusHost, address: &str, mut why: StepFailure) -
     );
     let why = why.hint(format!("if it needs other connection settings, keep {name} in the inventory, but in none of the cluster's groups"));
     if host.is_down {
-        why.hint(format!(
-            "to confirm that its machine is powered off: --fenced {name}"
-        ))
+        why.hint(
+            suggest_options("to confirm that its machine is powered off", "--fenced").value(&name),
+        )
     } else {
         why
     }

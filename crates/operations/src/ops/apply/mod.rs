@@ -25,6 +25,7 @@ use crate::engine::{OperationPlan, RunContext, StepFailure, StepsEnd, locks};
 use crate::facts::addresses;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
+use crate::hint::suggest_command;
 use crate::ops::{Operation, configure};
 use crate::state::{ClusterState, PlanResult, StateReader};
 use crate::steps::change_settings;
@@ -247,8 +248,14 @@ impl Operation for ApplyOptions {
             self.record_or_warn(cx).await;
         }
         let done = OperationReport::done(format!("the cluster runs v{version} on {nodes}"))
-            .hint("get access to it: kopsrun access kubeconfig --to FILE")
-            .hint("take the first backup: kopsrun backup create");
+            .hint(suggest_command(
+                "get access to it",
+                "kopsrun access kubeconfig --to FILE",
+            ))
+            .hint(suggest_command(
+                "take the first backup",
+                "kopsrun backup create",
+            ));
         Ok(ended.into_report(cx, done, "the cluster is not complete"))
     }
 }
@@ -269,8 +276,11 @@ impl ApplyOptions {
     ) -> PlanResult<ClusterCreation> {
         let refusal = |why| {
             StepFailure::new(format!("the hosts have no complete cluster, and {why}"))
-                .hint("to create a new cluster: kopsrun apply")
-                .hint("to bring a lost cluster back from a backup set instead: kopsrun rebuild SET")
+                .hint(suggest_command("to create a new cluster", "kopsrun apply"))
+                .hint(suggest_command(
+                    "to bring a lost cluster back from a backup set instead",
+                    "kopsrun rebuild SET",
+                ))
         };
         if self.no_create {
             return Err(refusal("--no-create is given").into());

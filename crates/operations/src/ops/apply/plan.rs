@@ -10,6 +10,7 @@ use super::compare::{ClusterDrift, DifferenceKind};
 use super::facts::{DeclaredHost, DriftFacts, MemberStanding, SurplusHost};
 use crate::engine::StepFailure;
 use crate::facts::configuration::CLUSTER;
+use crate::hint::{suggest_command, suggest_options};
 use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount, may_remove};
 
@@ -30,9 +31,7 @@ pub(super) fn plan(
     options: &ApplyOptions,
 ) -> Result<ApplyPlan, StepFailure> {
     if let Some((first, others)) = drift.problems.split_first() {
-        return Err(others
-            .iter()
-            .fold(StepFailure::new(first), StepFailure::hint));
+        return Err(StepFailure::new(first.to_string()).hints(others.iter().cloned()));
     }
 
     let mut plan = ApplyPlan {
@@ -141,9 +140,10 @@ impl ApplyPlan {
                 .hint(
                     "check that the inventory is complete, and that it is the one of this cluster",
                 )
-                .hint(format!(
-                    "if all of them are to be removed: --max-prune {count}"
-                )));
+                .hint(
+                    suggest_options("if all of them are to be removed", "--max-prune")
+                        .value(&count),
+                ));
             }
             Some(_) => {}
         }
@@ -198,7 +198,7 @@ impl ApplyPlan {
                     return Err(StepFailure::new(format!(
                         "{name} can't join etcd while a member is unhealthy or a learner"
                     ))
-                    .hint("see which: kopsrun etcd status"));
+                    .hint(suggest_command("see which", "kopsrun etcd status")));
                 }
                 None if host.wants_member => now
                     .step(MembershipChange::AddLearner)
@@ -238,7 +238,7 @@ impl ApplyPlan {
                 "the control-plane node {} is not in the inventory's groups, so it would keep its old version",
                 server.name
             ))
-            .hint("put it back into the inventory, or remove it: --prune"));
+            .hint(suggest_options("put it back into the inventory, or remove it", "--prune")));
         }
 
         let control_plane_hosts = hosts.iter().filter(|host| host.wants_control_plane);

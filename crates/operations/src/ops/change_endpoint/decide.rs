@@ -9,6 +9,7 @@ use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::spec::ClusterSpec;
 use crate::facts::urls::{host_and_port, is_loopback};
 use crate::facts::{control_plane, node};
+use crate::hint::suggest_command;
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::steps::create::local_balancer;
 use crate::steps::reconfigure::replace_files::check_restarts;
@@ -86,7 +87,9 @@ struct ServingApiServer<'a> {
 fn require_api_server(host: ClusterHost<'_>) -> PlanResult<ServingApiServer<'_>> {
     let Some((address, port)) = control_plane::api_address(host.machine()?) else {
         let why = StepFailure::new(format!("the API server on {} is not running", host.name));
-        return Err(why.hint("see what to do: kopsrun doctor").into());
+        return Err(why
+            .hint(suggest_command("see what to do", "kopsrun doctor"))
+            .into());
     };
     Ok(ServingApiServer {
         host: host.name,

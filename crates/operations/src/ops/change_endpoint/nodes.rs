@@ -13,6 +13,7 @@ use crate::facts::restart_mark::RestartMark;
 use crate::facts::spec::ApiEndpoint;
 use crate::facts::urls::{host_and_port, is_loopback};
 use crate::facts::{control_plane, node};
+use crate::hint::suggest_command;
 use crate::steps::create::local_balancer;
 use crate::steps::reconfigure::replace_files::{FileReplacement, change_in_waves};
 use crate::steps::route::move_endpoint::reads_kubeconfig;
@@ -245,8 +246,9 @@ impl EndpointContext {
             })
         };
         let on_timeout = |_| {
-            StepFailure::new("an API server has not loaded its new certificate")
-                .hint("see which, and restart it: kopsrun certs list")
+            StepFailure::new("an API server has not loaded its new certificate").hint(
+                suggest_command("see which, and restart it", "kopsrun certs list"),
+            )
         };
         self.cx
             .wait()
@@ -278,10 +280,7 @@ impl EndpointContext {
             let hint = self
                 .find_balancer_image(name)
                 .map(|image| format!("check that the node can pull {image}"));
-            StepFailure {
-                message: format!("{name} reaches no ready API server at {new}"),
-                hints: hint.into_iter().collect(),
-            }
+            StepFailure::new(format!("{name} reaches no ready API server at {new}")).hints(hint)
         };
         self.cx
             .wait()

@@ -6,6 +6,7 @@ use crate::engine::{PlanPart, RunContext, StepFailure};
 use crate::facts::configuration::{self, pod, rules};
 use crate::facts::spec::ClusterSpec;
 use crate::facts::{concurrent_maintenance, control_plane, node};
+use crate::hint::suggest_options;
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::steps::readiness::ReadinessConditions;
 use crate::steps::rolling::{self, RollingTarget};
@@ -126,10 +127,10 @@ fn refuse_changes(drift: &SettingsDrift) -> Result<(), StepFailure> {
     hints.extend(configuration::advise_keeping(
         edited().map(|node| (&*node.host, &*node.edits)),
     ));
-    hints.push("to lose them, add: --discard-edits".to_owned());
+    let discard = suggest_options("to lose them, add", "--discard-edits");
     let message =
         "the new settings would undo changes that were made by hand on the nodes".to_owned();
-    Err(StepFailure { message, hints })
+    Err(StepFailure::new(message).hints(hints).hint(discard))
 }
 
 /// Refuses a node whose components would not take their updates. If its API server's certificate

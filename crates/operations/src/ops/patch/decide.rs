@@ -8,6 +8,7 @@ use crate::engine::{RunContext, StepFailure, groups};
 use crate::facts::etcd::host_members;
 use crate::facts::system_packages::SystemState;
 use crate::facts::{concurrent_maintenance, machine, node};
+use crate::hint::list_texts;
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use crate::steps::drain::DrainSettings;
 use crate::steps::rolling::{self, RollingContext, RollingOptions, RollingTarget};
@@ -101,7 +102,7 @@ fn ask_about_losses(
         .ask_about_losses(cx, &selected, state)
         .attempt()?;
     Ok(answer.unwrap_or_else(|why| {
-        let hints = why.hints.join("; ");
+        let hints = list_texts(&why.hints).join("; ");
         let text = format!("on a node that has updates, {}: {hints}", why.message);
         state.inform(None, text);
         options.drain.clone()

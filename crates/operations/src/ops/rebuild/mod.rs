@@ -14,6 +14,7 @@ mod steps;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::spec::ClusterSpec;
+use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanChecks, PlanResult};
 use crate::steps::create::{self, ClusterPresence, ClusterSeed};
@@ -147,7 +148,10 @@ impl Operation for RebuildOptions {
             rebuild.workloads.get().map_or("", String::as_str)
         ))
         .hint("restore the contents of volumes from their own backups")
-        .hint("back up the new machines: kopsrun backup create");
+        .hint(suggest_command(
+            "back up the new machines",
+            "kopsrun backup create",
+        ));
         Ok(ended.into_report(cx, done, "the machines keep what was installed"))
     }
 }
@@ -156,8 +160,11 @@ impl Operation for RebuildOptions {
 /// origin is refused by the creation code instead.
 fn refuse_existing_cluster(evidence: &str) -> StepFailure {
     StepFailure::new(format!("a rebuild needs empty machines, but {evidence}"))
-        .hint("if the cluster is down, bring it back with the least data loss: kopsrun recover")
-        .hint("to see whether it runs: kopsrun status")
+        .hint(suggest_command(
+            "if the cluster is down, bring it back with the least data loss",
+            "kopsrun recover",
+        ))
+        .hint(suggest_command("to see whether it runs", "kopsrun status"))
 }
 
 /// Returns the notes of the plan about what the rebuild loses, and about its risks.

@@ -7,6 +7,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
 use crate::facts::urls;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::create::ClusterPresence;
 use kopsrun_cluster::kube::PORT;
@@ -64,8 +65,14 @@ pub(super) fn require_silence(
         contents.set.manifest.set
     ))
     .hint("to replace it, power its machines off first")
-    .hint("for a test, use --isolated on machines that can't reach it, or a lab: kopsrun backup drill --full")
-    .hint("to repair it instead, with its own inventory: kopsrun recover")
+    .hint(suggest_command(
+        "for a test, use --isolated on machines that can't reach it, or a lab",
+        "kopsrun backup drill --full",
+    ))
+    .hint(suggest_command(
+        "to repair it instead, with its own inventory",
+        "kopsrun recover -i FILE",
+    ))
     .into())
 }
 

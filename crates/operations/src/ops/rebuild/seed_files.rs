@@ -6,6 +6,7 @@ use super::set_contents::SetContents;
 use crate::engine::StepFailure;
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::spec::ClusterSpec;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::create::SeedFile;
 use jiff::Timestamp;
@@ -150,7 +151,10 @@ pub(super) fn require_same_keys(
                 "the control-plane nodes {} and {} have different keys in {path}",
                 source.node, other.node
             ))
-            .hint("choose a set from before they differed: kopsrun backup list"));
+            .hint(suggest_command(
+                "choose a set from before they differed",
+                "kopsrun backup list",
+            )));
         }
     }
     Ok(())
@@ -183,9 +187,10 @@ pub(super) fn require_keys(
             "no control-plane node in the backup set has all CAs and keys: {} lacks {path}",
             node.node
         ))
-        .hint(
-            "with an external CA, set the machines up with kubeadm, then: kopsrun restore etcd SET",
-        ));
+        .hint(suggest_command(
+            "with an external CA, set the machines up with kubeadm, then",
+            "kopsrun restore etcd SET",
+        )));
     }
 
     let files = KEYS
@@ -201,7 +206,10 @@ pub(super) fn require_keys(
                 "the CA {} in the backup set has expired",
                 file.path
             ))
-            .hint("check the controller's clock, or choose a newer set: kopsrun backup list"));
+            .hint(suggest_command(
+                "check the controller's clock, or choose a newer set",
+                "kopsrun backup list",
+            )));
         }
     }
     Ok(())

@@ -3,6 +3,7 @@
 use super::configuration::{RecordedCluster, StaticPod};
 use super::seed_files;
 use crate::engine::StepFailure;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanResult};
 use crate::tools::backup::unpacked_set::{ArchivedFiles, UnpackedSet, parse_mapping};
 use kopsrun_backup::manifest::SnapshotManifest;
@@ -71,7 +72,10 @@ fn require_snapshot(set: &BackupSet) -> Result<&SnapshotManifest, StepFailure> {
             "a rebuild needs an etcd snapshot and the nodes' keys, but {} has only one of them",
             set.manifest.set
         ))
-        .hint("choose a set whose name begins with `cluster-`: kopsrun backup list")),
+        .hint(suggest_command(
+            "choose a set whose name begins with `cluster-`",
+            "kopsrun backup list",
+        ))),
     }
 }
 
@@ -123,13 +127,13 @@ fn refuse_layout(set: &BackupSet, why: &str) -> StepFailure {
     StepFailure::new(format!(
         "a rebuild needs a kubeadm cluster with stacked etcd, and {name} is not from one: {why}"
     ))
-    .hint(format!(
-        "get the old CAs and keys: kopsrun backup fetch {name} --to DIR"
-    ))
+    .hint(
+        suggest_command("get the old CAs and keys", "kopsrun backup fetch")
+            .value(&name)
+            .words("--to DIR"),
+    )
     .hint("set the machines up with the tool that made the cluster, and with these keys")
-    .hint(format!(
-        "then bring the data back: kopsrun restore etcd {name}"
-    ))
+    .hint(suggest_command("then bring the data back", "kopsrun restore etcd").value(&name))
 }
 
 /// Chooses the control-plane node whose files are restored. It must have run the API server as a

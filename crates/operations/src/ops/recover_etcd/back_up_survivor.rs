@@ -5,6 +5,7 @@ use super::select_survivor::SurvivingData;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::stored_data::read_log;
+use crate::hint::suggest_command;
 use crate::tools::backup::{self, CreateBackupOptions, drill};
 use crate::wording::count_of;
 use kopsrun_backup::manifest::{HashKv, SnapshotManifest};
@@ -73,9 +74,10 @@ pub(super) async fn rescue(
         StepFailure::new(format!(
             "etcd doesn't start from the data on {name}: {error}"
         ))
-        .hint(
-            "use another host's data (--from HOST), or restore a backup: kopsrun restore etcd SET",
-        )
+        .hint(suggest_command(
+            "use another host's data (--from HOST), or restore a backup",
+            "kopsrun restore etcd SET",
+        ))
     };
 
     let ending = read_log(remote, &survivor.host, wal::commit_all).await?;

@@ -16,6 +16,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{
     OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepFailure, StepsEnd,
 };
+use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::ops::restore_etcd::{self, RestoreEtcdOptions, RestoreOverrides};
 use crate::state::{ClusterState, PlanResult};
@@ -154,7 +155,7 @@ pub(super) fn find_earlier_set(
         for (host, end) in list_log_ends(site, state)? {
             let end = end.map_err(|why| {
                 StepFailure::new(format!("{host} may have newer etcd data than the backup set {}, and they can't be read: {why}", rescued.set))
-                    .hint(format!("try again, or restore the data of that set: kopsrun recover --from {}", rescued.host))
+                    .hint(suggest_command("try again, or restore the data of that set", "kopsrun recover --from").value(&rescued.host))
             })?;
             if end.cluster == rescued.cluster && end.index > rescued.index {
                 return Ok(None);

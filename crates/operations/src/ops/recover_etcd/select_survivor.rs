@@ -6,6 +6,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::stored_data::KnownMembers;
+use crate::hint::{suggest_command, suggest_options};
 use crate::ops::restore_etcd::decide::{addresses, find_earlier_intent, is_at};
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use jiff::Timestamp;
@@ -125,7 +126,10 @@ fn require_no_quorum<'a>(
         "etcd has quorum: {} of {} voters are healthy, so there is nothing to recover",
         quorum.healthy, quorum.voters
     ))
-    .hint("to repair failed members instead: kopsrun recover")
+    .hint(suggest_command(
+        "to repair failed members instead",
+        "kopsrun recover",
+    ))
     .into())
 }
 
@@ -205,7 +209,10 @@ fn choose_voter<'a>(
         logs.retain(|log| log.host != host);
         let why = format!("{host} is a {role}, and etcd can't be recovered from a {role}'s data");
         if from.is_some() || logs.is_empty() {
-            let hint = "recover from a voter's data or from a backup: kopsrun recover";
+            let hint = suggest_command(
+                "recover from a voter's data or from a backup",
+                "kopsrun recover",
+            );
             return Err(StepFailure::new(why).hint(hint).into());
         }
         notes.push(why);
@@ -227,10 +234,8 @@ fn require_too_few_disks(
         "enough members for quorum still have their data ({}): starting them together loses nothing",
         names.join(", ")
     ))
-    .hint("start them: kopsrun recover")
-    .hint(format!(
-        "if that fails, recover from the member with the newest log: --from {best_host}"
-    )))
+    .hint(suggest_command("start them", "kopsrun recover"))
+    .hint(suggest_options("if that fails, recover from the member with the newest log", "--from").value(&best_host)))
 }
 
 /// Refuses if a host is unreachable and not fenced.
@@ -243,9 +248,13 @@ fn require_fenced(
             "{name} is unreachable, and its etcd may still be running: {why}"
         ))
         .hint("it may have newer data than the other members")
-        .hint(format!(
-            "bring it back, or confirm that it is lost or powered off: --fenced {name}"
-        )));
+        .hint(
+            suggest_options(
+                "bring it back, or confirm that it is lost or powered off",
+                "--fenced",
+            )
+            .value(&name),
+        ));
     }
     Ok(())
 }
@@ -290,10 +299,13 @@ fn require_hosts_for_members(
         "etcd member {} is on no host of the inventory group 'etcd', and may still be running",
         member.name
     ))
-    .hint(format!(
-        "add {host} to the group 'etcd', or confirm that it is powered off: --fenced {}",
-        member.name
-    )))
+    .hint(
+        suggest_options(
+            format!("add {host} to the group 'etcd', or confirm that it is powered off"),
+            "--fenced",
+        )
+        .value(&member.name),
+    ))
 }
 
 /// Describes how many changes are lost, compared with the last revision that the controller saw.
@@ -407,8 +419,12 @@ fn furthest<'a>(logs: &[MemberLog<'a>], named: Option<&str>) -> Result<MemberLog
     }
 
     let Some(best) = logs.iter().max_by_key(|log| log.position) else {
-        return Err(StepFailure::new("no host has readable etcd data")
-            .hint("restore the newest verified backup: kopsrun recover"));
+        return Err(
+            StepFailure::new("no host has readable etcd data").hint(suggest_command(
+                "restore the newest verified backup",
+                "kopsrun recover",
+            )),
+        );
     };
 
     let cluster = best.identity.cluster;
@@ -417,10 +433,7 @@ fn furthest<'a>(logs: &[MemberLog<'a>], named: Option<&str>) -> Result<MemberLog
             "{} has data of etcd cluster {cluster:x}, but {} has data of cluster {:x}",
             best.host, other.host, other.identity.cluster
         ))
-        .hint(format!(
-            "choose the host whose data to keep: --from {}",
-            best.host
-        ))),
+        .hint(suggest_options("choose the host whose data to keep", "--from").value(&best.host))),
         None => Ok(*best),
     }
 }

@@ -7,6 +7,7 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{RunContext, StepFailure, WaitControl, groups};
 use crate::facts::workloads::WorkloadSet;
 use crate::facts::{addresses, controllers, node};
+use crate::hint::{OperatorHint, suggest_command};
 use crate::ops::child_run::{self, ChildRun};
 use crate::ops::driver::FROM_REPORT;
 use crate::ops::recover_etcd::select_survivor::{LogEnd, list_log_ends};
@@ -40,7 +41,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 struct RecoveryProgress {
     actions: Vec<RecoveryAction>,
     /// The hints of these actions, with the tasks that remain for the operator.
-    hints: Vec<String>,
+    hints: Vec<OperatorHint>,
 }
 
 impl RecoverOptions {
@@ -139,7 +140,8 @@ impl RecoverOptions {
             );
             if done.actions.contains(&action) || replaces_data && has_begun {
                 let why = "the cluster is still failing, or has failed again, after the last recovery operation";
-                let why = StepFailure::new(why).hint("find the cause: kopsrun doctor");
+                let why =
+                    StepFailure::new(why).hint(suggest_command("find the cause", "kopsrun doctor"));
                 return Ok(OperationReport::failed(why));
             }
 
@@ -158,11 +160,11 @@ impl RecoverOptions {
                 cx.warn(None, format!("the fenced nodes have no out-of-service taint, so their pods may not move: {why}"));
             }
 
-            let command = format!("kopsrun {action}");
-            done.hints.retain(|hint| !hint.ends_with(&command));
+            let command = action.to_string();
+            done.hints.retain(|hint| !hint.ends_with_command(&command));
             done.hints.extend(report.next);
             done.hints.retain(|hint| {
-                !hint.ends_with("kopsrun recover") && !outcome::is_about_health(hint)
+                !hint.ends_with_command("recover") && !outcome::is_about_health(hint)
             });
 
             has_begun |= !matches!(action, RecoveryAction::RenewCerts(_));
@@ -227,7 +229,7 @@ impl RecoverOptions {
         let (mut report, _) = show_whole(&restore, is_new).run(cx).await?;
         if is_new && report.end == RunEnd::Refused {
             // The refusal may name an option that only `restore etcd` has.
-            report = report.hint(format!("the surviving member is stopped, and its data is backed up; to restore it with other options: kopsrun restore etcd {set}"));
+            report = report.hint(suggest_command("the surviving member is stopped, and its data is backed up; to restore it with other options", "kopsrun restore etcd").value(&set));
             report = child_run::report_failure(cx, report, true);
         }
         Ok(report)
@@ -273,7 +275,10 @@ impl RecoverOptions {
                 "{host} may have newer etcd data than when this run began, and they can't be read: {why}"
             );
             return Err(StepFailure::new(why)
-                .hint("try again, or see what a new recovery would keep: kopsrun recover --plan")
+                .hint(suggest_command(
+                    "try again, or see what a new recovery would keep",
+                    "kopsrun recover --plan",
+                ))
                 .into());
         }
 
@@ -292,7 +297,10 @@ impl RecoverOptions {
         let why =
             format!("this run can't be resumed: {host} has newer etcd data than when it began");
         Err(StepFailure::new(why)
-            .hint("see what a new recovery would keep: kopsrun recover --plan")
+            .hint(suggest_command(
+                "see what a new recovery would keep",
+                "kopsrun recover --plan",
+            ))
             .into())
     }
 
@@ -420,14 +428,22 @@ async fn report_end(
     {
         match check_workloads(cx, &node, fenced, has_changed).await {
             Ok(found) => short = found,
-            Err(why) => problems.extend([why.message].into_iter().chain(why.hints)),
+            Err(why) => problems.extend(
+                [OperatorHint::from(why.message)]
+                    .into_iter()
+                    .chain(why.hints),
+            ),
         }
     }
     describe_end(problems, short, has_changed)
 }
 
 /// Returns the last lines of a recovery. `short` describes the workloads that still lack pods.
-fn describe_end(problems: Vec<String>, short: Vec<String>, has_changed: bool) -> OperationReport {
+fn describe_end(
+    problems: Vec<OperatorHint>,
+    short: Vec<String>,
+    has_changed: bool,
+) -> OperationReport {
     let unchanged = if has_changed {
         ""
     } else {
@@ -436,7 +452,10 @@ fn describe_end(problems: Vec<String>, short: Vec<String>, has_changed: bool) ->
     if problems.is_empty() {
         return OperationReport::done(format!("nothing is left to recover{unchanged}"))
             .hints(shorten_list(short))
-            .hint("to check certificates, disks and backups too: kopsrun doctor");
+            .hint(suggest_command(
+                "to check certificates, disks and backups too",
+                "kopsrun doctor",
+            ));
     }
     let why = format!("the cluster is not whole, and the rest needs you{unchanged}");
     OperationReport::failed(StepFailure::new(why)).hints(problems)

@@ -8,6 +8,7 @@ use crate::engine::{RunContext, StepFailure, groups};
 use crate::facts::addresses;
 use crate::facts::etcd::{self, detect_quorum};
 use crate::facts::{fence, node};
+use crate::hint::suggest_command;
 use crate::ops::fence_node::FenceOptions;
 use crate::steps::fence::release_pods::set_out_of_service;
 use kopsrun_journal::{EventSink, RunEnd};
@@ -47,7 +48,7 @@ impl RecoverOptions {
                 return Err(StepFailure::new(format!(
                     "{node} is running, but kopsrun can't log in, so it is not powered off"
                 ))
-                .hint("see why: kopsrun doctor")
+                .hint(suggest_command("see why", "kopsrun doctor"))
                 .into());
             }
 

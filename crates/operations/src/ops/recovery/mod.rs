@@ -13,6 +13,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, StepFailure, groups};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::fence;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::ops::replace_node;
 use crate::ops::restore_etcd::decide::find_intent_of_run;
 use crate::ops::restore_etcd::{self, facts::RestoreIntent};
@@ -88,7 +89,7 @@ pub(crate) struct RecoveryPlan {
     pub notes: Vec<String>,
     pub actions: Vec<RecoveryAction>,
     /// The problems that no action can fix, each with advice for the operator.
-    pub problems: Vec<String>,
+    pub problems: Vec<OperatorHint>,
     /// The name of any node, to own the test pod. `None` if no node was read from Kubernetes.
     pub any_node: Option<String>,
     /// The nodes that are not Ready, although they run on their own machines.
@@ -227,10 +228,12 @@ fn refuse_unreachable(mut hosts: Vec<(String, StepFailure)>) -> Option<StepFailu
 
 /// Describes an unreachable host. The text is the same for etcd members and nodes, so that a host
 /// that is both is listed only once.
-fn describe_unreached(host: &str) -> String {
-    format!(
-        "{host} is unreachable; after replacing its machine: kopsrun recover --accept-new-host-key {host}"
+fn describe_unreached(host: &str) -> OperatorHint {
+    suggest_command(
+        format!("{host} is unreachable; after replacing its machine"),
+        "kopsrun recover --accept-new-host-key",
     )
+    .value(&host)
 }
 
 impl DisasterFacts<'_> {

@@ -4,6 +4,7 @@ use super::{DisasterFacts, RecoveryAction, RecoveryPlan, describe_unreached};
 use crate::engine::groups;
 use crate::facts::etcd::separate_control_planes;
 use crate::facts::node;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_cluster::kube::{Node, is_ready};
 
@@ -34,9 +35,13 @@ impl DisasterFacts<'_> {
         for host in &hosts {
             match node::find(self.site, nodes, host) {
                 Some(found) => known.push((host, found)),
-                None if workers.contains(host) => plan.problems.push(format!(
-                    "{host} is not a Kubernetes node; to add it: kopsrun add-node {host}"
-                )),
+                None if workers.contains(host) => plan.problems.push(
+                    suggest_command(
+                        format!("{host} is not a Kubernetes node; to add it"),
+                        "kopsrun add-node",
+                    )
+                    .value(&host),
+                ),
                 None => {}
             }
         }
@@ -51,8 +56,10 @@ impl DisasterFacts<'_> {
                 Ok(false) => plan.actions.push(RecoveryAction::ReplaceNode(host.clone())),
                 Ok(true) if is_ready(found) || self.late_nodes.contains(&name) => ready += 1,
                 Ok(true) => {
-                    plan.problems
-                        .push(format!("{host} is not Ready; see why: kopsrun doctor"));
+                    plan.problems.push(suggest_command(
+                        format!("{host} is not Ready; see why"),
+                        "kopsrun doctor",
+                    ));
                     plan.unready_nodes.push(name);
                 }
                 Err(problem) if plan.problems.contains(&problem) => {}
@@ -85,12 +92,12 @@ impl DisasterFacts<'_> {
     }
 
     /// Returns whether the node runs on the host's machine, or the problem if that can't be read.
-    fn has_own_machine(&self, name: &str, node: &Node) -> PlanResult<Result<bool, String>> {
+    fn has_own_machine(&self, name: &str, node: &Node) -> PlanResult<Result<bool, OperatorHint>> {
         let host = self.state.host(name);
         let runs_node = host.runs_node(node).attempt();
         if host.why_unreachable()?.is_some() {
             return Ok(Err(describe_unreached(name)));
         }
-        Ok(runs_node?.map_err(|why| why.message))
+        Ok(runs_node?.map_err(|why| why.message.into()))
     }
 }

@@ -5,6 +5,7 @@ use super::{DisasterFacts, RecoveryAction, RecoveryPlan};
 use crate::engine::{StepFailure, groups};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::{host_members, status};
+use crate::hint::{OperatorHint, suggest_command};
 use crate::state::{PlanOutcome, PlanResult, collect_all};
 use crate::steps::update_apiservers;
 use kopsrun_cluster::ClusterView;
@@ -47,28 +48,31 @@ impl DisasterFacts<'_> {
                 stored.revision
             ))
             .hint("if its member was removed because its data differed, that revision is wrong: discard the data")
-            .hint(format!(
-                "to keep the newer data, stop the running etcd, then: kopsrun recover --from {name}"
-            )),
+            .hint(suggest_command("to keep the newer data, stop the running etcd, then", "kopsrun recover --from").value(&name)),
             Err(why) => StepFailure::new(format!("the etcd data on {name} is damaged: {why}")),
         };
-        let way = self.advise_discarding(view, name);
-        let hint = format!("to discard the data on {name}{way}");
+        let hint = self.advise_discarding(&format!("to discard the data on {name}"), view, name);
         Err(failure.hint(hint).into())
     }
 
-    /// Returns the end of a hint on how to discard the data of `host`. During a NOSPACE alarm it
+    /// Returns a hint on how to discard the data of `host`. During a NOSPACE alarm it
     /// does not suggest `replace-node`, which would refuse and refer back to `recover`.
-    fn advise_discarding(&self, view: &ClusterView, host: &str) -> String {
+    fn advise_discarding(&self, purpose: &str, view: &ClusterView, host: &str) -> OperatorHint {
         if !view.has_alarm("NOSPACE") {
-            return format!(": kopsrun replace-node {host} --discard-data");
+            return suggest_command(purpose, "kopsrun replace-node")
+                .value(host)
+                .words("--discard-data");
         }
         match host_members::find_member(self.site, view, host).filter(|seen| !seen.healthy()) {
-            Some(seen) => format!(
-                ", first remove its member: kopsrun etcd remove {:x}",
-                seen.member.id
+            Some(seen) => suggest_command(
+                format!("{purpose}, first remove its member"),
+                "kopsrun etcd remove",
+            )
+            .value(&format!("{:x}", seen.member.id)),
+            None => suggest_command(
+                format!("{purpose}, first clear the NOSPACE alarm"),
+                "kopsrun etcd reclaim",
             ),
-            None => ", first clear the NOSPACE alarm: kopsrun etcd reclaim".to_owned(),
         }
     }
 
@@ -93,13 +97,18 @@ impl DisasterFacts<'_> {
             return Err(StepFailure::new(format!(
                 "{host} has data of a different etcd cluster than the running one"
             ))
-            .hint(format!(
-                "to keep the running cluster and discard the data on {host}{}",
-                self.advise_discarding(view, host)
+            .hint(self.advise_discarding(
+                &format!("to keep the running cluster and discard the data on {host}"),
+                view,
+                host,
             ))
-            .hint(format!(
-                "to keep the data on {host} instead, stop the running members, then: kopsrun recover --from {host}"
-            )));
+            .hint(
+                suggest_command(
+                    format!("to keep the data on {host} instead, stop the running members, then"),
+                    "kopsrun recover --from",
+                )
+                .value(&host),
+            ));
         }
         Ok(())
     }
@@ -154,15 +163,15 @@ impl DisasterFacts<'_> {
 
         let unhealthy = view.members.iter().filter(|seen| !seen.healthy());
         plan.problems.extend(unhealthy.map(|seen| {
-            format!(
-                "etcd member {} isn't healthy; see why: kopsrun doctor",
-                seen.member.label()
+            suggest_command(
+                format!("etcd member {} isn't healthy; see why", seen.member.label()),
+                "kopsrun doctor",
             )
         }));
         plan.problems.extend(
             view.alarms
                 .iter()
-                .map(|alarm| format!("etcd has raised an alarm: {alarm}")),
+                .map(|alarm| OperatorHint::from(format!("etcd has raised an alarm: {alarm}"))),
         );
 
         if plan.actions.is_empty() {
@@ -316,8 +325,11 @@ fn check_can_reclaim(view: &ClusterView) -> Result<(), StepFailure> {
         "the NOSPACE alarm can't be cleared while etcd member {} is unhealthy",
         seen.member.label()
     ))
-    .hint(format!(
-        "start the member, or remove it if it is lost: kopsrun etcd remove {:x}",
-        seen.member.id
-    )))
+    .hint(
+        suggest_command(
+            "start the member, or remove it if it is lost",
+            "kopsrun etcd remove",
+        )
+        .value(&format!("{:x}", seen.member.id)),
+    ))
 }

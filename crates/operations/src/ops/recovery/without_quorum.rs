@@ -5,6 +5,7 @@ use super::{DisasterFacts, RecoveryAction};
 use crate::engine::StepFailure;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::stored_data::KnownMembers;
+use crate::hint::suggest_command;
 use crate::state::{PlanResult, collect_all};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::quorum::quorum;
@@ -41,7 +42,7 @@ impl DisasterFacts<'_> {
             return Ok(RecoveryAction::Restore(set));
         }
         let Some((stored, host, _)) = best else {
-            return Err(StepFailure::new("no voter has usable data, and this controller has no verified backup of the cluster").hint("look for a backup, also in the stores: kopsrun backup list; then: kopsrun restore etcd SET").into());
+            return Err(StepFailure::new("no voter has usable data, and this controller has no verified backup of the cluster").hint(suggest_command("look for a backup, also in the stores", "kopsrun backup list").followed_by(suggest_command("then", "kopsrun restore etcd SET"))).into());
         };
 
         let voters = known.voters();
@@ -63,7 +64,10 @@ impl DisasterFacts<'_> {
             {
                 return Err(
                     StepFailure::new("the hosts have data of different etcd clusters")
-                        .hint("choose the host whose data to keep: kopsrun recover --from NODE")
+                        .hint(suggest_command(
+                            "choose the host whose data to keep",
+                            "kopsrun recover --from NODE",
+                        ))
                         .into(),
                 );
             }
@@ -110,17 +114,27 @@ impl DisasterFacts<'_> {
 
         // If no voter has data, do not suggest `--from`: it would only refer back to `recover`.
         let offer_disks = |why: StepFailure| match on_disk {
-            Some(_) => why.hint("or keep the data on a disk: kopsrun recover --from NODE --plan"),
+            Some(_) => why.hint(suggest_command(
+                "or keep the data on a disk",
+                "kopsrun recover --from NODE --plan",
+            )),
             None => why,
         };
         if set.verification.is_none() {
             let why = StepFailure::new(format!(
                 "backup set {name} has the newest data, but is not verified"
             ))
-            .hint(format!(
-                "verify it, then run this command again: kopsrun backup drill {name}"
-            ))
-            .hint("if that fails, restore another backup set: kopsrun restore etcd SET");
+            .hint(
+                suggest_command(
+                    "verify it, then run this command again",
+                    "kopsrun backup drill",
+                )
+                .value(&name),
+            )
+            .hint(suggest_command(
+                "if that fails, restore another backup set",
+                "kopsrun restore etcd SET",
+            ));
             return Err(offer_disks(why).into());
         }
 
@@ -138,9 +152,14 @@ impl DisasterFacts<'_> {
             let why = StepFailure::new(format!(
                 "the data on {host} can't be compared with backup set {name}: {why}"
             ))
-            .hint(format!(
-                "see what restoring the backup would lose: kopsrun restore etcd {name} --plan"
-            ));
+            .hint(
+                suggest_command(
+                    "see what restoring the backup would lose",
+                    "kopsrun restore etcd",
+                )
+                .value(&name)
+                .words("--plan"),
+            );
             return Err(offer_disks(why).into());
         }
 

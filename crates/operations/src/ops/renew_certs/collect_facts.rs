@@ -70,12 +70,17 @@ fn refuse_unread(
 ) -> StepFailure {
     let hosts: Vec<&str> = unread.iter().map(|(host, _)| host.as_str()).collect();
     let names = hosts.join(", ");
-    let limit = groups::advise_limit(site, &options.hosts, &hosts);
+    let limit = groups::advise_limit(
+        "or renew only the other hosts",
+        site,
+        &options.hosts,
+        &hosts,
+    );
     StepFailure::new(format!(
         "{names} can't be read, so old certificates would stay"
     ))
     .with_causes(unread)
-    .hint(format!("or renew only the other hosts: {limit}"))
+    .hint(limit)
 }
 
 impl ClusterCertificates {

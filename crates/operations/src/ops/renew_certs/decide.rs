@@ -9,6 +9,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::ETCD;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::machine::refuse_obstacles;
+use crate::hint::OperatorHint;
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::wording::count_of;
 use jiff::{SignedDuration, Timestamp};
@@ -82,7 +83,7 @@ pub(crate) struct DueCertificates {
     /// would finish an earlier attempt.
     pub(crate) hosts: BTreeSet<String>,
     /// Hints for the certificates that are also due, but that kopsrun cannot renew.
-    pub(crate) hints: Vec<String>,
+    pub(crate) hints: Vec<OperatorHint>,
 }
 
 /// Finds the certificates that are due. Earlier attempts are considered only if `cx` is given.

@@ -7,6 +7,7 @@ use crate::facts::certs::certificate_summary::CertificateSummary;
 use crate::facts::certs::credential_paths::is_in_trust_store;
 use crate::facts::certs::kubelet_files::{has_rotated_name, is_client_certificate, is_rotated};
 use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
+use crate::hint::suggest_command;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::HostRoles;
 use kopsrun_backup::find_certificates::FileRights;
@@ -267,7 +268,16 @@ pub(super) fn plan(
             if issued.not_after <= soon
                 && (issued.not_after > now || is_client_certificate(&place.path))
             {
-                remaining.add_due(&leaf, format!("if '{subject}' belongs on {host}, renew it: kopsrun certs renew --limit {host} --path {path}"));
+                remaining.add_due(
+                    &leaf,
+                    suggest_command(
+                        format!("if '{subject}' belongs on {host}, renew it"),
+                        "kopsrun certs renew --limit",
+                    )
+                    .value(&host)
+                    .words("--path")
+                    .value(&path),
+                );
             }
         }
 
@@ -372,7 +382,10 @@ fn end(
             authority.issued.subject,
             last.strftime("%F")
         ))
-        .hint("renew the CA first: kopsrun certs renew --ca"));
+        .hint(suggest_command(
+            "renew the CA first",
+            "kopsrun certs renew --ca",
+        )));
     }
 
     let old_length = old.not_after.duration_since(old.not_before);

@@ -6,6 +6,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationStop;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::{detect_quorum, status};
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanOutcome, PlanResult};
 use futures::future::join_all;
 use kopsrun_cluster::etcd::quorum::{VoterCount, quorum};
@@ -60,7 +61,7 @@ impl HealthBefore {
                 "etcd has no quorum: {} of {} voters are healthy, so the effect of new certificates can't be checked",
                 voters.healthy, voters.total
             ))
-            .hint("check the members: kopsrun etcd status")
+            .hint(suggest_command("check the members", "kopsrun etcd status"))
             .into());
         }
 
@@ -128,7 +129,7 @@ impl HealthBefore {
         let on_timeout = |why| {
             let waited = HEALTHY_LIMIT.as_secs();
             StepFailure::new(format!("etcd is still unhealthy after {waited} s: {why}"))
-                .hint("check the members: kopsrun etcd status")
+                .hint(suggest_command("check the members", "kopsrun etcd status"))
         };
 
         let voters = cx

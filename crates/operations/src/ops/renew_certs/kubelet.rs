@@ -7,6 +7,7 @@ use crate::engine::StepFailure;
 use crate::facts::certs::certificate_summary::CertificateSummary;
 use crate::facts::certs::kubelet_files::is_rotated;
 use crate::facts::machine::read_machine;
+use crate::hint::suggest_command;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::is_ready;
 use std::time::Duration;
@@ -77,9 +78,12 @@ impl RenewContext {
                 "the kubelet on {host} has had a new certificate for {} s, but {why}",
                 READY_LIMIT.as_secs()
             ))
-            .hint(format!(
-                "check its log: kopsrun exec {host} -b -m command -a 'journalctl -u kubelet -n 50'"
-            ))
+            .hint(
+                suggest_command("check its log", "kopsrun exec")
+                    .value(&host)
+                    .words("-b -m command -a")
+                    .value("journalctl -u kubelet -n 50"),
+            )
         };
 
         self.cx

@@ -22,6 +22,7 @@ pub use facts::{CertificateUse, RenewOptions};
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
 use std::sync::Arc;
@@ -87,14 +88,14 @@ impl Operation for RenewOptions {
         let mut done = match &facts.context {
             Some(renewal) => OperationReport::done(renewal.done.get().cloned().unwrap_or_default())
                 .hints(renewal.unwell.iter().map(|host| {
-                    format!("the control plane of {host} was unhealthy before, and was not checked; to do that: kopsrun doctor")
+                    suggest_command(format!("the control plane of {host} was unhealthy before, and was not checked; to do that"), "kopsrun doctor")
                 }))
                 .hint(format!(
                     "the old certificates are kept in the same directories as *{}{}",
                     kopsrun_backup::find_certificates::BEFORE,
                     cx.run.id()
                 ))
-                .hint("back up the new certificates: kopsrun backup certs")
+                .hint(suggest_command("back up the new certificates", "kopsrun backup certs"))
                 .hints(facts.is_incomplete.then(|| {
                     "some certificates were not renewed: the plan's notes name them".to_owned()
                 })),
@@ -110,7 +111,13 @@ impl Operation for RenewOptions {
             .as_ref()
             .and_then(|renewal| renewal.quorum_of_damaged_etcd.get());
         if let Some(has_quorum) = has_quorum {
-            done.next.insert(0, "the new certificates are in place; bring the rest of the cluster back: kopsrun recover".to_owned());
+            done.next.insert(
+                0,
+                suggest_command(
+                    "the new certificates are in place; bring the rest of the cluster back",
+                    "kopsrun recover",
+                ),
+            );
             if !has_quorum && !self.is_best_effort {
                 done = OperationReport::failed(done.to_failure());
             }

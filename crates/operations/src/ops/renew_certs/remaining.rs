@@ -4,6 +4,7 @@
 use super::facts::LeafCertificate;
 use crate::facts::certs::certificate_summary::CertificateSummary;
 use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
+use crate::hint::{OperatorHint, suggest_command};
 use jiff::Timestamp;
 use kopsrun_cluster::quote;
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ pub(super) struct RemainingCertificates {
     pub(super) first: Option<(Timestamp, String)>,
     /// The due certificates by their fingerprints. A value has a flag that is true for a leaf
     /// certificate that etcd does not read, which sorts it last, and the hint.
-    due: BTreeMap<String, (bool, String)>,
+    due: BTreeMap<String, (bool, OperatorHint)>,
 }
 
 impl RemainingCertificates {
@@ -34,8 +35,8 @@ impl RemainingCertificates {
 
     /// Records a due certificate with its hint. If it has several copies, the hint for one that
     /// etcd reads is preferred.
-    pub(super) fn add_due(&mut self, leaf: &LeafCertificate, hint: String) {
-        let new = (!leaf.is_read_by_etcd, hint);
+    pub(super) fn add_due(&mut self, leaf: &LeafCertificate, hint: impl Into<OperatorHint>) {
+        let new: (bool, OperatorHint) = (!leaf.is_read_by_etcd, hint.into());
         let known = self.due.entry(leaf.issued.fingerprint.clone());
         let known = known.or_insert_with(|| new.clone());
         if known.0 && !new.0 {
@@ -68,8 +69,9 @@ impl RemainingCertificates {
             self.add_end(ca.not_after, format!("the CA '{issuer}'"));
             if ca.not_after <= now + EXPIRY_WARNING_PERIOD {
                 let day = ca.not_after.strftime("%F");
-                let hint = format!(
-                    "the CA '{issuer}' is valid only until {day}; renew it: kopsrun certs renew --ca"
+                let hint = suggest_command(
+                    format!("the CA '{issuer}' is valid only until {day}; renew it"),
+                    "kopsrun certs renew --ca",
                 );
                 self.due.insert(ca.fingerprint.clone(), (false, hint));
             }
@@ -80,7 +82,7 @@ impl RemainingCertificates {
         self.due.len()
     }
 
-    pub(super) fn hints(&self) -> Vec<String> {
+    pub(super) fn hints(&self) -> Vec<OperatorHint> {
         let mut all: Vec<_> = self.due.values().collect();
         all.sort();
         let hints = all.into_iter().take(MAX_HINTS);

@@ -6,6 +6,7 @@ use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::{fence, node};
+use crate::hint::suggest_command;
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
 use crate::steps::join::{self, JoinRequest, ReplacedNode};
 use crate::steps::order::NodePlacement;
@@ -285,19 +286,21 @@ fn refuse_lost_address(host: &str, address: &str) -> StepFailure {
     StepFailure::new(format!(
         "the control plane on {host} is configured for {address}, but the machine no longer has that address"
     ))
-    .hint(format!(
-        "assign {address} to the machine again, or reinstall its operating system and then run: kopsrun replace-node {host} --accept-new-host-key {host}"
-    ))
+    .hint(suggest_command(format!("assign {address} to the machine again, or reinstall its operating system and then run"), "kopsrun replace-node").value(&host).words("--accept-new-host-key").value(&host))
 }
 
 fn refuse_healthy(host: &str) -> StepFailure {
     StepFailure::new(format!("{host} is healthy (Ready); nothing was changed"))
-        .hint(format!(
-            "to replace it with another machine: kopsrun replace-node {host} --with NEWNODE"
-        ))
-        .hint(format!(
-            "to rebuild it on the same machine: kopsrun replace-node {host} --in-place"
-        ))
+        .hint(
+            suggest_command("to replace it with another machine", "kopsrun replace-node")
+                .value(&host)
+                .words("--with NEWNODE"),
+        )
+        .hint(
+            suggest_command("to rebuild it on the same machine", "kopsrun replace-node")
+                .value(&host)
+                .words("--in-place"),
+        )
 }
 
 /// Builds the refusal for a dead node at whose address no machine is reachable.
@@ -310,12 +313,35 @@ fn refuse_without_machine(site: &ClusterSite, host: &str, why: StepFailure) -> S
     let (first, fenced) = if fence::has_device(site, host) {
         ("have it powered off", "")
     } else {
-        ("power it off", " --fenced")
+        ("power it off", "--fenced")
     };
     failure
-        .hint(format!("start a new machine at its address, then: kopsrun replace-node {host} --accept-new-host-key {host}"))
-        .hint(format!("or {first}, and use another host: kopsrun replace-node {host} --with NEWNODE{fenced}"))
-        .hint(format!("or {first}, and do without it: kopsrun remove-node {host}{fenced}"))
+        .hint(
+            suggest_command(
+                "start a new machine at its address, then",
+                "kopsrun replace-node",
+            )
+            .value(&host)
+            .words("--accept-new-host-key")
+            .value(&host),
+        )
+        .hint(
+            suggest_command(
+                format!("or {first}, and use another host"),
+                "kopsrun replace-node",
+            )
+            .value(host)
+            .words("--with NEWNODE")
+            .words(fenced),
+        )
+        .hint(
+            suggest_command(
+                format!("or {first}, and do without it"),
+                "kopsrun remove-node",
+            )
+            .value(host)
+            .words(fenced),
+        )
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use crate::engine::playbook_path;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanEffects, RunContext, StepFailure, StepsEnd};
 use crate::facts::node;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult, PlanStop, StateReader};
 use crate::steps::lock_cluster_for_intents;
@@ -118,7 +119,10 @@ fn describe_unknown_host(site: &ClusterSite, name: &str) -> StepFailure {
         return failure;
     }
     failure
-        .hint("name a host, not an etcd member; to see the host of a dead member: kopsrun doctor")
+        .hint(suggest_command(
+            "name a host, not an etcd member; to see the host of a dead member",
+            "kopsrun doctor",
+        ))
         .hint("a new host must be in the inventory, in the groups of the old one")
 }
 
@@ -255,7 +259,7 @@ impl Operation for ReplaceOptions {
 
 /// Returns a hint if this node was replaced in the last hour, so that a repeated command is not a
 /// surprise.
-fn replaced_lately(cx: &RunContext, node: &str) -> Option<String> {
+fn replaced_lately(cx: &RunContext, node: &str) -> Option<OperatorHint> {
     let now = Timestamp::now();
     let tries = cx.list_tries(&[COMMAND], now - SignedDuration::from_hours(24));
     let run = tries.ok()?.into_iter().find(|run| {
@@ -267,9 +271,13 @@ fn replaced_lately(cx: &RunContext, node: &str) -> Option<String> {
 
     let ago = now.duration_since(run.last).as_mins();
     let id = &run.meta.id;
-    Some(format!(
-        "{node} was replaced {ago} min ago: kopsrun runs show {id}"
-    ))
+    Some(
+        suggest_command(
+            format!("{node} was replaced {ago} min ago"),
+            "kopsrun runs show",
+        )
+        .value(&id),
+    )
 }
 
 /// The known properties of the machine that replaces the node.

@@ -7,6 +7,7 @@ use crate::facts::control_plane;
 use crate::facts::copy_binary::EtcdPrograms;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::{events, separate_control_planes, stored_data};
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_backup::BackupSet;
 use kopsrun_cluster::ReleaseVersion;
@@ -196,7 +197,10 @@ fn find_member_host(
     Err(StepFailure::new(format!(
         "{name} has no etcd settings, and {set} has none for it"
     ))
-    .hint("remove it from the group 'etcd' and restore on the other hosts, then: kopsrun replace-node OLD --with NEW")
+    .hint(suggest_command(
+        "remove it from the group 'etcd' and restore on the other hosts, then",
+        "kopsrun replace-node OLD --with NEW",
+    ))
     .into())
 }
 

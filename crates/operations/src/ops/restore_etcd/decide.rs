@@ -12,6 +12,7 @@ use crate::facts::cluster_identity;
 use crate::facts::etcd::detect_quorum::LiveMember;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::{self, RestoreHost};
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use crate::tools::backup::drill::DrillPrograms;
 use jiff::Timestamp;
@@ -104,12 +105,17 @@ fn require_set<'a>(
 ) -> PlanResult<(&'a BackupSet, &'a SnapshotManifest)> {
     let set = state.controller_set(name)?.ok_or_else(|| {
         StepFailure::new(format!("there is no backup set {name}"))
-            .hint("list them: kopsrun backup list")
-            .hint("to restore a snapshot file, import it first: kopsrun backup import FILE")
+            .hint(suggest_command("list them", "kopsrun backup list"))
+            .hint(suggest_command(
+                "to restore a snapshot file, import it first",
+                "kopsrun backup import FILE",
+            ))
     })?;
     let manifest = set.manifest.snapshot.as_ref().ok_or_else(|| {
-        StepFailure::new(format!("backup set {name} has no etcd snapshot"))
-            .hint("find a backup set that has etcd keys: kopsrun backup list")
+        StepFailure::new(format!("backup set {name} has no etcd snapshot")).hint(suggest_command(
+            "find a backup set that has etcd keys",
+            "kopsrun backup list",
+        ))
     })?;
     Ok((set, manifest))
 }
@@ -126,10 +132,8 @@ fn check_resumed_run(run_id: &str, intent: &RestoreIntent, state: &ClusterState)
         "this run can't be resumed: etcd has had a quorum since, or the hosts have changed. Restoring {set} \
          needs a new run"
     ))
-    .hint("look for a newer backup (`kopsrun backup list`) or for a member's surviving data: kopsrun recover --plan")
-    .hint(format!(
-        "otherwise, see what a new restore would lose: kopsrun restore etcd {set} --plan"
-    ))
+    .hint(suggest_command("look for a newer backup (`kopsrun backup list`) or for a member's surviving data", "kopsrun recover --plan"))
+    .hint(suggest_command("otherwise, see what a new restore would lose", "kopsrun restore etcd").value(&set).words("--plan"))
     .into())
 }
 

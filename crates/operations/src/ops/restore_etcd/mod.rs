@@ -21,6 +21,7 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::run_identity::lock_machines;
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
 use crate::facts::etcd::{member_host, status};
+use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult, StateReader};
 use crate::wording::count_of;
@@ -105,13 +106,17 @@ impl Operation for RestoreEtcdOptions {
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
         let joins = facts.empty_hosts.iter().map(|host| {
-            format!("{host} is not an etcd member yet; add it: kopsrun replace-node {host}")
+            suggest_command(
+                format!("{host} is not an etcd member yet; add it"),
+                "kopsrun replace-node",
+            )
+            .value(&host)
         });
         let done = OperationReport::done(facts.context.verified.get().cloned().unwrap_or_default())
             .hints(joins)
             .hints(self.overrides.fenced.iter().map(|host| crate::steps::remove::advise_wiping(host)))
             .hint("restart everything that caches cluster state, such as operators and GitOps controllers")
-            .hint("when the cluster is healthy, delete the old data: kopsrun restore commit");
+            .hint(suggest_command("when the cluster is healthy, delete the old data", "kopsrun restore commit"));
         let undone = if facts.context.running {
             "the restored data stays in place"
         } else {
@@ -171,7 +176,7 @@ pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, StepFailu
             "{} is not healthy, so the old data is kept: it may still be needed",
             unhealthy.member.label()
         ))
-        .hint("check the members: kopsrun etcd status"));
+        .hint(suggest_command("check the members", "kopsrun etcd status")));
     }
 
     let group = site.inventory.group_hosts(ETCD).unwrap_or_default();

@@ -4,6 +4,7 @@ use super::facts::{RestoreFacts, RestoreIntent, RestoreOverrides};
 use crate::engine::StepFailure;
 use crate::facts::etcd::etcd_service::no_kubelet;
 use crate::facts::etcd::member_host::RestoreMachine;
+use crate::hint::{suggest_command, suggest_options};
 use crate::state::PlanChecks;
 use crate::wording::count_of;
 use constcat::concat;
@@ -151,7 +152,7 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
                 "the running etcd is not the cluster that was backed up: {} of {} voters are healthy, cluster id {:x}",
                 now.healthy, now.voters, now.cluster_id
             ))
-            .hint("a member that lost its disk may have started a new cluster; check: kopsrun etcd status")
+            .hint(suggest_command("a member that lost its disk may have started a new cluster; check", "kopsrun etcd status"))
             .hint(STOP));
         }
 
@@ -162,7 +163,7 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
         {
             return Err(StepFailure::new(format!("the running etcd has restarted empty or from older data: it has {} at revision {revision}, but {} has \
                  {} at revision {}", count_of(keys, "key"), facts.set, count_of(facts.set_keys, "key"), facts.set_revision))
-            .hint("if this etcd is in use, a restore would lose everything written to it; check: kopsrun etcd status")
+            .hint(suggest_command("if this etcd is in use, a restore would lose everything written to it; check", "kopsrun etcd status"))
             .hint(format!(
                 "if it lost its disk and started empty: {STOP}"
             )));
@@ -170,12 +171,27 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
 
         return Err(match now.unwell.as_slice() {
             [] => failure
-                .hint(format!("to get deleted objects back and keep all else: kopsrun restore objects {} TYPE/NAME", facts.set))
-                .hint("if they were deleted minutes ago, at once: kopsrun restore objects --deleted")
-                .hint(format!("to set the whole cluster back: kopsrun restore etcd {} --rollback", facts.set)),
+                .hint(
+                    suggest_command(
+                        "to get deleted objects back and keep all else",
+                        "kopsrun restore objects",
+                    )
+                    .value(&facts.set)
+                    .words("TYPE/NAME"),
+                )
+                .hint(suggest_command(
+                    "if they were deleted minutes ago, at once",
+                    "kopsrun restore objects --deleted",
+                ))
+                .hint(
+                    suggest_command("to set the whole cluster back", "kopsrun restore etcd")
+                        .value(&facts.set)
+                        .words("--rollback"),
+                ),
             unwell => unwell.iter().fold(failure, |f, member| {
-                f.hint(format!(
-                    "replace the unhealthy member {member} instead: kopsrun replace-node NODE"
+                f.hint(suggest_command(
+                    format!("replace the unhealthy member {member} instead"),
+                    "kopsrun replace-node NODE",
                 ))
             }),
         });
@@ -202,7 +218,10 @@ fn check_cluster_identity(
     {
         return Err(
             StepFailure::new(format!("{} is from another cluster: {why}", facts.set)).hint(
-                "to restore it anyway (existing certificates are not replaced): --other-cluster",
+                suggest_options(
+                    "to restore it anyway (existing certificates are not replaced)",
+                    "--other-cluster",
+                ),
             ),
         );
     }
@@ -218,11 +237,8 @@ fn check_verification(
             "{} is not verified: etcd may fail to start from it",
             facts.set
         ))
-        .hint(format!(
-            "verify it first: kopsrun backup drill {}",
-            facts.set
-        ))
-        .hint("or accept the risk: --unverified"));
+        .hint(suggest_command("verify it first", "kopsrun backup drill").value(&facts.set))
+        .hint(suggest_options("or accept the risk", "--unverified")));
     }
     Ok(())
 }
@@ -239,9 +255,13 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
             "{host} is unreachable, and its etcd may still be running: {why}"
         ))
         .hint("two clusters at the same addresses would destroy each other's data")
-        .hint(format!(
-            "bring it back, or power it off and confirm that: --fenced {host}"
-        )));
+        .hint(
+            suggest_options(
+                "bring it back, or power it off and confirm that",
+                "--fenced",
+            )
+            .value(&host),
+        ));
     }
 
     let stranger = facts
@@ -252,9 +272,7 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
         return Err(StepFailure::new(format!(
             "etcd member {member} of the backed-up cluster is on no host of the inventory group 'etcd', and may still be running"
         ))
-        .hint(format!(
-            "add its host to the group 'etcd', or confirm that it is powered off: --fenced {member}"
-        )));
+        .hint(suggest_options("add its host to the group 'etcd', or confirm that it is powered off", "--fenced").value(&member)));
     }
 
     if facts.machines.is_empty() {
@@ -309,8 +327,8 @@ fn check_version(machine: &RestoreMachine, of: Option<ReleaseVersion>) -> Result
         "{host} has etcd {version}, which can't start from data written by etcd {of}"
     ))
     .hint(format!("to install etcd {of} with the restore, unpack that release on the controller and add: --programs DIR"))
-    .hint(format!("for a static pod or Docker, set the image of etcd {of} and its flags by hand; the set has the old files: kopsrun backup fetch SET --to DIR"))
-    .hint("or choose a newer backup set: kopsrun backup list"))
+    .hint(suggest_command(format!("for a static pod or Docker, set the image of etcd {of} and its flags by hand; the set has the old files"), "kopsrun backup fetch SET --to DIR"))
+    .hint(suggest_command("or choose a newer backup set", "kopsrun backup list")))
 }
 
 /// Makes the decisions of a new restore: its members, and how far the revision is raised.

@@ -57,7 +57,7 @@ fn lost() -> RestoreFacts {
 /// Asserts that the plan is refused, and that the message or the hints contain all `words`.
 fn refused(facts: &RestoreFacts, overrides: &RestoreOverrides, words: &[&str]) {
     let why = plan(facts, overrides, "t").expect_err("refused");
-    let text = format!("{} {}", why.message, why.hints.join(" "));
+    let text = why.to_line();
     for word in words {
         assert!(text.contains(word), "no '{word}' in: {text}");
     }

@@ -9,6 +9,7 @@ use crate::facts::api_resources::{ServedResource, encode_segment};
 use crate::facts::cluster_identity;
 use crate::facts::live_objects::{ObjectLocation, describe_deletion};
 use crate::facts::settings::to_text;
+use crate::hint::{suggest_command, suggest_options};
 use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::tools::backup::drill::DrillPrograms;
 use crate::tools::backup::stored_objects::select::{DEFINITIONS, NAMESPACES};
@@ -94,7 +95,10 @@ fn require_own_set<'a>(name: &str, state: &'a ClusterState) -> PlanResult<&'a Ba
     if let Some(cluster) = cluster? {
         cluster_identity::check_same_cluster(set, cluster).map_err(|why| {
             StepFailure::new(format!("{name} is from another cluster: {why}")).hint(
-                "to copy objects between clusters, use that cluster's inventory, and add: --print",
+                suggest_options(
+                    "to copy objects between clusters, use that cluster's inventory, and add",
+                    "--print",
+                ),
             )
         })?;
     }
@@ -137,7 +141,7 @@ fn check_namespace(
         "the namespace {namespace} was made again after the backup, and these objects in it could read what is restored: {}",
         list_some(foreign)
     ))
-    .hint("if a restore or an administrator has made it, add: --trust-namespace")
+    .hint(suggest_options("if a restore or an administrator has made it, add", "--trust-namespace"))
     .hint(format!(
         "otherwise find out whose it is, and delete it: kubectl get rolebindings,pods -o wide -n {namespace}"
     ))
@@ -176,7 +180,7 @@ fn check_readable(selected: &SelectedObjects, skip: &[String]) -> Result<(), Ste
         Some((key, why)) => Err(StepFailure::new(format!(
             "{key} can't be read from the backup set: {why}"
         ))
-        .hint(format!("to restore the rest, add: --skip {}", key.resource))),
+        .hint(suggest_options("to restore the rest, add", "--skip").value(&key.resource))),
         None => Ok(()),
     }
 }
@@ -237,8 +241,8 @@ fn refuse_deletion(
     let key = &object.key;
     Err(StepFailure::new(format!("{key} is still being deleted: {why}"))
         .hint("kopsrun removes no finalizer: make its controller finish, or remove it yourself if that controller is gone")
-        .hint(format!("to restore the rest without it, add: --skip {}/{}", key.resource, key.name))
-        .hint(format!("the backup set keeps the objects; when the deletion has ended: kopsrun resume {}", cx.run.id())))
+        .hint(suggest_options("to restore the rest without it, add", "--skip").value(&format!("{}/{}", key.resource, key.name)))
+        .hint(suggest_command("the backup set keeps the objects; when the deletion has ended", "kopsrun resume").value(cx.run.id())))
 }
 
 /// Checks each object whose namespace and CRD already exist with a server-side dry run. Returns
@@ -296,8 +300,11 @@ fn require_served(object: &SnapshotObject, served: &[ServedResource]) -> Result<
         "the cluster doesn't serve {} {}, which {key} needs",
         resource.api_version, resource.kind
     ))
-    .hint("to convert it by hand, get its YAML with: --print")
-    .hint(format!("to restore the rest, add: --skip {}", key.resource)))
+    .hint(suggest_options(
+        "to convert it by hand, get its YAML with",
+        "--print",
+    ))
+    .hint(suggest_options("to restore the rest, add", "--skip").value(&key.resource)))
 }
 
 /// Refuses an object that the API server finds invalid. Returns a warning for any other error.

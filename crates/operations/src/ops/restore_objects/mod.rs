@@ -14,6 +14,7 @@ mod volumes;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::hint::{OperatorHint, suggest_command};
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
 use crate::tools::backup::stored_objects::ObjectSelection;
@@ -57,7 +58,7 @@ pub(crate) struct ObjectRestore {
 impl RestoreObjectsOptions {
     /// Returns a hint with the command that repeats this restore from the same backup set. The
     /// original command may take a new set, in which the last deletion is that of a replacement.
-    fn advise_repetition(&self) -> String {
+    fn advise_repetition(&self) -> OperatorHint {
         let selection = &self.selection;
         let flags = [
             ("--deleted", selection.is_deleted),
@@ -67,20 +68,23 @@ impl RestoreObjectsOptions {
             ("--trust-namespace", self.trusts_namespace),
         ];
 
-        let mut words = selection.names.clone();
-        words.extend(
-            flags
-                .iter()
-                .filter(|(_, is_set)| *is_set)
-                .map(|(flag, _)| (*flag).to_owned()),
-        );
-        words.extend(selection.namespace.iter().map(|name| format!("-n {name}")));
-        words.extend(self.skip.iter().map(|pattern| format!("--skip {pattern}")));
-        format!(
-            "repeat the restore only with this set: kopsrun restore objects {} {}",
-            self.set,
-            words.join(" ")
-        )
+        let purpose = "repeat the restore only with this set";
+        let mut hint = suggest_command(purpose, "kopsrun restore objects").value(&self.set);
+        for name in &selection.names {
+            hint = hint.value(name);
+        }
+        for (flag, is_set) in flags {
+            if is_set {
+                hint = hint.words(flag);
+            }
+        }
+        if let Some(namespace) = &selection.namespace {
+            hint = hint.words("-n").value(namespace);
+        }
+        for pattern in &self.skip {
+            hint = hint.words("--skip").value(pattern);
+        }
+        hint
     }
 }
 
@@ -145,10 +149,9 @@ impl Operation for RestoreObjectsOptions {
                 "{message}; the data of {} is NOT restored",
                 count_of(decisions.losses.len(), "volume")
             );
-            OperationReport::failed(StepFailure {
-                message,
-                hints: shorten_list(decisions.losses.clone()).collect(),
-            })
+            OperationReport::failed(
+                StepFailure::new(message).hints(shorten_list(decisions.losses.clone())),
+            )
         };
 
         let is_whole = ended.is_done() && decisions.losses.is_empty();

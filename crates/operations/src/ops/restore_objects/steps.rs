@@ -9,6 +9,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};
 use crate::facts::live_objects::{self, ObjectUids, ObjectWrite};
 use crate::facts::settings::{items, to_text};
+use crate::hint::{suggest_command, suggest_options};
 use crate::tools::backup::stored_objects::manifest::CreationStage;
 use crate::tools::backup::stored_objects::select::NAMESPACES;
 use crate::wording::{count_of, list_some};
@@ -124,16 +125,19 @@ pub(super) fn build_write(object: &PlannedObject, live: Option<&Json>) -> Object
 pub(super) fn describe_rejection(object: &PlannedObject, why: &KubeError) -> StepFailure {
     let key = &object.stored.key;
     let other_way = if object.action == ObjectAction::Overwrite {
-        "if a field is immutable, delete the object, and restore it from the same set"
+        "if a field is immutable, delete the object, and restore it from the same set".into()
     } else {
-        "to edit it and create it by hand, get its YAML with: --print"
+        suggest_options(
+            "to edit it and create it by hand, get its YAML with",
+            "--print",
+        )
     };
     StepFailure::new(format!("{:.600}", why.to_string()))
         .hint(other_way)
-        .hint(format!(
-            "to restore the rest without it, add: --skip {}/{}",
-            key.resource, key.name
-        ))
+        .hint(
+            suggest_options("to restore the rest without it, add", "--skip")
+                .value(&format!("{}/{}", key.resource, key.name)),
+        )
 }
 
 /// Returns the status to restore for a custom resource, or `None` for any other object. Some
@@ -192,8 +196,9 @@ async fn wait_for_quota(
         })
     };
     let on_timeout = |_| {
-        StepFailure::new(format!("Kubernetes has not counted the usage of {key}"))
-            .hint("check kube-controller-manager: kopsrun status")
+        StepFailure::new(format!("Kubernetes has not counted the usage of {key}")).hint(
+            suggest_command("check kube-controller-manager", "kopsrun status"),
+        )
     };
     writer
         .restore
@@ -275,7 +280,7 @@ impl<'r> ConnectedRestore<'r> {
             if is_final(why) && wait.duration() > PAUSE * 4 || wait.duration() > WAIT_LIMIT {
                 let mut failure = describe_rejection(object, why);
                 if failed.len() > 1 {
-                    failure.hints.push(format!(
+                    failure = failure.hint(format!(
                         "all that failed: {}",
                         list_some(
                             failed

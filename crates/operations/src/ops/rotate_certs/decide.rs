@@ -7,6 +7,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{PlanPart, RunContext, StepFailure, groups};
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::node;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_cluster::kube::Node;
@@ -105,7 +106,9 @@ fn list_serving_nodes(has_kubernetes: bool, state: &ClusterState) -> PlanResult<
 
     if etcd?.stale {
         let failure = StepFailure::new("etcd has no quorum");
-        return Err(failure.hint("find the cause: kopsrun doctor").into());
+        return Err(failure
+            .hint(suggest_command("find the cause", "kopsrun doctor"))
+            .into());
     }
     nodes
 }

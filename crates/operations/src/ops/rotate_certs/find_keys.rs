@@ -5,6 +5,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::certs::host_keys::list_host_keys;
 use crate::facts::certs::rotation::{KeyPurpose, RotatedKey};
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_backup::HostRoles;
 
@@ -24,7 +25,10 @@ pub(crate) fn refuse_expired_authority(
             let day = authority.not_after.strftime("%F");
             let failure = StepFailure::new(format!("{} expired on {day}", authority.name));
             return Err(failure
-                .hint("renew it first: kopsrun certs renew --ca")
+                .hint(suggest_command(
+                    "renew it first",
+                    "kopsrun certs renew --ca",
+                ))
                 .into());
         }
     }

@@ -27,6 +27,7 @@ pub(crate) use find_keys::refuse_expired_authority;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
 use crate::steps::rolling::RollingOptions;
@@ -148,12 +149,12 @@ impl Operation for RotateCertsOptions {
         let done = match self.goal {
             RotationGoal::Rotate => OperationReport::done("the cluster uses the new keys; THE OLD ONES STILL WORK")
                 .hint("give new credentials to all people and programs outside the cluster")
-                .hint("then see what still needs the old keys: kopsrun certs rotate --commit --plan"),
+                .hint(suggest_command("then see what still needs the old keys", "kopsrun certs rotate --commit --plan")),
             RotationGoal::Back => OperationReport::done(proof),
             RotationGoal::Commit => OperationReport::done(proof).hint("older backup sets have the old keys, and a rebuild from one brings them back").hints(if_kubernetes("bootstrap tokens depend on no key and still work; list them on a control-plane node: kubeadm token list")),
             RotationGoal::Extend => OperationReport::done("all hosts have the renewed CAs")
                 .hints(if_kubernetes("running pods and kubeconfigs outside the cluster keep the old expiry date: restart or replace them before it"))
-                .hint("back up the new certificates: kopsrun backup certs"),
+                .hint(suggest_command("back up the new certificates", "kopsrun backup certs")),
         };
         Ok(ended.into_report(cx, done, "hosts that are done keep the change"))
     }

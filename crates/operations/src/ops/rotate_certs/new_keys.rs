@@ -8,6 +8,7 @@ use crate::engine::{StepCheck, StepFailure, host_files};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
 use crate::facts::certs::rotation::{DIRECTORY, RECORD, RotatedKey, RotationRecord};
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanResult};
 use crate::steps::credentials::SKEW;
 use crate::tools::sign_certs;
@@ -308,7 +309,10 @@ pub(super) fn extend_authority(
             "{} is signed by another CA, or no host has its private key",
             key.describe()
         ))
-        .hint("to replace it by another CA, see: kopsrun certs rotate --help")
+        .hint(suggest_command(
+            "to replace it by another CA, see",
+            "kopsrun certs rotate --help",
+        ))
         .into());
     };
 

@@ -12,6 +12,7 @@ use crate::facts::certs::rotation::{DIRECTORY, KeyPurpose};
 use crate::facts::etcd::status;
 use crate::facts::node;
 use crate::facts::settings::to_text;
+use crate::hint::suggest_command;
 use crate::steps::{publish_trust, supervise};
 use crate::tools::backup::safety_set;
 use crate::wording::list_some;
@@ -151,8 +152,10 @@ impl RotateContext {
             }))
         };
         let on_timeout = |why| {
-            StepFailure::new(format!("etcd is not back: {why}"))
-                .hint("the files are in place; see what else is wrong: kopsrun doctor")
+            StepFailure::new(format!("etcd is not back: {why}")).hint(suggest_command(
+                "the files are in place; see what else is wrong",
+                "kopsrun doctor",
+            ))
         };
         self.cx
             .wait()

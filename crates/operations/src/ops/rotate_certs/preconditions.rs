@@ -10,10 +10,11 @@ use crate::engine::{StepFailure, groups};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
 use crate::facts::certs::host_keys::{SIGNING_KEY_FLAG, list_etcd_instances};
-use crate::facts::certs::rotation::{FINISH_HINT, KeyPurpose};
+use crate::facts::certs::rotation::{KeyPurpose, advise_finishing};
 use crate::facts::etcd::{events, host_members};
 use crate::facts::machine::refuse_obstacles;
 use crate::facts::node;
+use crate::hint::{OperatorHint, suggest_command, suggest_options};
 use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::steps::reconfigure::replace_files::check_restarts;
 use crate::wording::list_some;
@@ -22,7 +23,9 @@ use kopsrun_cluster::kube::is_ready;
 use kopsrun_cluster::machine::ComponentKind;
 use std::collections::BTreeMap;
 
-const CONTINUE_HINT: &str = "finish it first: kopsrun certs rotate";
+fn advise_continuing() -> OperatorHint {
+    suggest_command("finish it first", "kopsrun certs rotate")
+}
 
 impl RotateContext {
     /// Returns true if this run begins a new rotation.
@@ -73,8 +76,9 @@ impl RotateContext {
 
         if options.goal != RotationGoal::Commit && self.is_commit_begun(servers) {
             return Err(
-                StepFailure::new("the commit has begun, so the old keys can't come back")
-                    .hint("finish it: kopsrun certs rotate --commit"),
+                StepFailure::new("the commit has begun, so the old keys can't come back").hint(
+                    suggest_command("finish it", "kopsrun certs rotate --commit"),
+                ),
             );
         }
         if let Some(supplied) = &self.supplied {
@@ -94,7 +98,7 @@ impl RotateContext {
                 return Err(StepFailure::new(
                     "a rotation to another CA than --ca-cert is under way",
                 )
-                .hint(FINISH_HINT));
+                .hint(advise_finishing()));
             }
         }
         if options.restart_pods && state.record.find_key(KeyPurpose::Kubernetes).is_none() {
@@ -131,7 +135,7 @@ impl RotateContext {
             if options.goal == RotationGoal::Rotate && key.old.certificate.is_some() && !has_cross {
                 if key.purposes.contains(&KeyPurpose::Kubernetes) && !options.restart_pods {
                     return Err(StepFailure::new(format!("{name} can't sign the new CA, so running pods would not trust the API servers"))
-                        .hint("to drain each node once, add: --restart-pods"));
+                        .hint(suggest_options("to drain each node once, add", "--restart-pods")));
                 }
                 notes.push(format!("{name} can't sign the new CA, so clients outside the cluster need the new one at once"));
             }
@@ -186,7 +190,7 @@ impl RotateContext {
                 "a rotation needs a healthy cluster: {}",
                 list_some(&faults)
             ))
-            .hint("see what to do: kopsrun doctor")
+            .hint(suggest_command("see what to do", "kopsrun doctor"))
             .into());
         }
         Ok(())
@@ -337,9 +341,9 @@ impl RotateContext {
         let mut failure = StepFailure::new(format!(
             "{name} still needs the old keys: the rotation is not complete"
         ))
-        .hint(CONTINUE_HINT);
+        .hint(advise_continuing());
         if self.identify_host(name).roles.is_worker() {
-            failure = failure.hint(format!("if the old files come back, somebody on that worker wants to keep the old keys: kopsrun remove-node {name}"));
+            failure = failure.hint(suggest_command("if the old files come back, somebody on that worker wants to keep the old keys", "kopsrun remove-node").value(&name));
         }
         Err(failure.into())
     }
@@ -394,7 +398,7 @@ impl RotateContext {
             "the rotation is not complete, because these pods still have old tokens: {}",
             super::tokens::describe_pods(&late)
         ))
-        .hint(CONTINUE_HINT)
+        .hint(advise_continuing())
         .into())
     }
 

@@ -8,6 +8,7 @@ use crate::engine::report::OperationStop;
 use crate::engine::{RunContext, StepFailure, groups};
 use crate::facts::etcd::status;
 use crate::facts::node;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanResult, StateReader};
 use kopsrun_cluster::EtcdCluster;
 use std::sync::Arc;
@@ -52,7 +53,8 @@ pub(super) async fn lock_cluster(
         Err(why) if is_restart_due => Ok(Err(why.message)),
         opened => opened.map(Ok),
     };
-    let on_timeout = |why| StepFailure::new(why).hint("find the cause: kopsrun doctor");
+    let on_timeout =
+        |why| StepFailure::new(why).hint(suggest_command("find the cause", "kopsrun doctor"));
     let etcd = cx
         .wait()
         .until(

@@ -10,8 +10,9 @@ use crate::engine::report::OperationReport;
 use crate::engine::{StepFailure, groups};
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::certs::rotation::{
-    FINISH_HINT, KeyPurpose, RotatedKey, RotationRecord, UNDER_WAY,
+    KeyPurpose, RotatedKey, RotationRecord, UNDER_WAY, advise_finishing,
 };
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use crate::wording::list_some;
 use jiff::Timestamp;
@@ -57,7 +58,10 @@ pub(super) fn select_keys<'a>(
     let has_expired = has_expired_copy(&rotation.record, &servers, state.now());
     if has_expired && options.goal != RotationGoal::Extend {
         return Err(StepFailure::new("a CA has expired")
-            .hint("renew it first: kopsrun certs renew --ca")
+            .hint(suggest_command(
+                "renew it first",
+                "kopsrun certs renew --ca",
+            ))
             .into());
     }
 
@@ -156,7 +160,7 @@ fn choose_keys(
 
     match (store.find_record()?, options.goal) {
         (Some(_), RotationGoal::Extend) => {
-            return Err(StepFailure::new(UNDER_WAY).hint(FINISH_HINT).into());
+            return Err(StepFailure::new(UNDER_WAY).hint(advise_finishing()).into());
         }
         (Some(record), _)
             if find_missing(&record).is_some()
@@ -169,7 +173,7 @@ fn choose_keys(
             let keys = keys.join(", ");
             return Err(
                 StepFailure::new(format!("a rotation of other keys is under way: {keys}"))
-                    .hint(FINISH_HINT)
+                    .hint(advise_finishing())
                     .into(),
             );
         }

@@ -8,6 +8,7 @@ use crate::facts::configuration::declared::ENCRYPT;
 use crate::facts::configuration::update::ComponentUpdate;
 use crate::facts::encryption::{EncryptionKey, InstalledKeys, NodeEncryption};
 use crate::facts::{concurrent_maintenance, encryption_faults, node};
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::steps::change_settings;
 use crate::steps::readiness::ReadinessConditions;
@@ -131,8 +132,9 @@ fn require_keys(node: &NodeEncryption) -> Result<&InstalledKeys, StepFailure> {
         StepFailure::new(format!(
             "the API server on {host} has no encryption configuration"
         ))
-        .hint(format!(
-            "to turn the encryption on, set `{ENCRYPT}: true` in the inventory, then: kopsrun apply"
+        .hint(suggest_command(
+            format!("to turn the encryption on, set `{ENCRYPT}: true` in the inventory, then"),
+            "kopsrun apply",
         ))
     })?;
     if file.content.has_kms() {

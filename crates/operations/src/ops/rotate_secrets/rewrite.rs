@@ -119,10 +119,7 @@ async fn run(rotation: &KeyRotation) -> Result<(), StepFailure> {
         return Ok(());
     }
     let message = "some objects can't be written again, so the old keys stay".to_owned();
-    Err(StepFailure {
-        message,
-        hints: failures,
-    })
+    Err(StepFailure::new(message).hints(failures))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::separate_control_planes;
 use crate::facts::etcd::stored_data::{self, KnownMembers};
+use crate::hint::suggest_command;
 use crate::state::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::etcd::quorum::quorum;
@@ -167,7 +168,7 @@ fn check_one_cluster(hosts: &[(&str, u64)]) -> Result<(), StepFailure> {
     Err(StepFailure::new(format!(
         "{a} has data of etcd cluster {ours:x}, but {b} has data of cluster {theirs:x}: they can't form one cluster"
     ))
-    .hint("choose the host whose data to keep: kopsrun recover --from NODE"))
+    .hint(suggest_command("choose the host whose data to keep", "kopsrun recover --from NODE")))
 }
 
 fn check_majority(
@@ -183,7 +184,7 @@ fn check_majority(
             "only {available} of {all} voters are reachable and have their data; {} are needed for quorum",
             quorum(all)
         ))
-        .hint("bring the other members back, or if they are lost: kopsrun recover"))
+        .hint(suggest_command("bring the other members back, or if they are lost", "kopsrun recover")))
     }
 }
 

@@ -3,6 +3,7 @@
 
 use crate::engine::StepFailure;
 use crate::facts::kubeadm_add_ons::{ADD_ONS, AddOnState};
+use crate::hint::suggest_options;
 use crate::state::{ClusterState, PlanResult, collect_all};
 use kopsrun_cluster::ReleaseVersion;
 
@@ -66,9 +67,13 @@ impl KeptAddOns {
                 return Err(StepFailure::new(format!(
                     "{name} was edited by {editor:.60}, and kubeadm v{first} would undo that"
                 ))
-                .hint("save the edits to apply them again afterwards, and add: --discard-edits"));
+                .hint(suggest_options(
+                    "save the edits to apply them again afterwards, and add",
+                    "--discard-edits",
+                )));
             }
         };
+
         self.notes.push(note);
         self.skipped_phases.push(format!("addon/{name}"));
         Ok(())

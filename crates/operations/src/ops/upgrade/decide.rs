@@ -8,6 +8,7 @@ use super::{check_requirements, collect_facts, package_sources, plan, route};
 use crate::engine::report::OperationReport;
 use crate::engine::{PlanPart, RunContext, StepFailure, groups};
 use crate::facts::concurrent_maintenance;
+use crate::hint::suggest_command;
 use crate::ops::upgrade_etcd::{self, EtcdUpgradeFindings};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, PlanStop, collect_all};
 use crate::steps::provisioner::NodeProvisioner;
@@ -74,10 +75,11 @@ fn end_without_nodes(to: ReleaseVersion, etcd: Option<EtcdUpgradeFindings>) -> P
     let why = StepFailure::new(format!(
         "all selected nodes already run v{to}; only etcd needs an upgrade"
     ));
-    let hint = format!(
-        "pass the same releases as --programs or --image to: kopsrun etcd upgrade --to {}",
-        etcd.goal
-    );
+    let hint = suggest_command(
+        "pass the same releases as --programs or --image to",
+        "kopsrun etcd upgrade --to",
+    )
+    .value(&etcd.goal);
     why.hint(hint).into()
 }
 

@@ -6,6 +6,7 @@ use crate::engine::StepFailure;
 use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::{advise_keeping, group_by_text};
 use crate::facts::encryption;
+use crate::hint::{suggest_command, suggest_options};
 use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::machine::ComponentKind;
@@ -73,12 +74,9 @@ pub(super) fn check(
             nodes().map(|(host, node)| (host, &*node.edits)),
         ));
         let message = EDITS_IN_THE_WAY.to_owned();
-        return Err(StepFailure {
-            message,
-            hints: lines,
-        }
-        .hint("when the inventory has them, they are kept after: kopsrun apply")
-        .hint(if is_vital { "without the encryption configuration or a service account issuer, Secrets or tokens would be lost: --discard-edits doesn't drop those" } else { "to lose them, add: --discard-edits" })
+        return Err(StepFailure::new(message).hints(lines)
+        .hint(suggest_command("when the inventory has them, they are kept after", "kopsrun apply"))
+        .hint(if is_vital { "without the encryption configuration or a service account issuer, Secrets or tokens would be lost: --discard-edits doesn't drop those".into() } else { suggest_options("to lose them, add", "--discard-edits") })
         .into());
     }
 

@@ -8,6 +8,7 @@ use crate::engine::groups;
 use crate::engine::{RunContext, SharedStep, StepFailure};
 use crate::facts::node::{self, api};
 use crate::facts::urls::hide_login;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};
@@ -310,23 +311,27 @@ impl NodeChange for KubernetesChange {
         self.back
     }
 
-    fn rollback_hint(&self, hosts: &[&str]) -> Option<String> {
+    fn rollback_hint(&self, hosts: &[&str]) -> Option<OperatorHint> {
         let host = *hosts.first()?;
         let first = self.targets().find(|target| target.node.host == host)?;
         if let NodeProvisioner::Kubespray(_) = first.provisioner {
-            return Some(format!(
-                "kubespray can't roll back; if the node can't be repaired: kopsrun replace-node {host}"
-            ));
+            return Some(
+                suggest_command(
+                    "kubespray can't roll back; if the node can't be repaired",
+                    "kopsrun replace-node",
+                )
+                .value(&host),
+            );
         }
 
         let before = format!("v{}", first.before);
         // After an earlier attempt the node may already report the new version. Then the old
         // version is unknown.
         (!self.back && before != self.version).then(|| {
-            format!(
-                "to roll back: kopsrun upgrade --back --to {before} --limit {}",
-                hosts.join(",")
-            )
+            suggest_command("to roll back", "kopsrun upgrade --back --to")
+                .value(&before)
+                .words("--limit")
+                .value(&hosts.join(","))
         })
     }
 }

@@ -8,6 +8,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, variables};
 use crate::facts::host::PREPARED;
 use crate::facts::package_manager::{self, KubernetesRepository};
+use crate::hint::suggest_options;
 use crate::state::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
 use crate::steps::provisioner::NodeProvisioner;
 use crate::wording::list_some;
@@ -241,7 +242,7 @@ pub(super) fn complete_versions(
     if let Some(minor) = parse_minor(&typed.to) {
         let newest = find_newest(site, facts, minor, state)?.ok_or_else(|| {
             StepFailure::new(format!("the newest patch release of {} is unknown: no package source of the nodes lists one", typed.to))
-                .hint(format!("give the full version, such as: --to v{}.{}.1", minor.major, minor.minor))
+                .hint(suggest_options("give the full version, such as", "--to").value(&format!("v{}.{}.1", minor.major, minor.minor)))
                 .hint("or name the mirror of pkgs.k8s.io in the inventory, if its URL begins with http://: `kube_package_repository`")
         })?;
         options.to = format!("v{newest}");

@@ -5,6 +5,7 @@ use crate::engine::tagged_playbook::vars;
 use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::proxy;
+use crate::hint::suggest_command;
 use crate::state::{ClusterHost, ClusterState, PlanResult};
 use crate::steps::create::prepare::has_own_packages;
 use crate::steps::kubespray::{self, KubesprayCheckout};
@@ -73,8 +74,10 @@ fn is_from_packages(host: ClusterHost<'_>) -> PlanResult<bool> {
 }
 
 pub(super) fn kubespray_rollback_refusal() -> StepFailure {
-    StepFailure::new("kubespray can't roll back to an older version")
-        .hint("replace the node instead: kopsrun replace-node NODE")
+    StepFailure::new("kubespray can't roll back to an older version").hint(suggest_command(
+        "replace the node instead",
+        "kopsrun replace-node NODE",
+    ))
 }
 
 impl NodeProvisioner {

@@ -2,6 +2,7 @@
 
 use super::plan::ObservedNode;
 use crate::engine::StepFailure;
+use crate::hint::{suggest_command, suggest_options};
 use crate::ops::upgrade_etcd::releases::LEAVES;
 use kopsrun_cluster::ReleaseVersion;
 
@@ -66,7 +67,10 @@ pub(super) fn check_skew(
             if !back && now > to {
                 return Err(
                     skew_refusal(format!("{finding}, which is newer than v{to}")).hint(
-                        "you can only roll back to the version that a node had before: --back",
+                        suggest_options(
+                            "you can only roll back to the version that a node had before",
+                            "--back",
+                        ),
                     ),
                 );
             }
@@ -112,10 +116,12 @@ fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure
                 "the kubelet on {} runs v{}, which is too old for a v{to} API server",
                 node.name, node.kubelet
             ))
-            .hint(format!(
-                "upgrade it first: kopsrun upgrade --to v{oldest} --limit {}",
-                node.name
-            )));
+            .hint(
+                suggest_command("upgrade it first", "kopsrun upgrade --to")
+                    .value(&format!("v{oldest}"))
+                    .words("--limit")
+                    .value(&node.name),
+            ));
         }
         if !node.chosen && !node.is_control_plane && node.kubelet.minor > to.minor {
             return Err(skew_refusal(format!(

@@ -8,6 +8,7 @@ use super::{
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{RunContext, StepFailure, groups};
 use crate::facts::etcd::events;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_cluster::{ClusterView, ReleaseVersion};
 use std::collections::BTreeMap;
@@ -142,7 +143,7 @@ fn check_health(view: &ClusterView) -> Result<(), StepFailure> {
     {
         return Err(
             StepFailure::new("etcd has an alarm, a learner, or members that are down")
-                .hint("see what to do: kopsrun doctor"),
+                .hint(suggest_command("see what to do", "kopsrun doctor")),
         );
     }
     Ok(())
@@ -181,7 +182,7 @@ fn list_members(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<Upgr
             "etcd member {} is on no reachable host of the group 'etcd'",
             seen.member.label()
         ))
-        .hint("see why: kopsrun doctor")
+        .hint(suggest_command("see why", "kopsrun doctor"))
         .into());
     }
 
@@ -287,8 +288,12 @@ fn choose_route(
             .filter(|own| own > route.last().unwrap_or(&oldest))
         {
             return Err(
-                StepFailure::new(format!("{name} already runs the newer etcd {newer}"))
-                    .hint("upgrade to that version, or roll back: kopsrun etcd upgrade --back"),
+                StepFailure::new(format!("{name} already runs the newer etcd {newer}")).hint(
+                    suggest_command(
+                        "upgrade to that version, or roll back",
+                        "kopsrun etcd upgrade --back",
+                    ),
+                ),
             );
         }
 
@@ -298,7 +303,7 @@ fn choose_route(
         if installed != Some(oldest) || !etcd_upgrade.releases.contains_key(&oldest) {
             return Err(
                 StepFailure::new(format!("the etcd member on {name} is down"))
-                    .hint("bring it back first: kopsrun recover"),
+                    .hint(suggest_command("bring it back first", "kopsrun recover")),
             );
         }
         route.insert(0, oldest);

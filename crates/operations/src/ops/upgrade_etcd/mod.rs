@@ -14,6 +14,7 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::etcd::events;
 use crate::facts::etcd::member_host::RestoreHost;
+use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
 use crate::steps::lock_cluster;
@@ -205,7 +206,10 @@ impl Operation for EtcdUpgradeOptions {
         let done = OperationReport::done(format!(
             "etcd {goal} runs on {members}, all healthy, with equal data"
         ))
-        .hint("take a backup with this version: kopsrun backup create")
+        .hint(suggest_command(
+            "take a backup with this version",
+            "kopsrun backup create",
+        ))
         .hint("if an installer such as kubespray manages etcd, set this version there too");
         Ok(ended.into_report(
             cx,

@@ -50,11 +50,8 @@ pub(super) fn check_hosts(
         .problems
         .extend(check_kubeadm(members, goal, state)?);
     if !remarks.problems.is_empty() {
-        return Err(StepFailure {
-            message: format!("etcd {goal} can't be installed yet"),
-            hints: remarks.problems,
-        }
-        .into());
+        let why = StepFailure::new(format!("etcd {goal} can't be installed yet"));
+        return Err(why.hints(remarks.problems).into());
     }
 
     let mut notes: Vec<_> = remarks.changes.into_iter().collect();

@@ -9,10 +9,10 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::certs::list_certs::CertificateListing;
 use crate::facts::etcd::status::EtcdStatus;
+use crate::hint::{OperatorHint, deduplicate_hints};
 use crate::state::{PlanStop, StateReader};
 use crate::tools::backup::schedule::JobOverview;
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_cluster::common_cause::merge_hints;
 use kopsrun_cluster::kube::{KubeClient, NodeCordon, NodeTaint};
 use overview::{build_overview, describe_routes};
 use serde::ser::SerializeMap;
@@ -188,8 +188,8 @@ pub fn list_problems(findings: &[DoctorFinding]) -> Vec<String> {
 }
 
 /// Returns the hints of all findings, each only once.
-pub fn list_advice(findings: &[DoctorFinding]) -> Vec<String> {
-    merge_hints(findings.iter().flat_map(|finding| &finding.advice))
+pub fn list_advice(findings: &[DoctorFinding]) -> Vec<OperatorHint> {
+    deduplicate_hints(findings.iter().flat_map(|finding| &finding.advice))
 }
 
 fn serialize_findings<S: Serializer>(

@@ -8,6 +8,7 @@ use crate::facts::certs::list_certs::{self, CertificateListing};
 use crate::facts::certs::rotation;
 use crate::facts::controllers;
 use crate::facts::etcd::status::EtcdStatus;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::reports::finding::FindingSeverity::{Bad, Warning};
 use crate::reports::finding::{DoctorFinding, FindingCheck};
 use crate::tools::backup::schedule::JobOverview;
@@ -18,14 +19,17 @@ pub(crate) const NO_CLUSTER: &str = "no cluster yet: the machines are empty";
 pub(crate) fn describe_no_cluster() -> DoctorFinding {
     FindingCheck::Kubernetes
         .on_cluster(Warning, NO_CLUSTER)
-        .advise("to create a new cluster: kopsrun apply")
-        .advise("to bring a lost cluster back from a backup set instead: kopsrun rebuild SET")
+        .advise(suggest_command("to create a new cluster", "kopsrun apply"))
+        .advise(suggest_command(
+            "to bring a lost cluster back from a backup set instead",
+            "kopsrun rebuild SET",
+        ))
 }
 
 /// Returns the hint for renewing a kubelet's expired certificate. `--within 0` skips certificates
 /// that are still valid, so no control-plane component is restarted.
-pub(crate) fn renew_kubelet_hint(host: &str) -> String {
-    format!("renew it: kopsrun certs renew --within 0 --limit {host}")
+pub(crate) fn renew_kubelet_hint(host: &str) -> OperatorHint {
+    suggest_command("renew it", "kopsrun certs renew --within 0 --limit").value(&host)
 }
 
 /// Returns the servers that can't be read, and the failures of Kubernetes and etcd.
@@ -38,7 +42,7 @@ pub(super) fn list_unread_parts(
     let mut findings = Vec::new();
     for message in list_certs::describe_unread(&listing.unread) {
         let finding = FindingCheck::Access.on_cluster(Bad, message);
-        findings.push(finding.advise_all(&listing.advice));
+        findings.push(finding.advise_all(listing.advice.clone()));
     }
 
     let is_unread = |host: &String| listing.unread.iter().any(|(name, _)| name == host);
@@ -56,7 +60,7 @@ pub(super) fn list_unread_parts(
             && (hosts.is_empty() || !hosts.iter().all(is_unread))
         {
             let finding = check.on_cluster(Bad, format!("{part}: {}", why.message));
-            findings.push(finding.advise_all(&why.hints));
+            findings.push(finding.advise_all(why.hints.clone()));
         }
     }
     findings
@@ -128,7 +132,7 @@ pub(super) fn check_certificates(
     if is_rotating {
         let message = format!("{}: old credentials may still work", rotation::UNDER_WAY);
         let finding = FindingCheck::Certificates.on_cluster(Warning, message);
-        findings.push(finding.advise(rotation::FINISH_HINT));
+        findings.push(finding.advise(rotation::advise_finishing()));
     }
     findings
 }
@@ -140,7 +144,10 @@ pub(super) fn check_etcd(status: &EtcdStatus) -> Vec<DoctorFinding> {
     let mut findings: Vec<_> = status.split.iter().cloned().map(describe).collect();
     if !view.voters().has_quorum() {
         let lost = describe("etcd has lost its quorum: no writes are possible".to_owned());
-        findings.push(lost.advise("recover etcd with the least data loss: kopsrun recover"));
+        findings.push(lost.advise(suggest_command(
+            "recover etcd with the least data loss",
+            "kopsrun recover",
+        )));
     }
     for seen in view.failed_members() {
         let member = seen.member.label();

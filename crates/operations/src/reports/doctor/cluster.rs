@@ -1,7 +1,7 @@
 //! Checks of the cluster as a whole: etcd, Kubernetes, certificates, backups and unfinished runs.
 
 use super::FindingSeverity::{Bad, Fine, Warning};
-use super::etcd::RECOVER;
+use super::etcd::advise_recovery;
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
@@ -10,6 +10,7 @@ use crate::facts::certs::list_certs::{
     CertificateLine, CertificateListing, CertificateState as Ending,
 };
 use crate::facts::node;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::ops::upgrade::is_supported_skew;
 use crate::reports::cluster_status::overview::list_unreadable_backups;
 use crate::reports::cluster_status::problems::{NO_CLUSTER, renew_kubelet_hint};
@@ -60,7 +61,7 @@ impl ClusterCheckup<'_> {
                 .advise("add the etcd hosts to that group, as in kubespray: otherwise kopsrun can't check etcd"),
             None => FindingCheck::Etcd
                 .on_cluster(Bad, self.explain_missing(self.state.etcd_status())?)
-                .advise(RECOVER),
+                .advise(advise_recovery()),
         };
         Ok(vec![finding])
     }
@@ -109,7 +110,7 @@ impl ClusterCheckup<'_> {
             let why = without_host(host, why);
             let message = format!("the certificates can't be read: {why}");
             let finding = FindingCheck::Certificates.on_host(host, Warning, message);
-            findings.push(finding.advise("see the details: kopsrun certs list"));
+            findings.push(finding.advise(suggest_command("see the details", "kopsrun certs list")));
         }
         findings
     }
@@ -120,7 +121,10 @@ impl ClusterCheckup<'_> {
         if overview.is_unidentified {
             let message = "not checked: without etcd, it is unknown which sets are of this cluster";
             let finding = FindingCheck::Backup.on_cluster(Warning, message);
-            findings.push(finding.advise("see the sets of all clusters: kopsrun backup list"));
+            findings.push(finding.advise(suggest_command(
+                "see the sets of all clusters",
+                "kopsrun backup list",
+            )));
         } else if findings.is_empty() {
             let newest = overview.backup.as_ref();
             findings.push(check_backup_age(
@@ -154,7 +158,7 @@ impl ClusterCheckup<'_> {
             let sets = count_of(catalog.damaged.len(), "backup set");
             let message = format!("{sets} on the controller can't be restored, such as {first}");
             let finding = FindingCheck::Backup.on_cluster(Warning, message);
-            finding.advise("see why: kopsrun backup list")
+            finding.advise(suggest_command("see why", "kopsrun backup list"))
         });
         Ok(finding.into_iter().collect())
     }
@@ -178,7 +182,7 @@ impl ClusterCheckup<'_> {
             let message = format!("kopsrun {} was started and has not finished", run.command);
             FindingCheck::Runs
                 .on_cluster(Warning, message)
-                .advise(format!("resume it: kopsrun resume {}", run.id))
+                .advise(suggest_command("resume it", "kopsrun resume").value(&run.id))
         });
         findings.collect()
     }
@@ -216,24 +220,33 @@ fn check_nodes(
         match node.ready.as_str() {
             "True" => {}
             _ if locked_out.contains(name) => findings.push(
-                finding(Bad, "the kubelet has stopped reporting: its client certificate has expired".to_owned())
-                    .advise(renew_kubelet_hint(name)),
+                finding(
+                    Bad,
+                    "the kubelet has stopped reporting: its client certificate has expired"
+                        .to_owned(),
+                )
+                .advise(renew_kubelet_hint(name)),
             ),
             "False" => findings.push(
                 finding(Bad, "the node is NotReady".to_owned())
                     .advise(format!("see why: kubectl describe node {}", node.name)),
             ),
             _ => findings.push(
-                finding(Bad, "the kubelet has stopped reporting".to_owned()).advise(format!(
-                    "on the node: systemctl restart kubelet; if the machine is lost: kopsrun replace-node {name}"
-                )),
+                finding(Bad, "the kubelet has stopped reporting".to_owned()).advise(
+                    suggest_command(
+                        "on the node: systemctl restart kubelet; if the machine is lost",
+                        "kopsrun replace-node",
+                    )
+                    .value(&name),
+                ),
             ),
         }
 
         if let Some(cordon) = &node.cordoned {
             findings.push(
                 finding(Warning, format!("unschedulable: cordoned by {}", cordon.by)).advise(
-                    format!("when the maintenance is finished: kopsrun node uncordon {name}"),
+                    suggest_command("when the maintenance is finished", "kopsrun node uncordon")
+                        .value(&name),
                 ),
             );
         }
@@ -245,9 +258,13 @@ fn check_nodes(
             let message =
                 format!("unsupported version skew: kubelet v{kubelet}, API server v{server}");
             let to = if kubelet > server {
-                format!("upgrade the control plane first: kopsrun upgrade --to v{kubelet}")
+                suggest_command("upgrade the control plane first", "kopsrun upgrade --to")
+                    .value(&format!("v{kubelet}"))
             } else {
-                format!("kopsrun upgrade --to v{server} --limit {name}")
+                suggest_command("", "kopsrun upgrade --to")
+                    .value(&format!("v{server}"))
+                    .words("--limit")
+                    .value(&name)
             };
             findings.push(finding(Bad, message).advise(to));
         }
@@ -259,12 +276,15 @@ fn check_nodes(
         let address = addresses.get(host.as_str()).and_then(Option::as_ref);
         if !node_names.contains(&host) && !address.is_some_and(|at| node_addresses.contains(at)) {
             findings.push(
-                FindingCheck::Node.on_host(&host, Warning,
-                    "the host is not a node of the cluster",
-                )
-                .advise(format!(
-                    "remove it from the inventory, or add it to the cluster: kopsrun add-node {host}"
-                )),
+                FindingCheck::Node
+                    .on_host(&host, Warning, "the host is not a node of the cluster")
+                    .advise(
+                        suggest_command(
+                            "remove it from the inventory, or add it to the cluster",
+                            "kopsrun add-node",
+                        )
+                        .value(&host),
+                    ),
             );
         }
     }
@@ -301,7 +321,8 @@ fn check_expiry(certificates: &CertificateListing) -> Vec<DoctorFinding> {
             FindingCheck::Certificates
                 .on_host(&line.node, severity, message)
                 .advise(
-                    "list all certificates: kopsrun certs list; renew them: kopsrun certs renew",
+                    suggest_command("list all certificates", "kopsrun certs list")
+                        .followed_by(suggest_command("renew them", "kopsrun certs renew")),
                 ),
         );
     }
@@ -316,11 +337,12 @@ fn check_expiry(certificates: &CertificateListing) -> Vec<DoctorFinding> {
     findings
 }
 
-fn run_job(job: &JobOverview) -> String {
-    format!(
-        "run the job and see its output: kopsrun backup schedule run {}",
-        job.name
+fn run_job(job: &JobOverview) -> OperatorHint {
+    suggest_command(
+        "run the job and see its output",
+        "kopsrun backup schedule run",
     )
+    .value(&job.name)
 }
 
 fn check_backup_age(
@@ -328,10 +350,16 @@ fn check_backup_age(
     job: Option<&JobOverview>,
     now: Timestamp,
 ) -> DoctorFinding {
-    let advice = |without_job: &str| job.map_or_else(|| without_job.to_owned(), run_job);
+    let advice = |without_job: OperatorHint| job.map_or(without_job, run_job);
     let Some(backup) = backup else {
-        return FindingCheck::Backup.on_cluster(Bad, "no backup on this controller")
-            .advise(advice("take one: kopsrun backup create; every night: kopsrun backup schedule add etcd-backup --every 1d --drill"));
+        return FindingCheck::Backup
+            .on_cluster(Bad, "no backup on this controller")
+            .advise(advice(
+                suggest_command("take one", "kopsrun backup create").followed_by(suggest_command(
+                    "every night",
+                    "kopsrun backup schedule add etcd-backup --every 1d --drill",
+                )),
+            ));
     };
 
     let days = now.duration_since(backup.taken).as_hours() / 24;
@@ -341,9 +369,10 @@ fn check_backup_age(
                 Warning,
                 format!("the newest backup is {} old", count_of(days, "day")),
             )
-            .advise(advice(
-                "take one every night: kopsrun backup schedule add etcd-backup --every 1d --drill",
-            ));
+            .advise(advice(suggest_command(
+                "take one every night",
+                "kopsrun backup schedule add etcd-backup --every 1d --drill",
+            )));
     }
 
     match &backup.verified {
@@ -352,6 +381,9 @@ fn check_backup_age(
         }
         None => FindingCheck::Backup
             .on_cluster(Warning, "no backup has been verified")
-            .advise("verify the newest with a restore drill: kopsrun backup drill"),
+            .advise(suggest_command(
+                "verify the newest with a restore drill",
+                "kopsrun backup drill",
+            )),
     }
 }

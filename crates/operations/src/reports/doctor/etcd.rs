@@ -5,21 +5,24 @@ use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::etcd::events;
 use crate::facts::etcd::host_members::{find_member, find_member_host};
-use crate::facts::etcd::status::{EtcdStatus, SPLIT_ADVICE};
+use crate::facts::etcd::status::{EtcdStatus, advise_on_split};
+use crate::hint::{OperatorHint, suggest_command};
 use crate::reports::finding::without_host;
 use crate::state::{PlanOutcome, PlanResult};
 use crate::wording::count_of;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::{ClusterView, MemberHealth, ObservedMember, ReleaseVersion};
 
-pub(super) const RECOVER: &str = "recover with the least data loss: kopsrun recover";
+pub(super) fn advise_recovery() -> OperatorHint {
+    suggest_command("recover with the least data loss", "kopsrun recover")
+}
 
 impl ClusterCheckup<'_> {
     pub(super) fn check_members(&self, etcd: &EtcdStatus) -> PlanResult<Vec<DoctorFinding>> {
         // If the cluster is split, advice for one side would harm the other.
         if let Some(split) = &etcd.split {
             let finding = FindingCheck::Etcd.on_cluster(Bad, split);
-            return Ok(vec![finding.advise(SPLIT_ADVICE)]);
+            return Ok(vec![finding.advise(advise_on_split())]);
         }
 
         let mut findings = check_failed_members(self.site, &etcd.view);
@@ -42,9 +45,12 @@ impl ClusterCheckup<'_> {
         let findings = closed.map(|(host, why)| {
             let message = format!("no access to etcd: {}", without_host(host, why));
             let advice = if access.lacks_certificate(host) {
-                "check the host's certificates: kopsrun certs check NODE"
+                suggest_command("check the host's certificates", "kopsrun certs check NODE")
             } else {
-                "see this host's layout line; if its machine is new: kopsrun replace-node NODE"
+                suggest_command(
+                    "see this host's layout line; if its machine is new",
+                    "kopsrun replace-node NODE",
+                )
             };
             FindingCheck::Etcd
                 .on_host(host, Bad, message)
@@ -68,7 +74,10 @@ impl ClusterCheckup<'_> {
             Err(why) => {
                 let message = format!("the members' data were not compared: {why}");
                 let finding = FindingCheck::Etcd.on_cluster(Warning, message);
-                Some(finding.advise("try it again: kopsrun etcd status --hashes"))
+                Some(finding.advise(suggest_command(
+                    "try it again",
+                    "kopsrun etcd status --hashes",
+                )))
             }
         };
         Ok(finding.into_iter().collect())
@@ -103,7 +112,7 @@ impl ClusterCheckup<'_> {
             );
             FindingCheck::Etcd
                 .on_cluster(Warning, message)
-                .advise("harmless on 3.5; the upgrade repairs it, and its plan names the releases to get: kopsrun etcd upgrade --to 3.6 --plan")
+                .advise(suggest_command("harmless on 3.5; the upgrade repairs it, and its plan names the releases to get", "kopsrun etcd upgrade --to 3.6 --plan"))
         });
         Ok(finding.into_iter().collect())
     }
@@ -127,9 +136,10 @@ impl ClusterCheckup<'_> {
                 seen.member.label(),
                 events::NAME
             ))
-            .advise(
-                "start it on its host; if its machine or data is lost: kopsrun replace-node NODE",
-            )
+            .advise(suggest_command(
+                "start it on its host; if its machine or data is lost",
+                "kopsrun replace-node NODE",
+            ))
         });
         Ok(findings.collect())
     }
@@ -149,29 +159,31 @@ fn check_failed_members(site: &ClusterSite, view: &ClusterView) -> Vec<DoctorFin
     for seen in view.failed_members() {
         let label = seen.member.label();
         let host = find_member_host(site, view, seen.member.id);
-        let start = format!(
-            "start it on its host: systemctl restart etcd; if its machine or data is lost: kopsrun replace-node {}",
-            host.as_deref().unwrap_or("NODE")
+        let start = suggest_command(
+            "start it on its host: systemctl restart etcd; if its machine or data is lost",
+            "kopsrun replace-node",
         );
+        let start = match &host {
+            Some(host) => start.value(host),
+            None => start.words("NODE"),
+        };
         let (message, advice) = match &seen.health {
             MemberHealth::Sick { .. } | MemberHealth::Unstarted if seen.member.learner => (
                 "is a learner that doesn't answer".to_owned(),
-                format!(
-                    "if nobody is working on it: kopsrun etcd remove {:x}",
-                    seen.member.id
-                ),
+                suggest_command("if nobody is working on it", "kopsrun etcd remove")
+                    .value(&format!("{:x}", seen.member.id)),
             ),
             MemberHealth::Sick { reason } => (format!("is unhealthy: {reason}"), start),
             MemberHealth::Unstarted => ("has never started".to_owned(), start),
             MemberHealth::Learning | MemberHealth::Healthy { .. } => (
                 "is a learner that was never promoted to a voter".to_owned(),
-                format!("if nobody is working on it: kopsrun etcd promote {label}"),
+                suggest_command("if nobody is working on it", "kopsrun etcd promote").value(&label),
             ),
         };
         let message = format!("etcd member {label} {message}");
         // Without quorum or with an alarm, repairing one member doesn't help.
         let is_alone = voters.has_quorum() && view.alarms.is_empty();
-        let advice = if is_alone { &advice } else { RECOVER };
+        let advice = if is_alone { advice } else { advise_recovery() };
         findings.push(FindingCheck::Etcd.on_cluster(Bad, message).advise(advice));
     }
     findings
@@ -189,7 +201,11 @@ fn check_voters(view: &ClusterView) -> Vec<DoctorFinding> {
             voters.total,
             voters.quorum()
         );
-        findings.push(FindingCheck::Etcd.on_cluster(Bad, message).advise(RECOVER));
+        findings.push(
+            FindingCheck::Etcd
+                .on_cluster(Bad, message)
+                .advise(advise_recovery()),
+        );
     } else if voters.total < 3 {
         let message = format!(
             "with {}, etcd tolerates no failure",
@@ -198,7 +214,10 @@ fn check_voters(view: &ClusterView) -> Vec<DoctorFinding> {
         findings.push(
             FindingCheck::Etcd
                 .on_cluster(Warning, message)
-                .advise("3 voters tolerate one failure: kopsrun add-node NODE"),
+                .advise(suggest_command(
+                    "3 voters tolerate one failure",
+                    "kopsrun add-node NODE",
+                )),
         );
     } else if voters.total.is_multiple_of(2) {
         let all = voters.total;
@@ -219,18 +238,18 @@ fn check_space(etcd: &EtcdStatus) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
 
     let reclaim = if view.members.iter().all(ObservedMember::healthy) {
-        "free up space: kopsrun etcd reclaim"
+        suggest_command("free up space", "kopsrun etcd reclaim")
     } else {
-        RECOVER
+        advise_recovery()
     };
     for alarm in &view.alarms {
         findings.push(
             FindingCheck::Etcd
                 .on_cluster(Bad, format!("alarm: {alarm}"))
                 .advise(if alarm.starts_with("NOSPACE") {
-                    reclaim
+                    reclaim.clone()
                 } else {
-                    RECOVER
+                    advise_recovery()
                 }),
         );
     }

@@ -5,6 +5,7 @@ use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::engine::StepFailure;
 use crate::facts::fence::{self, DeviceReading};
 use crate::facts::node;
+use crate::hint::suggest_command;
 use crate::state::{PlanOutcome, PlanResult, collect_all};
 use kopsrun_cluster::kube::Node;
 use kopsrun_power::PowerState;
@@ -33,7 +34,11 @@ impl ClusterCheckup<'_> {
             let host = node::host(site, nodes, name).unwrap_or_else(|| name.to_owned());
             let message = "it is tainted as out of service, so it gets no pods";
             let finding = FindingCheck::Fence.on_host(&host, Warning, message);
-            findings.push(finding.advise(format!("to bring it back: kopsrun node unfence {host}")));
+            findings.push(
+                finding.advise(
+                    suggest_command("to bring it back", "kopsrun node unfence").value(&host),
+                ),
+            );
         }
         Ok(findings)
     }

@@ -21,6 +21,7 @@ use super::cluster_status::{ClusterOverview, problems};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::certs::list_certs::CertificateListing;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanOutcome, PlanResult, StateReader, collect_all};
 use hosts::HostFindings;
 
@@ -131,7 +132,11 @@ impl ClusterCheckup<'_> {
             );
             FindingCheck::Drift
                 .on_host(&odd.host, FindingSeverity::Warning, message)
-                .advise(format!("kopsrun node diff {} {}", odd.host, odd.peer))
+                .advise(
+                    suggest_command("", "kopsrun node diff")
+                        .value(&odd.host)
+                        .value(&odd.peer),
+                )
         });
         Ok(findings.collect())
     }

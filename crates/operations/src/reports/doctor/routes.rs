@@ -5,6 +5,7 @@ use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::api_route::{NodeRoute, VirtualIpHolders};
+use crate::hint::suggest_command;
 use crate::reports::cluster_status::overview::list_routes;
 use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use crate::steps::update_apiservers;
@@ -64,10 +65,14 @@ impl ClusterCheckup<'_> {
             let message = format!(
                 "no API server is ready at the address that the kubelet uses: {address}, port {port}"
             );
-            let advice = format!(
-                "if a control-plane node is lost: kopsrun replace-node NODE; otherwise check the network and `server:` in {}",
+            let advice = suggest_command(
+                "if a control-plane node is lost",
+                "kopsrun replace-node NODE",
+            )
+            .followed_by(format!(
+                "otherwise check the network and `server:` in {}",
                 route.kubeconfig
-            );
+            ));
             let finding = FindingCheck::Route.on_host(host, Bad, message);
             return Ok(Some(finding.advise(advice)));
         }
@@ -114,7 +119,7 @@ impl ClusterCheckup<'_> {
                     "--etcd-servers of its API server differs from the list of etcd members";
                 FindingCheck::Api
                     .on_host(host, Warning, message)
-                    .advise("update it: kopsrun recover")
+                    .advise(suggest_command("update it", "kopsrun recover"))
             }))
         }))?;
         Ok(findings.into_iter().flatten().collect())

@@ -4,6 +4,7 @@ use super::FindingSeverity::{Bad, Fine, Warning};
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::{controllers, node};
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use crate::wording::list_some;
 use kopsrun_cluster::common_cause::shorten_list;
@@ -140,7 +141,13 @@ fn check_inventory(site: &ClusterSite, nodes: &[Node]) -> Option<DoctorFinding> 
     let unlisted = list_some(names.filter(|name| !listed.contains(name)));
     (!unlisted.is_empty()).then(|| {
         FindingCheck::Inventory
-            .on_cluster(Warning, format!("these nodes are not in the inventory: {unlisted}"))
-            .advise("add them to it; if one is a replaced machine that came back, add it too, then: kopsrun remove-node NODE")
+            .on_cluster(
+                Warning,
+                format!("these nodes are not in the inventory: {unlisted}"),
+            )
+            .advise(suggest_command(
+                "add them to it; if one is a replaced machine that came back, add it too, then",
+                "kopsrun remove-node NODE",
+            ))
     })
 }

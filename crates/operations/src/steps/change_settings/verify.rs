@@ -225,7 +225,7 @@ impl<'a> ComponentWatch<'a> {
         {
             let error = describe_last_error(&log);
             if !why.message.contains(&*error) {
-                why.hints.push(format!("its log says: {error}"));
+                why.hints.push(format!("its log says: {error}").into());
             }
         }
         waited

@@ -12,6 +12,7 @@ use crate::facts::kubespray_variables;
 use crate::facts::name_resolution::PodResolver;
 use crate::facts::node::kubeconfig::is_plain;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
+use crate::hint::suggest_command;
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use crate::steps::machine_rules;
 use std::collections::BTreeSet;
@@ -102,19 +103,28 @@ pub(super) fn check_origin(
         ClusterPresence::Exists { evidence } => Err(StepFailure::new(format!(
             "the machines already hold a cluster: {evidence}"
         ))
-        .hint("if it is down, recover it with the least data loss: kopsrun recover")),
+        .hint(suggest_command(
+            "if it is down, recover it with the least data loss",
+            "kopsrun recover",
+        ))),
         ClusterPresence::HalfMade { init_host, origin }
             if origin.as_ref() != seed.map(|seed| &seed.origin) =>
         {
-            let (what, command) = match origin {
-                Some(set) => (format!("a rebuild from {set}"), format!("rebuild {set}")),
-                None => ("a new cluster".to_owned(), "apply".to_owned()),
+            let (what, finish) = match origin {
+                Some(set) => (
+                    format!("a rebuild from {set}"),
+                    suggest_command("to finish it", "kopsrun rebuild").value(&set),
+                ),
+                None => (
+                    "a new cluster".to_owned(),
+                    suggest_command("to finish it", "kopsrun apply"),
+                ),
             };
             Err(StepFailure::new(format!(
                 "{what} was begun on {init_host} and is not finished"
             ))
             .hint(format!("to discard it, run on all its machines: {RESET}"))
-            .hint(format!("to finish it: kopsrun {command}")))
+            .hint(finish))
         }
         _ => Ok(()),
     }
@@ -137,11 +147,8 @@ pub(super) fn check_machines(creation: &CreateContext, state: &ClusterState) -> 
     if problems.is_empty() {
         return Ok(());
     }
-    Err(StepFailure {
-        message: "the machines can't form a cluster yet".to_owned(),
-        hints: problems,
-    }
-    .into())
+    let why = StepFailure::new("the machines can't form a cluster yet");
+    Err(why.hints(problems).into())
 }
 
 fn refuse_external_etcd(creation: &CreateContext) -> Result<(), StepFailure> {

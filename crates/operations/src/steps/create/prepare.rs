@@ -145,7 +145,7 @@ impl MachinePreparation {
         if !others.is_empty() {
             first
                 .hints
-                .push(format!("these can't get their packages either: {others}"));
+                .push(format!("these can't get their packages either: {others}").into());
         }
         Err(first.into())
     }

@@ -1,7 +1,7 @@
 //! Checks before a drain that the cluster can start a pod in the ordinary way: through its
 //! controller, admission and the scheduler.
 
-use super::{DOWNTIME_HINT, DrainSettings};
+use super::{DrainSettings, advise_downtime};
 use crate::engine::{RunContext, StepFailure, WaitControl};
 use crate::facts::{admission, controllers};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, StateReader, collect_all};
@@ -21,7 +21,7 @@ fn offer_downtime(why: StepFailure) -> StepFailure {
     if why.message == StepFailure::STOPPED {
         why
     } else {
-        why.hint(DOWNTIME_HINT)
+        why.hint(advise_downtime())
     }
 }
 

@@ -93,9 +93,8 @@ mod tests {
         let budgets: Vec<DisruptionBudget> =
             from_value(json!(vec![budget; budgets])).expect("budgets");
         let left = [(&pod, Some("refused"))];
-        failure("node4", &left, &budgets, Duration::ZERO)
-            .hints
-            .join("\n")
+        let hints = failure("node4", &left, &budgets, Duration::ZERO).hints;
+        crate::hint::list_texts(&hints).join("\n")
     }
 
     #[test]

@@ -13,6 +13,7 @@ use crate::facts::classify_pods::{
 };
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::{has_finished, is_terminating, pod_label};
+use crate::hint::{OperatorHint, suggest_options};
 use crate::state::{ClusterState, PlanResult};
 use crate::wording::list_some;
 use kopsrun_cluster::common_cause::shorten_list;
@@ -35,7 +36,9 @@ const WATCH_LIMIT: Duration = Duration::from_secs(20);
 /// doesn't harm the drain: pods that are evicted already still terminate.
 const API_OUTAGE_LIMIT: Duration = Duration::from_secs(120);
 
-pub(crate) const DOWNTIME_HINT: &str = "to evict the pods anyway: --allow-downtime";
+pub(crate) fn advise_downtime() -> OperatorHint {
+    suggest_options("to evict the pods anyway", "--allow-downtime")
+}
 
 /// Options of a drain.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -191,14 +194,20 @@ pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), StepFail
             .hint(format!(
                 "these pods have data in emptyDir volumes: {emptydir}"
             ))
-            .hint("to accept the loss of that data: --delete-emptydir-data");
+            .hint(suggest_options(
+                "to accept the loss of that data",
+                "--delete-emptydir-data",
+            ));
     }
     if !unmanaged.is_empty() {
         failure = failure
             .hint(format!(
                 "these pods have no controller to recreate them: {unmanaged}"
             ))
-            .hint("to accept the loss of these pods: --force");
+            .hint(suggest_options(
+                "to accept the loss of these pods",
+                "--force",
+            ));
     }
     Err(failure)
 }

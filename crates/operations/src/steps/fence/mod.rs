@@ -9,6 +9,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, RunContext, StepFailure, groups};
 use crate::facts::fence::{self, DeviceReading, HostPower, describe_state};
 use crate::facts::node;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanOutcome, PlanResult, StateReader};
 use crate::steps::reconfigure::Reconfigure;
 use kopsrun_cluster::kube::{Node, is_ready};
@@ -57,8 +58,10 @@ pub(crate) fn check_quorum(cx: &RunContext, host: &str, state: &ClusterState) ->
     ];
     roles.retain(|(_, hosts)| hosts.iter().any(|other| other == host));
     let refuse = |why: &str| {
-        StepFailure::new(format!("{host} can't be powered off: {why}"))
-            .hint("if the cluster is down: kopsrun recover --plan")
+        StepFailure::new(format!("{host} can't be powered off: {why}")).hint(suggest_command(
+            "if the cluster is down",
+            "kopsrun recover --plan",
+        ))
     };
 
     // The gate allows a restart of the only etcd member or API server, but a fenced host doesn't

@@ -9,6 +9,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node::{self, kubeconfig};
 use crate::facts::template::template_node::TemplateNode;
 use crate::facts::urls::url_host;
+use crate::hint::suggest_command;
 use crate::state::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
 use crate::steps::inspect_new_machine;
 use crate::steps::labels_taints::NodeMarks;
@@ -154,7 +155,11 @@ fn refuse_other_node(new_node: &NewNode, nodes: &[Node]) -> Result<(), StepFailu
         own.address
     ))
     .hint(format!("correct the address of {host} in the inventory"))
-    .hint(format!(
-        "if that is right, the node reports a false one: kopsrun remove-node {other}"
-    )))
+    .hint(
+        suggest_command(
+            "if that is right, the node reports a false one",
+            "kopsrun remove-node",
+        )
+        .value(&other),
+    ))
 }

@@ -85,8 +85,8 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
 
     let mut unfit = unfit.into_iter();
     if let Some((first, hints)) = unfit.next() {
-        let hints = hints.into_iter().chain(unfit.map(|(other, _)| other));
-        return Err(hints.fold(StepFailure::new(first), StepFailure::hint));
+        let others = unfit.map(|(other, _)| other);
+        return Err(StepFailure::new(first).hints(hints).hints(others));
     }
 
     let how = match facts.provisioner {

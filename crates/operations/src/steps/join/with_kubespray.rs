@@ -6,6 +6,7 @@ use crate::engine::StepFailure;
 use crate::engine::groups;
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::node;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::route;
 use crate::steps::route::move_endpoint::EndpointMove;
@@ -29,7 +30,7 @@ impl JoinContext {
         let hosts = request.hosts;
         let host = &hosts[0];
         let control_plane_hosts = groups::control_plane_hosts(site);
-        let refuse = |why: String, hint: String| {
+        let refuse = |why: String, hint: OperatorHint| {
             Err(StepFailure::new(why).hint(hint).hint(COPY_INSTEAD).into())
         };
 
@@ -37,7 +38,7 @@ impl JoinContext {
             return refuse(
                 "etcd is a static pod, so kubespray and kopsrun would both add its member"
                     .to_owned(),
-                "follow kubespray's docs/operations/nodes.md".to_owned(),
+                "follow kubespray's docs/operations/nodes.md".into(),
             );
         }
         if self.is_control_plane && !self.keeps_identity(request, state)? {
@@ -45,7 +46,7 @@ impl JoinContext {
                 format!(
                     "{host} has a new name or address, and kubespray makes its etcd certificates only in a run over all etcd hosts"
                 ),
-                "follow kubespray's docs/operations/nodes.md".to_owned(),
+                "follow kubespray's docs/operations/nodes.md".into(),
             );
         }
 
@@ -57,7 +58,7 @@ impl JoinContext {
         if let Some(stranger) = hosts.iter().find(|host| !members.contains(host)) {
             return refuse(
                 format!("kubespray would skip {stranger}, which is not in the group {group}"),
-                "add it to that group".to_owned(),
+                "add it to that group".into(),
             );
         }
 
@@ -78,7 +79,11 @@ impl JoinContext {
                 format!(
                     "kubespray needs all hosts of the inventory, and {silent} can't be reached"
                 ),
-                format!("remove it first, also from the inventory: kopsrun remove-node {silent}"),
+                suggest_command(
+                    "remove it first, also from the inventory",
+                    "kopsrun remove-node",
+                )
+                .value(&silent),
             );
         }
 
@@ -100,7 +105,7 @@ impl JoinContext {
                         format!(
                             "kubespray would look for the cluster's keys on {first}, which is an empty machine"
                         ),
-                        format!("put {first} at the end of its groups"),
+                        format!("put {first} at the end of its groups").into(),
                     );
                 }
             }

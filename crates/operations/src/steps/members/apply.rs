@@ -4,6 +4,7 @@ use super::rules::{check_rules, compact_to, defragment, describe_member, find_me
 use super::{CheckedChange, MemberChange, remove_by_id};
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::status;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, StateReader};
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::EtcdCluster;
@@ -116,9 +117,9 @@ impl CheckedChange {
                 ))
                 .hint(match self.member_change {
                     MemberChange::Reclaim {} => {
-                        "the current data is too large: raise quota-backend-bytes on every member, then run this command again"
+                        "the current data is too large: raise quota-backend-bytes on every member, then run this command again".into()
                     }
-                    _ => "free space and disarm the alarm: kopsrun etcd reclaim",
+                    _ => suggest_command("free space and disarm the alarm", "kopsrun etcd reclaim"),
                 }));
             }
         }
@@ -188,7 +189,7 @@ async fn remove_outliers(cx: &RunContext, agreed: &[u64]) -> Result<String, Step
     if reader.decide(ClusterState::etcd_outliers).await? != agreed {
         return Err(
             StepFailure::new("the cluster has changed since the plan was made")
-                .hint("make a new plan: kopsrun recover"),
+                .hint(suggest_command("make a new plan", "kopsrun recover")),
         );
     }
 

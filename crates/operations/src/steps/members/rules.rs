@@ -3,6 +3,7 @@
 
 use super::MemberChange;
 use crate::engine::StepFailure;
+use crate::hint::suggest_command;
 use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount, may_remove};
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
@@ -20,7 +21,10 @@ pub(crate) fn check_quorum(view: &ClusterView) -> Result<(), StepFailure> {
             voters.total,
             voters.quorum()
         ))
-        .hint("recover with the least data loss: kopsrun recover"));
+        .hint(suggest_command(
+            "recover with the least data loss",
+            "kopsrun recover",
+        )));
     }
     Ok(())
 }
@@ -130,7 +134,7 @@ fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>,
             "{} is unhealthy: etcd adds no member while a voter is down",
             dead.member.label()
         ))
-        .hint("replace it: kopsrun replace-node NODE"));
+        .hint(suggest_command("replace it", "kopsrun replace-node NODE")));
     }
 
     Ok(vec![
@@ -154,7 +158,10 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
             seen.member.label(),
             count_of(voters.total - 1, "voter")
         ))
-        .hint("to move a member without lowering the failure tolerance: kopsrun replace-node NODE --with OTHER"));
+        .hint(suggest_command(
+            "to move a member without lowering the failure tolerance",
+            "kopsrun replace-node NODE --with OTHER",
+        )));
     }
     may_remove(voters, !seen.healthy()).map_err(|why| StepFailure::new(why.to_string()))?;
 
@@ -236,8 +243,8 @@ pub(super) fn defragment<'a>(
             "{} is unhealthy: defragmentation blocks one member at a time, so all members must be healthy",
             unhealthy.member.label()
         ))
-        .hint("start or replace the member, and clear any NOSPACE alarm: kopsrun recover")
-        .hint(format!("if the member is lost and kopsrun doesn't detect that: kopsrun etcd remove {:x}", unhealthy.member.id)));
+        .hint(suggest_command("start or replace the member, and clear any NOSPACE alarm", "kopsrun recover"))
+        .hint(suggest_command("if the member is lost and kopsrun doesn't detect that", "kopsrun etcd remove").value(&format!("{:x}", unhealthy.member.id))));
     }
     if let Some(alarm) = view.alarms.iter().find(|a| a.starts_with("CORRUPT")) {
         return Err(StepFailure::new(format!(
@@ -294,7 +301,10 @@ fn disarm(view: &ClusterView, corrupt: bool) -> Result<Vec<String>, StepFailure>
         return Err(StepFailure::new(format!(
             "etcd reports corrupt data ({alarm}), and disarming the alarm doesn't repair it"
         ))
-        .hint("replace the corrupt member: kopsrun recover")
+        .hint(suggest_command(
+            "replace the corrupt member",
+            "kopsrun recover",
+        ))
         .hint("once all members have the same data, add --corrupt"));
     }
     Ok(view.alarms.iter().map(|a| format!("disarm {a}")).collect())

@@ -45,7 +45,7 @@ fn cluster(voters: u64, healthy: u64) -> ClusterView {
 
 fn refused(view: &ClusterView, member_change: &MemberChange, words: &str) {
     let why = check_rules(view, member_change).expect_err("refused");
-    let text = format!("{} {}", why.message, why.hints.join(" "));
+    let text = why.to_line();
     assert!(text.contains(words), "no '{words}' in: {text}");
 }
 

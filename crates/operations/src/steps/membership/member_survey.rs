@@ -14,6 +14,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::is_member;
 use crate::facts::etcd::etcd_service::EtcdService;
 use crate::facts::etcd::inspect_member_machine::{DataDirState, MachineState};
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanOutcome, PlanResult};
 use kopsrun_cluster::ObservedMember;
 
@@ -121,9 +122,7 @@ fn refuse_worker(host: &str) -> StepFailure {
     StepFailure::new(format!(
         "{host} is not an etcd member and is not in the group 'etcd'"
     ))
-    .hint(format!(
-        "to remove a worker node: kopsrun remove-node {host}"
-    ))
+    .hint(suggest_command("to remove a worker node", "kopsrun remove-node").value(&host))
     .hint("then join the new machine in the same way as the old one (kubespray: scale.yml)")
 }
 

@@ -147,7 +147,7 @@ impl MemberFindings {
         let mut verified = String::new();
         if let Some(context) = &self.main.context {
             if let (RunEnd::Stuck, Some((_, failure))) = (ended.end, &mut ended.failure) {
-                failure.hints.push(describe_state(context).await);
+                failure.hints.push(describe_state(context).await.into());
             }
             if ended.is_done() {
                 node::forget_facts(cx, &context.target.host);

@@ -7,6 +7,7 @@ use super::facts::{
 use super::steps::{self, MembershipStep, PlanInput, StepForecast};
 use crate::engine::StepFailure;
 use crate::facts::etcd::inspect_member_machine::{DataDirState, MachineState};
+use crate::hint::{suggest_command, suggest_options};
 use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{VoterCount, may_replace};
 use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, ObservedMember};
@@ -103,7 +104,10 @@ fn cluster_gates(facts: &MembershipFacts) -> Result<(), StepFailure> {
             "etcd has raised an alarm: {}",
             view.alarms.join(", ")
         ))
-        .hint("clear the alarm and replace lost members: kopsrun recover")
+        .hint(suggest_command(
+            "clear the alarm and replace lost members",
+            "kopsrun recover",
+        ))
         .hint(
             "members are not changed during an alarm, because a new member would copy the problem",
         ));
@@ -163,7 +167,7 @@ pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFail
             "bring back {missing} of them with the data intact: power on the machine or start etcd (`systemctl start etcd`; \
              static pod: `systemctl start kubelet`). When {quorum} are running, run this command again"
         ))
-        .hint("if their disks are lost, replacing members can't help; recover with the least data loss: kopsrun recover")
+        .hint(suggest_command("if their disks are lost, replacing members can't help; recover with the least data loss", "kopsrun recover"))
 }
 
 fn describe(hosts: &HostsByMember, seen: &ObservedMember) -> String {
@@ -293,10 +297,7 @@ fn others_gate(
                 "{label} ({:x}) is a learner that this run did not add: another membership change may be in progress",
                 seen.member.id
             ))
-            .hint(format!(
-                "wait until it is promoted, or remove it if it is abandoned: kopsrun etcd remove {:x}",
-                seen.member.id
-            )));
+            .hint(suggest_command("wait until it is promoted, or remove it if it is abandoned", "kopsrun etcd remove").value(&format!("{:x}", seen.member.id))));
         }
 
         if !seen.healthy() {
@@ -304,22 +305,29 @@ fn others_gate(
             // If the old member is unhealthy too, it would block the replacement of this member, so
             // suggest a removal instead.
             let own = old.and_then(|member| facts.view.by_id(member.id));
-            let first = if own.is_some_and(|own| !own.healthy()) {
-                format!("remove it first: kopsrun etcd remove {:x}", seen.member.id)
-            } else {
-                format!(
-                    "replace it first: kopsrun replace-node {}",
-                    facts.hosts.host(&seen.member)
+            let bring_back = format!("bring {label} back (power on, start etcd)");
+            let repair = if own.is_some_and(|own| !own.healthy()) {
+                suggest_command(
+                    format!("{bring_back} or remove it first"),
+                    "kopsrun etcd remove",
                 )
+                .value(&format!("{:x}", seen.member.id))
+            } else {
+                suggest_command(
+                    format!("{bring_back} or replace it first"),
+                    "kopsrun replace-node",
+                )
+                .value(&facts.hosts.host(&seen.member))
             };
             return Err(StepFailure::new(format!(
                 "another member is unhealthy: {}; changing {node} now would put quorum at risk",
                 describe(&facts.hosts, seen)
             ))
-            .hint(format!(
-                "bring {label} back (power on, start etcd) or {first}"
+            .hint(repair)
+            .hint(suggest_command(
+                "if several members have lost their data",
+                "kopsrun recover",
             ))
-            .hint("if several members have lost their data: kopsrun recover")
             .hint(
                 "etcd itself refuses to add members while a voter is down ('unhealthy cluster')",
             ));
@@ -363,14 +371,25 @@ fn branch(
     Err(StepFailure::new(format!(
         "the etcd member of {node} is healthy (it answers linearizable reads); nothing was changed"
     ))
-    .hint(format!(
-        "to move it to another machine without lowering the failure tolerance: kopsrun replace-node {node} --with NEWNODE"
+    .hint(
+        suggest_command(
+            "to move it to another machine without lowering the failure tolerance",
+            "kopsrun replace-node",
+        )
+        .value(&node)
+        .words("--with NEWNODE"),
+    )
+    .hint(
+        suggest_command(
+            format!(
+                "to rebuild it at the same address (the failure tolerance drops to {} meanwhile)",
+                facts.view.voters().tolerance() - 1
+            ),
+            "kopsrun replace-node",
+        )
+        .value(&node)
+        .words("--in-place"),
     ))
-    .hint(format!(
-        "to rebuild it at the same address (the failure tolerance drops to {} meanwhile): \
-         kopsrun replace-node {node} --in-place",
-        facts.view.voters().tolerance() - 1
-    )))
 }
 
 /// Refuses a new machine that is unreachable, or that has a process or data that could come back as
@@ -407,9 +426,7 @@ fn machine_gates(
         DataDirState::None if running && new.is_none() => Err(StepFailure::new(format!(
             "{host} runs an unidentified etcd process: the etcd data directory is empty"
         ))
-        .hint(format!(
-            "stop that process, then run this command again; to find it: kopsrun exec {host} -b -m command -a 'ps -C etcd -f'"
-        ))),
+        .hint(suggest_command("stop that process, then run this command again; to find it", "kopsrun exec").value(&host).words("-b -m command -a").value("ps -C etcd -f"))),
         DataDirState::None => Ok(()),
         DataDirState::Of(identity) if new.is_some_and(|m| m.id == identity.member) => Ok(()),
         // The start of our learner was interrupted before it had written its log.
@@ -424,10 +441,10 @@ fn machine_gates(
                 "{host} still has the data of its member, and etcd {state}: it may not need replacing"
             ))
             .hint(match &facts.unit {
-                None => format!("check why the kubelet doesn't run etcd: kopsrun exec {host} -b -m command -a 'journalctl -u kubelet -n 50'"),
-                Some(unit) => format!("try a restart first: kopsrun exec {host} -b -m command -a 'systemctl restart {}'", unit.trim_end_matches(".service")),
+                None => suggest_command("check why the kubelet doesn't run etcd", "kopsrun exec").value(&host).words("-b -m command -a").value("journalctl -u kubelet -n 50"),
+                Some(unit) => suggest_command("try a restart first", "kopsrun exec").value(&host).words("-b -m command -a").value(&format!("systemctl restart {}", unit.trim_end_matches(".service"))),
             })
-            .hint("if the data is damaged, move it aside and replace the member: --discard-data"))
+            .hint(suggest_options("if the data is damaged, move it aside and replace the member", "--discard-data")))
         }
         // The data of a removed member can never be used again. It is moved aside, not deleted.
         DataDirState::Of(identity)
@@ -438,7 +455,7 @@ fn machine_gates(
         DataDirState::Of(_) | DataDirState::Unreadable => Err(StepFailure::new(format!(
             "the etcd data directory on {host} has data that is unreadable or belongs to another member"
         ))
-        .hint("inspect the directory; to move the data aside (nothing is deleted): --discard-data")),
+        .hint(suggest_options("inspect the directory; to move the data aside (nothing is deleted)", "--discard-data"))),
     }
 }
 

@@ -1,5 +1,6 @@
 use super::super::facts::MemberHost;
 use super::*;
+use crate::hint::list_texts;
 use kopsrun_cluster::etcd::wal::WalIdentity;
 use kopsrun_cluster::{ClusterView, MemberStatus};
 use proptest::prelude::*;
@@ -96,7 +97,7 @@ fn refusal(facts: &MembershipFacts, overrides: MembershipOverrides) -> String {
         "{failure:?}"
     );
     std::iter::once(failure.message)
-        .chain(failure.hints)
+        .chain(list_texts(&failure.hints))
         .collect::<Vec<_>>()
         .join("\n")
 }

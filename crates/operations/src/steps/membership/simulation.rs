@@ -12,6 +12,7 @@ use super::steps;
 use crate::engine::step::StepDefinition;
 use crate::engine::{self, SharedStep, StepCheck, StepFailure};
 use crate::facts::etcd::inspect_member_machine::DataDirState;
+use crate::hint::HintCompleter;
 use kopsrun_cluster::ClusterView;
 use kopsrun_journal::{
     self, EventSink, NullSink, PlannedStep, RecordedRun, RunEnd, RunEvent, RunMeta,
@@ -428,6 +429,7 @@ impl SimulatedOperator {
             exit_code: 0,
             message: None,
             next: Vec::new(),
+            commands: None,
         };
         record.emit_synced(finished).expect("recorded");
         end == RunEnd::Done
@@ -485,7 +487,13 @@ impl SimulatedOperator {
         });
         shown.expect("recorded");
 
-        let ended = engine::run(&steps, record, &CancellationToken::new()).await;
+        let ended = engine::run(
+            &steps,
+            record,
+            &HintCompleter::default(),
+            &CancellationToken::new(),
+        )
+        .await;
         ended.expect("recorded").end
     }
 

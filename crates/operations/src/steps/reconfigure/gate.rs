@@ -5,6 +5,7 @@ use crate::engine::{StepFailure, groups};
 use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::node::api;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanResult, StateReader};
 use crate::steps::members;
 use kopsrun_cluster::machine::ComponentKind;
@@ -53,7 +54,9 @@ impl Reconfigure<'_> {
                 let obstacle = obstacle.unwrap_or_else(|error| Some(error.message));
                 Ok(obstacle.map_or(Ok(()), Err))
             };
-            let on_timeout = |why| StepFailure::new(why).hint("see what to do: kopsrun doctor");
+            let on_timeout = |why| {
+                StepFailure::new(why).hint(suggest_command("see what to do", "kopsrun doctor"))
+            };
             let what = format!("the cluster to allow a restart on {}", self.host);
             self.cx
                 .wait()

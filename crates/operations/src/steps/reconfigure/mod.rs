@@ -15,6 +15,7 @@ use crate::engine::{RunContext, StepFailure, WaitControl};
 use crate::facts::etcd::status;
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
+use crate::hint::suggest_command;
 use crate::steps::supervise;
 use gate::ServingBefore;
 use kopsrun_cluster::ObservedMember;
@@ -159,7 +160,7 @@ impl Reconfigure<'_> {
         let on_timeout = |why| {
             let waited = self.limit.as_secs();
             StepFailure::new(format!("{what} isn't back after {waited} s: {why}"))
-                .hint("check the members: kopsrun etcd status")
+                .hint(suggest_command("check the members", "kopsrun etcd status"))
         };
         self.wait
             .until(&what, PAUSE, self.limit, probe, on_timeout)

@@ -11,6 +11,7 @@ use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::machine::{check_node_layout, refuse_obstacles};
 use crate::facts::workloads::pod_label;
 use crate::facts::{concurrent_maintenance, control_plane, node, urls};
+use crate::hint::suggest_options;
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use crate::steps::drain::{self, DrainSettings, PodSurvey};
 use crate::steps::fence::{self, HostFence};
@@ -296,10 +297,12 @@ impl NodeRemoval<'_> {
 
         let host = self.host.name;
         fence::require_own_device(&self.cx.site, host)?;
-        let by_hand =
-            "or power the machine off by hand, then confirm that with this option: --fenced";
+        let by_hand = suggest_options(
+            "or power the machine off by hand, then confirm that with this option",
+            "--fenced",
+        );
         let device = self.host.fence_device(self.node);
-        let device = device.map_refusals(|why| why.hint(by_hand));
+        let device = device.map_refusals(|why| why.hint(by_hand.clone()));
         PlanChecks::default()
             .and(&fence::check_quorum(self.cx, host, self.state))
             .and(&device)

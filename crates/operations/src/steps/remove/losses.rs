@@ -8,8 +8,9 @@ use crate::facts::placement::{PodPlacement, StrandedPod};
 use crate::facts::pod_census::PodCensus;
 use crate::facts::volumes::{ClaimedVolumes, LocalVolume, list_host_paths};
 use crate::facts::workloads::{is_bound_to_node, pod_label};
+use crate::hint::{suggest_command, suggest_options};
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
-use crate::steps::drain::{DOWNTIME_HINT, PodSurvey};
+use crate::steps::drain::{PodSurvey, advise_downtime};
 use crate::wording::list_some;
 use kopsrun_cluster::kube::{Node, Pod, controller, node_of};
 
@@ -237,7 +238,7 @@ impl RemoveFacts {
                 "these volumes have their data on the machine of {node}, which leaves the cluster: {}",
                 at_stake.list_volumes()
             ))
-            .hint("copy the data that you need; then, to give the volumes up: --abandon-volumes"));
+            .hint(suggest_options("copy the data that you need; then, to give the volumes up", "--abandon-volumes")));
         }
         Ok(())
     }
@@ -257,8 +258,11 @@ impl RemoveFacts {
             "no other node can take these pods of {node}: {}",
             list_some(stranded.iter().map(|pod| &pod.description))
         ))
-        .hint("add or uncordon a node that they can run on; to check the nodes: kopsrun status")
-        .hint(DOWNTIME_HINT))
+        .hint(suggest_command(
+            "add or uncordon a node that they can run on; to check the nodes",
+            "kopsrun status",
+        ))
+        .hint(advise_downtime()))
     }
 
     pub(super) fn describe_losses(&self, options: &RemoveOptions) -> Vec<String> {

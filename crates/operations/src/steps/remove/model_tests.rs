@@ -14,7 +14,7 @@ use crate::facts::placement::PodPlacement;
 use crate::facts::pod_census::PodCensus;
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::WorkloadSet;
-use crate::hint_commands::find_commands;
+use crate::hint::{list_commands, suggest_command};
 use crate::steps::outcome::{ClusterHealth, report_outcome};
 use crate::test_objects::{make_node, make_pod, make_volume, use_claim};
 use fuzz_support::chaos::{
@@ -259,7 +259,7 @@ impl ClusterModel {
 }
 
 fn to_outcome(code: u8, why: StepFailure) -> ChaosOutcome {
-    let hints = find_commands(&why.hints).into_iter();
+    let hints = list_commands(&why.hints).into_iter();
     ChaosOutcome {
         code: code.into(),
         hints: hints.map(|command| vec![command.argv]).collect(),
@@ -325,7 +325,11 @@ impl ChaosWorld for ClusterModel {
             Ok(effects) => effects,
             Err(mut why) => {
                 if self.defect == "a hint names the same command" {
-                    why.hints = vec![format!("try this: kopsrun {}", words.join(" "))];
+                    let mut same = suggest_command("try this", "kopsrun");
+                    for word in words {
+                        same = same.words(word.clone().leak());
+                    }
+                    why.hints = vec![same];
                 }
                 return Some(to_outcome(5, why));
             }

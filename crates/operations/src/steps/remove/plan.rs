@@ -8,6 +8,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{PlanPart, StepFailure};
 use crate::facts::concurrent_maintenance;
 use crate::facts::etcd::events;
+use crate::hint::{suggest_command, suggest_options};
 use crate::state::{PlanChecks, PlanResult};
 use crate::steps::fence::HostFence;
 use crate::steps::membership::remove_member;
@@ -235,7 +236,10 @@ fn require_other_api_server(
         return Err(StepFailure::new(format!(
             "{node} can't be removed: no other control-plane node has a ready API server"
         ))
-        .hint("add another control-plane node first: kopsrun add-node NODE"));
+        .hint(suggest_command(
+            "add another control-plane node first",
+            "kopsrun add-node NODE",
+        )));
     }
     Ok(())
 }
@@ -276,11 +280,17 @@ fn require_stoppable_kubelet(
     if !options.fenced
         && let Some(address) = &facts.former_address
     {
+        let purpose = "power it off, then confirm that";
+        let command = if options.replaced {
+            suggest_command(purpose, "kopsrun replace-node")
+        } else {
+            suggest_command(purpose, "kopsrun remove-node")
+        };
         return Err(StepFailure::new(format!(
             "the inventory leads to a new machine for {node}, but the old one may still run at {address}"
         ))
         .hint("its containers may still write to volumes, and its kubelet could register the node again")
-        .hint(format!("power it off, then confirm that: kopsrun {} {node} --fenced", if options.replaced { "replace-node" } else { "remove-node" })));
+        .hint(command.value(&node).words("--fenced")));
     }
 
     match &facts.unreachable {
@@ -294,7 +304,7 @@ fn require_stoppable_kubelet(
             "{node} is unreachable over SSH: {}",
             why.message
         ))
-        .hint("its containers may still write to volumes, so power the machine off, then confirm that with this option: --fenced")),
+        .hint(suggest_options("its containers may still write to volumes, so power the machine off, then confirm that with this option", "--fenced"))),
         _ => Ok(()),
     }
 }

@@ -6,6 +6,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::facts::etcd::events;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanResult};
 use crate::steps::leave::{self, STEP_FILE};
 use crate::steps::remove_keys;
@@ -169,7 +170,10 @@ pub(super) async fn require_unreachable(removal: &RemoveContext) -> Result<(), S
             "the kubelet on {} is reporting again, so its machine is not powered off",
             removal.node
         ))
-        .hint("power it off or fix SSH, then try again; to check it: kopsrun status")),
+        .hint(suggest_command(
+            "power it off or fix SSH, then try again; to check it",
+            "kopsrun status",
+        ))),
         _ => Ok(()),
     }
 }

@@ -14,6 +14,7 @@ use crate::engine::hooks::HookFiles;
 use crate::engine::{RunContext, StepFailure, WaitControl, groups};
 use crate::facts::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
 use crate::facts::{node, package_manager};
+use crate::hint::OperatorHint;
 use crate::state::{PlanOutcome, PlanResult, PlanStop, collect_all};
 use crate::steps::probe_pod::PodProbe;
 use crate::steps::reconfigure::Reconfigure;
@@ -78,9 +79,13 @@ impl RollingOptions {
         }));
 
         results.attempt()?.map_err(|why| {
-            let limit = groups::advise_limit(site, &self.hosts, &refused);
-            why.hint(format!("repair the host, or exclude it: {limit}"))
-                .into()
+            let limit = groups::advise_limit(
+                "repair the host, or exclude it",
+                site,
+                &self.hosts,
+                &refused,
+            );
+            why.hint(limit).into()
         })
     }
 
@@ -185,7 +190,7 @@ pub(crate) trait NodeChange: Send + Sync {
     }
 
     /// Returns a hint for the hosts on which the change failed.
-    fn rollback_hint(&self, _hosts: &[&str]) -> Option<String> {
+    fn rollback_hint(&self, _hosts: &[&str]) -> Option<OperatorHint> {
         None
     }
 }

@@ -10,6 +10,7 @@ use crate::facts::machine::read_machine;
 use crate::facts::node::disruption_budget::{BudgetNode, describe_exhausted};
 use crate::facts::workloads::{has_finished, workload_name};
 use crate::facts::{control_plane, node};
+use crate::hint::suggest_command;
 use crate::steps::{maintenance_cordon, outcome, readiness};
 use crate::wording::list_some;
 use futures::future::join_all;
@@ -246,7 +247,7 @@ impl RollingContext {
         }
 
         proof.map_err(|why| if wait.is_cancelled() { why } else { why
-        .hint(format!("{name} was not drained or changed; repair it, or exclude it: {}", groups::advise_limit(&self.cx.site, &self.options.hosts, &[host])))
+        .hint(groups::advise_limit(&format!("{name} was not drained or changed; repair it, or exclude it"), &self.cx.site, &self.options.hosts, &[host]))
         .hint(format!("if the change is its repair: kubectl cordon {name}; run this with --limit {host} --despite-others; kubectl uncordon {name}"))
         .hint("if only the test pod can't work there, set `kopsrun_probe_image: none` for that host") })
     }
@@ -298,7 +299,9 @@ impl RollingContext {
                 Err(error) => Err(error.message),
             })
         };
-        let on_timeout = |why| StepFailure::new(why).hint("check the cluster: kopsrun status");
+        let on_timeout = |why| {
+            StepFailure::new(why).hint(suggest_command("check the cluster", "kopsrun status"))
+        };
         self.cx
             .wait()
             .until(NEXT_STEP, PAUSE, HEALTHY_LIMIT, probe, on_timeout)

@@ -10,6 +10,7 @@ use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingControlPla
 use crate::facts::api_route::{AddressHolder, NodeRoute};
 use crate::facts::node;
 use crate::facts::urls::host_and_port;
+use crate::hint::{list_texts, suggest_command};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use kopsrun_cluster::kube;
 use std::collections::BTreeSet;
@@ -55,9 +56,11 @@ pub(crate) fn decide(
         if leaving.is_api_server_ready()? {
             return Err(why.into());
         }
-        findings
-            .notes
-            .push(format!("{}: {}", why.message, why.hints.join("; ")));
+        findings.notes.push(format!(
+            "{}: {}",
+            why.message,
+            list_texts(&why.hints).join("; ")
+        ));
     }
     if !unreachable.is_empty() {
         findings.notes.push(format!(
@@ -212,9 +215,10 @@ fn find_cut_off_node(
             route.host
         ));
         if old.contains(host) && !can_move {
-            return Ok(Some(
-                only.hint("first add a control-plane node: kopsrun add-node NODE"),
-            ));
+            return Ok(Some(only.hint(suggest_command(
+                "first add a control-plane node",
+                "kopsrun add-node NODE",
+            ))));
         }
         if !old.contains(host) && !route.targets.is_empty() && route.targets.is_subset(&old) {
             return Ok(Some(only.hint(format!(

@@ -5,6 +5,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, until_stopped};
 use crate::facts::backup_catalog::{list_locations, merge_listings};
 use crate::facts::cluster_identity;
+use crate::hint::{suggest_command, suggest_options};
 use crate::tools::backup::snapshot::SnapshotVerdict;
 use futures::future::join_all;
 use kopsrun_backup::store::{self, BackupStore, CopyOutcome};
@@ -27,7 +28,7 @@ pub async fn copy(
                 let failure = StepFailure::new(format!("{name}: {risk}"));
                 (
                     name.to_owned(),
-                    Err(failure.hint("to copy it anyway, add: --plain")),
+                    Err(failure.hint(suggest_options("to copy it anyway, add", "--plain"))),
                 )
             };
             return places
@@ -125,7 +126,7 @@ pub async fn require_set(
 
 pub(crate) fn describe_missing_set(name: &str) -> StepFailure {
     StepFailure::new(format!("there is no backup set {name}"))
-        .hint("list them: kopsrun backup list")
+        .hint(suggest_command("list them", "kopsrun backup list"))
         .hint(SETS_ELSEWHERE)
 }
 
@@ -178,7 +179,7 @@ pub async fn require_latest(
         StepFailure::new(
             "`latest` means nothing: this cluster has no usable backup set with an etcd snapshot",
         )
-        .hint("list all sets: kopsrun backup list")
+        .hint(suggest_command("list all sets", "kopsrun backup list"))
         .hint(SETS_ELSEWHERE)
     })?;
     sink.inform(None, format!("the latest backup set is {name}"));

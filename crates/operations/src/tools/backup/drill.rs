@@ -7,6 +7,7 @@ pub(crate) use super::drill_host::{create_work_directory, place};
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::cluster_identity;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::tools::backup::{backup_locations, snapshot};
 use crate::wording::count_of;
 use jiff::Timestamp;
@@ -162,17 +163,24 @@ async fn verify_files(site: &ClusterSite, set: &BackupSet) -> Result<(), StepFai
     }
 }
 
-pub(super) const ETCD_ONLY_HINT: &str =
-    "if the nodes still have the keys, verify only etcd's data: kopsrun backup drill --etcd-only";
+pub(super) fn advise_etcd_only() -> OperatorHint {
+    suggest_command(
+        "if the nodes still have the keys, verify only etcd's data",
+        "kopsrun backup drill --etcd-only",
+    )
+}
 
 /// Fails if the manifest records that the set lacks an encryption key.
 fn check_key_names(set: &BackupSet) -> Result<(), StepFailure> {
     let mut gaps = set.manifest.gaps.iter();
     match gaps.find(|gap| matches!(gap, SetGap::Key { .. })) {
         None => Ok(()),
-        Some(gap) => Err(StepFailure::new(gap.to_string()).hint(
-            "check --encryption-provider-config of the API servers, then take a new set: kopsrun backup create",
-        ).hint(ETCD_ONLY_HINT)),
+        Some(gap) => Err(StepFailure::new(gap.to_string())
+            .hint(suggest_command(
+                "check --encryption-provider-config of the API servers, then take a new set",
+                "kopsrun backup create",
+            ))
+            .hint(advise_etcd_only())),
     }
 }
 

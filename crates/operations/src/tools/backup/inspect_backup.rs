@@ -3,6 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::etcd::status;
+use crate::hint::suggest_command;
 use crate::tools::backup::snapshot;
 use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::snapshot::objects::{self, LatestEntry, ObjectLookup, ResourceDifference};
@@ -38,10 +39,10 @@ pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEn
         ObjectLookup::Near(near) => {
             let failure = StepFailure::new(format!("{} has no key {key}", set.manifest.set));
             Err(match near.as_slice() {
-                [] => failure.hint(format!(
-                    "list its resources: kopsrun backup show {}",
-                    set.manifest.set
-                )),
+                [] => failure.hint(
+                    suggest_command("list its resources", "kopsrun backup show")
+                        .value(&set.manifest.set),
+                ),
                 near => near
                     .iter()
                     .fold(failure, |f, key| f.hint(format!("similar key: {key}"))),
@@ -69,8 +70,9 @@ pub async fn diff_live(
 
 pub(super) fn require_snapshot(set: &BackupSet) -> Result<&SnapshotManifest, StepFailure> {
     set.manifest.snapshot.as_ref().ok_or_else(|| {
-        StepFailure::new(format!("{} has no etcd snapshot", set.manifest.set))
-            .hint("see which sets have a snapshot: kopsrun backup list")
+        StepFailure::new(format!("{} has no etcd snapshot", set.manifest.set)).hint(
+            suggest_command("see which sets have a snapshot", "kopsrun backup list"),
+        )
     })
 }
 

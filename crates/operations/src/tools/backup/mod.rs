@@ -21,6 +21,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::certs::etcd_files;
 use crate::facts::cluster_identity;
+use crate::hint::list_texts;
 use futures::future::join_all;
 use kopsrun_backup::{BackupSet, FullBackup, NodeSources, SetEncryption, SnapshotSource};
 use kopsrun_cluster::machine::layout::{CONTROL_PLANE_SETTINGS, MACHINE_SETTINGS, NODE_SETTINGS};
@@ -105,7 +106,10 @@ async fn read_sources(
     let connected = connected.into_iter().map(|result| {
         result.map_err(|why| {
             let StepFailure { message, hints } = why.into();
-            RemoteHostError { message, hints }
+            RemoteHostError {
+                message,
+                hints: list_texts(&hints),
+            }
         })
     });
     NodeSources {

@@ -6,6 +6,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::run_identity::lock_machines;
 use crate::facts::backup_catalog::{self, LocationListing};
 use crate::facts::cluster_identity;
+use crate::hint::{suggest_command, suggest_options};
 use kopsrun_backup::retention::{PruneCandidate, RetentionDecision, RetentionPolicy, plan};
 use kopsrun_backup::{BackupError, BackupSet, KnownCluster, store};
 use kopsrun_journal::LockHolder;
@@ -47,13 +48,17 @@ pub async fn plan_prune(
         ..*policy
     }) == RetentionPolicy::default()
     {
-        return Err(StepFailure::new("no retention policy was given")
-            .hint("for example: --keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12"));
+        return Err(
+            StepFailure::new("no retention policy was given").hint(suggest_options(
+                "for example",
+                "--keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12",
+            )),
+        );
     }
 
     let meant = cluster_identity::expected_cluster(site).await?.ok_or_else(|| {
         StepFailure::new("can't tell which backup sets belong to this cluster: it is unreachable and unknown to this controller")
-            .hint("when the cluster is reachable, a new backup records its identity: kopsrun backup create")
+            .hint(suggest_command("when the cluster is reachable, a new backup records its identity", "kopsrun backup create"))
     })?;
 
     let (listings, mut closed) = backup_catalog::list_locations(&site.places()).await?;

@@ -4,6 +4,7 @@ use super::record::{self, CONFIG_MAPS, ClusterSoftware, InstalledSoftware};
 use super::snapshot;
 use crate::engine::StepFailure;
 use crate::facts::settings;
+use crate::hint::suggest_command;
 use kopsrun_backup::manifest::{EntryKind, NodeArchive, SnapshotManifest};
 use kopsrun_backup::snapshot::objects::{self, ObjectLookup};
 use kopsrun_backup::{
@@ -172,6 +173,6 @@ fn read_document(
 pub(crate) fn parse_mapping(text: &[u8], what: &str) -> Result<Json, StepFailure> {
     settings::parse_document(text).ok_or_else(|| {
         StepFailure::new(format!("{what} in the backup set is not a YAML mapping"))
-            .hint("choose another set: kopsrun backup list")
+            .hint(suggest_command("choose another set", "kopsrun backup list"))
     })
 }

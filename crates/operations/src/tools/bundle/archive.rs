@@ -4,6 +4,7 @@
 use super::image_name::ImageName;
 use crate::engine::StepFailure;
 use crate::facts::platform::MachinePlatform;
+use crate::hint::suggest_command;
 use kopsrun_backup::archive::digest;
 use kopsrun_safe_types::foreign::{FileName, JoinName};
 use serde::{Deserialize, Serialize};
@@ -44,8 +45,14 @@ impl BundleArchive {
     /// Reads only the manifest.
     pub(super) fn open(path: &Path) -> Result<Self, StepFailure> {
         let manifest = read_manifest(path).map_err(|why| {
-            StepFailure::new(format!("{} can't be read as a bundle: {why}", path.display()))
-                .hint("`kube_bundle` names a bundle, or a directory of bundles; to create one: kopsrun bundle")
+            StepFailure::new(format!(
+                "{} can't be read as a bundle: {why}",
+                path.display()
+            ))
+            .hint(suggest_command(
+                "`kube_bundle` names a bundle, or a directory of bundles; to create one",
+                "kopsrun bundle",
+            ))
         })?;
         Ok(Self {
             path: path.to_owned(),

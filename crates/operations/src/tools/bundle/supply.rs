@@ -9,6 +9,7 @@ use crate::engine::variables;
 use crate::engine::{RunContext, StepFailure};
 use crate::facts::copy_binary;
 use crate::facts::platform::MachinePlatform;
+use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_safe_types::foreign::JoinName;
@@ -236,9 +237,10 @@ fn open_bundles(path: &Path) -> Result<Vec<BundleArchive>, StepFailure> {
             "`kube_bundle` names {}, which has no *.tar file",
             path.display()
         );
-        return Err(
-            StepFailure::new(why).hint("create a bundle on a connected machine: kopsrun bundle")
-        );
+        return Err(StepFailure::new(why).hint(suggest_command(
+            "create a bundle on a connected machine",
+            "kopsrun bundle",
+        )));
     }
     files.iter().map(|file| BundleArchive::open(file)).collect()
 }
@@ -274,9 +276,13 @@ fn choose_bundle<'a>(
                 manifest.platform
             )
         });
-        found.fold(failure, StepFailure::hint).hint(format!(
-            "create it on a connected machine of that kind: kopsrun bundle --to v{version}"
-        ))
+        found.fold(failure, StepFailure::hint).hint(
+            suggest_command(
+                "create it on a connected machine of that kind",
+                "kopsrun bundle --to",
+            )
+            .value(&format!("v{version}")),
+        )
     })
 }
 

@@ -3,6 +3,7 @@
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
 use crate::facts::etcd::status;
+use crate::hint::suggest_command;
 use crate::ops::start_etcd::StartEtcdContext;
 use crate::wording::count_of;
 use futures::future::try_join_all;
@@ -76,12 +77,22 @@ async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
     };
     let on_timeout = |why| {
         StepFailure::new(format!(
-                "the etcd cluster didn't form within {} s: {why}",
-                QUORUM_LIMIT.as_secs()
-            ))
-            .hint(startup.hosts.first().map(|host| host.service.advice()).unwrap_or_default())
-            .hint("if some members can't start from their data, recover from one that can: kopsrun recover --from NODE")
+            "the etcd cluster didn't form within {} s: {why}",
+            QUORUM_LIMIT.as_secs()
+        ))
+        .hint(
+            startup
+                .hosts
+                .first()
+                .map(|host| host.service.advice())
+                .unwrap_or_default(),
+        )
+        .hint(suggest_command(
+            "if some members can't start from their data, recover from one that can",
+            "kopsrun recover --from NODE",
+        ))
     };
+
     startup
         .cx
         .wait()

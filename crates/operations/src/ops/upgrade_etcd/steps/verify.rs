@@ -3,6 +3,7 @@
 use super::{PAUSE, ReleaseStep};
 use crate::engine::step::StepDefinition;
 use crate::engine::{SharedStep, StepFailure};
+use crate::hint::suggest_command;
 use crate::ops::upgrade_etcd::running_version;
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,6 +62,9 @@ pub(super) async fn check_equal_data(of: &ReleaseStep) -> Result<String, StepFai
         (revision, false) => Err(StepFailure::new(format!(
             "the members have different data at revision {revision}"
         ))
-        .hint("see which one differs: kopsrun etcd status --hashes")),
+        .hint(suggest_command(
+            "see which one differs",
+            "kopsrun etcd status --hashes",
+        ))),
     }
 }

@@ -289,7 +289,7 @@ impl JoinContext {
         let receive = format!("{SHA256}\n{RECEIVE}\n{calls}\nwait");
         Ok(source
             .pipe_to(&paths, &format!("cat {paths}"), remote, &receive, |count| {
-                meter.add(count, total)
+                meter.add(count, total);
             })
             .await?)
     }

@@ -4,6 +4,7 @@
 use crate::engine::StepFailure;
 use crate::facts::host::read_unit_log;
 use crate::facts::machine::read_machine;
+use crate::hint::{OperatorHint, suggest_command};
 use crate::steps::join::join_context::{JoinContext, NewNode};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, ProcessSelector};
@@ -105,9 +106,11 @@ async fn add_log(
     let line = log.iter().find(|line| !line.is_empty() && is_wanted(line));
     failure
         .hints
-        .extend(line.map(|line| format!("{unit} says: {line}")));
-    failure.hint(format!(
-        "check its log: kopsrun exec {} -b -m command -a 'journalctl -u {unit} -n 50'",
-        remote.name
-    ))
+        .extend(line.map(|line| OperatorHint::from(format!("{unit} says: {line}"))));
+    failure.hint(
+        suggest_command("check its log", "kopsrun exec")
+            .value(&remote.name)
+            .words("-b -m command -a")
+            .value(&format!("journalctl -u {unit} -n 50")),
+    )
 }

@@ -14,6 +14,7 @@ use crate::facts::template::compare_files::compare_contents;
 use crate::facts::template::container_runtime::SOCKET_ANNOTATION;
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::urls::is_local;
+use crate::hint::suggest_command;
 use crate::steps::join::join_context::{JoinContext, NewNode, PAUSE};
 use crate::steps::kubespray;
 use crate::steps::maintenance_cordon::is_joining;
@@ -176,10 +177,12 @@ impl JoinContext {
                 "the kubelet on {name} was started, but has not registered after {} s",
                 limit.as_secs()
             ))
-            .hint(format!(
-                "check its log: kopsrun exec {} -b -m command -a 'journalctl -u kubelet -n 50'",
-                new_node.host
-            ))
+            .hint(
+                suggest_command("check its log", "kopsrun exec")
+                    .value(&new_node.host)
+                    .words("-b -m command -a")
+                    .value("journalctl -u kubelet -n 50"),
+            )
         };
         let waited = self
             .cx

@@ -6,6 +6,7 @@ use crate::engine::{StepCheck, StepFailure};
 use crate::facts::certificate_order::{CertificateOrder, usual_directories};
 use crate::facts::certs::etcd_files::{directory_of, named_paths};
 use crate::facts::certs::etcd_member_certs::{LiveAuthorities, check_member_certificates};
+use crate::hint::suggest_command;
 use crate::steps::credentials;
 use crate::steps::membership::facts::CertificateSource;
 use crate::steps::membership::issue_certificates::{new_member_settings, order_certificates};
@@ -54,8 +55,12 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
         return Ok(match &member_change.set {
             Some(_) => StepCheck::Needed,
             None => StepCheck::Blocked(
-                StepFailure::new(format!("certificates are missing: {}", missing.join(", ")))
-                    .hint("back up certificates while the nodes are healthy: kopsrun backup certs"),
+                StepFailure::new(format!("certificates are missing: {}", missing.join(", "))).hint(
+                    suggest_command(
+                        "back up certificates while the nodes are healthy",
+                        "kopsrun backup certs",
+                    ),
+                ),
             ),
         });
     }

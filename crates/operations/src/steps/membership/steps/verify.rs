@@ -3,6 +3,7 @@
 use super::{MembershipStep, PROBE_PAUSE, StepForecast, StepNames, label};
 use crate::engine::step::StepDefinition;
 use crate::engine::{StepCheck, StepFailure};
+use crate::hint::suggest_command;
 use crate::steps::membership::membership_context::MembershipContext;
 use crate::wording::count_of;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
@@ -122,7 +123,10 @@ async fn check_result(
         return Err(StepFailure::new(format!(
             "the members have different data at revision {revision}"
         ))
-        .hint("compare the members before you change anything else: kopsrun etcd status"));
+        .hint(suggest_command(
+            "compare the members before you change anything else",
+            "kopsrun etcd status",
+        )));
     }
 
     Ok(format!(

@@ -7,6 +7,7 @@ use super::etcd_directory::EtcdDirectory;
 use super::find_program::ApiServerProgram;
 use crate::engine;
 use crate::engine::StepFailure;
+use crate::hint::suggest_command;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::KernelState;
 use kopsrun_cluster::quote;
@@ -206,7 +207,10 @@ async fn wait_for_answer(
             log => describe_exit(log),
         };
         let message = format!("an API server doesn't start on the restored etcd: {why}");
-        let hint = "to verify only etcd's data: kopsrun backup drill --etcd-only";
+        let hint = suggest_command(
+            "to verify only etcd's data",
+            "kopsrun backup drill --etcd-only",
+        );
         return Err(StepFailure::new(message).hint(hint).into());
     }
 }

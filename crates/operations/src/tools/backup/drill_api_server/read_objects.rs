@@ -5,6 +5,7 @@ use crate::engine;
 use crate::engine::StepFailure;
 use crate::facts::api_resources::{ServedResource, is_plain};
 use crate::facts::settings::items;
+use crate::hint::suggest_command;
 use crate::tools::backup::stored_objects::select::DEFINITIONS;
 use kopsrun_backup::ApiServerReads;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
@@ -40,8 +41,8 @@ pub(super) async fn read_all(
     reads.secrets = secrets.map_err(|why| {
         failure("Secrets", why)
             .hint(if has_keys { "the encryption configuration in the backup set must have every key that a Secret was written with" } else { "the backup set has no encryption configuration, so encrypted Secrets can't be restored from it alone" })
-            .hint("check that all API servers can read all Secrets, then take a new set: kopsrun backup create")
-            .hint(crate::tools::backup::drill::ETCD_ONLY_HINT)
+            .hint(suggest_command("check that all API servers can read all Secrets, then take a new set", "kopsrun backup create"))
+            .hint(crate::tools::backup::drill::advise_etcd_only())
     })?;
 
     for resource in WEBHOOKS {

@@ -16,6 +16,7 @@ pub use units::{JobAccount, SystemdUnit, UNITS, crontab, unit_names, units};
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::JobDirectory;
+use crate::hint::suggest_command;
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
@@ -95,9 +96,13 @@ impl ScheduledJob {
                 "a job {name} already exists for another inventory: {before:?}"
             ))
             .hint("choose another name for the new job")
-            .hint(format!(
-                "or remove the existing job first: kopsrun backup schedule remove {name}"
-            ))),
+            .hint(
+                suggest_command(
+                    "or remove the existing job first",
+                    "kopsrun backup schedule remove",
+                )
+                .value(&name),
+            )),
         }
     }
 }

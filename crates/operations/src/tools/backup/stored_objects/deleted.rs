@@ -6,6 +6,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
 use crate::facts::api_resources::list_resources;
 use crate::facts::{cluster_identity, node};
+use crate::hint::suggest_command;
 use crate::tools::backup::{CreateBackupOptions, backup_locations, create, safety_set};
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::snapshot::history::ObjectKey;
@@ -126,16 +127,17 @@ pub async fn choose_set(
         .next()
     {
         let contents = (key.resource == NAMESPACES).then(|| {
-            format!(
-                "to restore what was deleted in it: kopsrun restore objects --deleted --all -n {}",
-                key.name
+            suggest_command(
+                "to restore what was deleted in it",
+                "kopsrun restore objects --deleted --all -n",
             )
+            .value(&key.name)
         });
         let failure = StepFailure {
             message: format!("{key} exists, and was not deleted in the last minutes"),
             hints: contents.into_iter().collect(),
         };
-        return Err(failure.hint("if it was created again since, or a restore was interrupted, name an earlier set before the objects; to list them: kopsrun backup list"));
+        return Err(failure.hint(suggest_command("if it was created again since, or a restore was interrupted, name an earlier set before the objects; to list them", "kopsrun backup list")));
     }
 
     if let Some(other) = recent.first() {
@@ -186,5 +188,8 @@ pub async fn choose_set(
 
     Err(selector
         .describe_missing("neither etcd's history nor a backup set has", first)
-        .hint("list what was deleted lately: kopsrun restore objects --deleted"))
+        .hint(suggest_command(
+            "list what was deleted lately",
+            "kopsrun restore objects --deleted",
+        )))
 }

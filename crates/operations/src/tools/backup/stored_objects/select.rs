@@ -2,6 +2,7 @@
 
 use crate::engine::StepFailure;
 use crate::facts::api_resources::ServedResource;
+use crate::hint::suggest_options;
 use crate::wording::list_some;
 use kopsrun_backup::snapshot::history::{ObjectHistory, ObjectKey, ObjectLifetime};
 use serde::{Deserialize, Serialize};
@@ -202,7 +203,10 @@ impl HistorySelector<'_> {
                     StepFailure::new(format!(
                         "{key} was deleted shortly before this backup set was taken"
                     ))
-                    .hint("to restore it as it was before that, add: --deleted")
+                    .hint(suggest_options(
+                        "to restore it as it was before that, add",
+                        "--deleted",
+                    ))
                 };
                 Ok((key.clone(), revision.ok_or_else(too_late)?))
             }
