@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// `@FILE` reads YAML or JSON. Text that begins with `{` or `[` is YAML. Anything else is
 /// `k=v k2="v 2"`, except that a path without `@` is refused.
 pub(crate) fn parse(
-    typed: &[String],
+    arguments: &[String],
     context: &CommandContext,
 ) -> Result<IndexMap<String, Value>, CliFailure> {
     let mut vars: IndexMap<String, Value> = IndexMap::new();
@@ -29,17 +29,20 @@ pub(crate) fn parse(
         }
     };
 
-    for text in typed {
+    for text in arguments {
         if let Some(path) = text.strip_prefix('@') {
             let path = context.path(Path::new(path));
             let unreadable = |error: &dyn std::fmt::Display| {
                 let message = format!("extra variables can't be read: {}: {error}", path.display());
-                let fault = Diagnostic::new(message).words(unreadable_words(&path));
-                CliFailure::from_faults(ExitKind::Error, vec![fault])
+                let ansible_message = unreadable_words(&path);
+                let diagnostic = Diagnostic::new(message).words(ansible_message);
+                CliFailure::from_faults(ExitKind::Error, vec![diagnostic])
             };
 
-            let bytes = context.keyring().read(&path);
-            let bytes = bytes.map_err(|error| unreadable(&error))??;
+            // The keyring decrypts the file if it is an Ansible vault.
+            let reading = context.keyring().read(&path);
+            let decryption = reading.map_err(|error| unreadable(&error))?;
+            let bytes = decryption?;
             let content =
                 String::from_utf8(bytes).map_err(|_| unreadable(&"it isn't UTF-8 text"))?;
             add(mapping(&content, &path)?);
@@ -58,9 +61,10 @@ pub(crate) fn parse(
 fn mapping(text: &str, file: &Path) -> Result<IndexMap<String, Value>, CliFailure> {
     let file: Arc<Path> = Arc::from(file);
     let mut vars = IndexMap::new();
-    // JSON has its own rules, such as `__ansible_vault`.
+    // Only `parse_one` reads JSON as Ansible does, where `__ansible_vault` marks an encrypted value.
     let documents = if text.trim_start().starts_with('{') {
-        vec![yaml::parse_one(text, &file, &mut Vec::new())?]
+        let mut ignored_warnings = Vec::new();
+        vec![yaml::parse_one(text, &file, &mut ignored_warnings)?]
     } else {
         yaml::parse(text, &file)?
     };
@@ -86,7 +90,8 @@ fn pairs(text: &str) -> Result<IndexMap<String, Value>, CliFailure> {
         CliFailure::new(ExitKind::Input, format!("-e {text:?}: {message}"))
             .hint("write name=value, JSON, YAML, or @FILE")
     };
-    let line = playbook::inline_args::split(text, false).map_err(wrong)?;
+    let is_command = false;
+    let line = playbook::inline_args::split(text, is_command).map_err(wrong)?;
     // Words without `=` are ignored, as in Ansible.
     Ok(line
         .options

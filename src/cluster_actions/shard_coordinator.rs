@@ -37,6 +37,7 @@ impl ShardCoordinator for EtcdShardCoordinator {
             let holder = &self.holder;
             let run = holder.run.clone();
             let identity = ShardIdentity {
+                // Shards with the same `place` wait for each other.
                 place: run.clone(),
                 index,
                 count,
@@ -81,6 +82,7 @@ impl ShardCoordinator for EtcdShardCoordinator {
     }
 }
 
+/// Converts an error of the barrier. A shard whose number is in use counts as a lock conflict.
 fn describe_error(error: MeetingError) -> Diagnostic {
     match &error {
         MeetingError::Locked(held) => {

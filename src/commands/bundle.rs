@@ -66,8 +66,9 @@ pub(super) fn run(args: &BundleArgs, context: &CommandContext) -> Result<u8, Cli
     };
 
     block_on(context, async {
-        let made = bundle::create_bundle(&site, &options, &StderrProgress, &context.cancel).await;
-        let made = made.map_err(|why| CliFailure {
+        let new_bundle =
+            bundle::create_bundle(&site, &options, &StderrProgress, &context.cancel).await;
+        let new_bundle = new_bundle.map_err(|why| CliFailure {
             kind: if context.cancel.is_cancelled() {
                 ExitKind::Interrupted
             } else {
@@ -80,15 +81,15 @@ pub(super) fn run(args: &BundleArgs, context: &CommandContext) -> Result<u8, Cli
             OutputFormat::Text => context.print(&format!(
                 "wrote {file}\nKubernetes {version} for {}: {}, {}, {} MiB\nSHA-256: {}\n\
                  to use it, set in the inventory:\n  kube_version: {version}\n  kube_bundle: {file}\n",
-                made.platform,
-                count_of(made.packages.len(), "package"),
-                count_of(made.images.len(), "image"),
-                made.size >> 20,
-                made.sha256,
-                file = made.file.display(),
-                version = made.version,
+                new_bundle.platform,
+                count_of(new_bundle.packages.len(), "package"),
+                count_of(new_bundle.images.len(), "image"),
+                new_bundle.size >> 20,
+                new_bundle.sha256,
+                file = new_bundle.file.display(),
+                version = new_bundle.version,
             ))?,
-            OutputFormat::Json => context.print_json(&serde_json::json!(made))?,
+            OutputFormat::Json => context.print_json(&serde_json::json!(new_bundle))?,
         }
         Ok(0)
     })

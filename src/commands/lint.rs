@@ -162,7 +162,8 @@ fn configured_skip_list(context: &CommandContext) -> Result<Vec<String>, CliFail
     let text = std::fs::read_to_string(&file).map_err(|error| {
         CliFailure::new(ExitKind::Error, format!("{}: {error}", file.display()))
     })?;
-    let settings = yaml::parse_one(&text, &Arc::from(file), &mut Vec::new())?;
+    let mut ignored_warnings = Vec::new();
+    let settings = yaml::parse_one(&text, &Arc::from(file), &mut ignored_warnings)?;
     let rules = settings.get("skip_list").and_then(|list| list.as_seq());
     let rules = rules.into_iter().flatten().filter_map(|rule| rule.as_str());
     Ok(rules.map(str::to_owned).collect())

@@ -163,12 +163,12 @@ fn all_certificates_of_etcd_are_renewed_while_a_client_writes() {
     let changed = lab.kopsrun(&["certs", "diff", "-l", "node2"]);
     changed.says(2, &["member-node2.pem: expires: 21", "9 of "]);
     assert!(!changed.stdout.contains("key"), "{changed}");
-    another_address_is_noticed(&lab);
+    run_case!(another_address_is_noticed(&lab));
     // Members that start anew find each other.
     lab.run(&["sh", "node2", "systemctl", "restart", "etcd"]);
     lab.succeed(&["etcd", "status"]);
-    kills(&lab);
-    an_unwell_cluster_is_refused(&lab);
+    run_case!(kills(&lab));
+    run_case!(an_unwell_cluster_is_refused(&lab));
 }
 
 /// Before the member moves there: the certificates don't serve at the address that the inventory names now.

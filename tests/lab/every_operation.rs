@@ -18,10 +18,10 @@ fn run(lab: &TestLab, line: &str) -> FinishedCommand {
 fn dead_nodes_are_replaced_and_a_scheduled_snapshot_allows_an_upgrade() {
     while_a_service_goes_on(KubeCluster::of("jobs", OLD), &[], |cluster| {
         let check = ClusterCheck::new(cluster, &PLANES, &NODES).with_known_fault(STORED_LEARNER);
-        replace_dead_control_plane_node(cluster);
+        run_case!(replace_dead_control_plane_node(cluster));
         check.assert_healthy("a control-plane node's replacement");
-        take_scheduled_snapshot(&cluster.0);
-        upgrade_with_limit(cluster);
+        run_case!(take_scheduled_snapshot(&cluster.0));
+        run_case!(upgrade_with_limit(cluster));
         check.assert_healthy("an upgrade");
     });
 }
@@ -70,19 +70,23 @@ fn workers_are_replaced_added_patched_healed_and_removed() {
     let cluster = KubeCluster::with_one_plane("everyworker");
     while_a_service_goes_on(cluster, &["node7"], |cluster| {
         let lab = &cluster.0;
-        replace_dead_worker(cluster);
+        run_case!(replace_dead_worker(cluster));
         ClusterCheck::new(cluster, &["node1"], &ONE_PLANE).assert_healthy("a worker's replacement");
 
         arrange(lab, &["node1"], &["node4", "node5", "node6", "node7"], &[]);
         run(lab, "add-node node7 --yes");
-        patch_and_reboot(lab, "node7");
-        crate::healing::a_stopped_kubelet_is_started(cluster, "node7");
+        run_case!(patch_and_reboot(lab, "node7"));
+        run_case!(crate::healing::a_stopped_kubelet_is_started(
+            cluster, "node7"
+        ));
         run(lab, "node drain node5 --yes");
         assert_eq!(
             (cluster.cordoned("node5"), cluster.pods_on("node5")),
             (true, 0)
         );
-        crate::fencing::running_node_is_fenced_and_comes_back(cluster, "node5");
+        run_case!(crate::fencing::running_node_is_fenced_and_comes_back(
+            cluster, "node5"
+        ));
         run(lab, "node uncordon node5");
         run(lab, "remove-node node6 --yes");
         ClusterCheck::new(cluster, &["node1"], &["node1", "node4", "node5", "node7"])

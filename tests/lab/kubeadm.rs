@@ -9,7 +9,6 @@ use crate::cluster_check::{ClusterCheck, STORED_LEARNER};
 use crate::machines::kubernetes::{NEW, OLD};
 use crate::machines::{TestLab, every_step};
 use std::fs;
-use std::time::Instant;
 
 const HOSTS: [&str; 4] = ["node1", "node2", "node3", "node4"];
 
@@ -33,15 +32,16 @@ fn cluster(name: &str, made: &[&str]) -> TestLab {
 #[ignore = "make test-full"]
 fn a_cluster_of_kubeadm_grows() {
     let lab = cluster("kubeadm", &HOSTS[..1]);
-    let begin = Instant::now();
-    let print_time = |what: &str| println!("{:.1} s: {what}", begin.elapsed().as_secs_f32());
 
-    a_first_worker_joins_and_gets_no_keys_of_the_control_plane(&lab);
-    print_time("a worker");
-    init_reads_the_kubeconfig(&lab);
+    run_case!(a_first_worker_joins_and_gets_no_keys_of_the_control_plane(
+        &lab
+    ));
+    run_case!(init_reads_the_kubeconfig(&lab));
     for control_planes in 2..=3 {
-        a_control_plane_joins_with_its_member_of_etcd(&lab, &HOSTS[..control_planes]);
-        print_time(HOSTS[control_planes - 1]);
+        run_case!(a_control_plane_joins_with_its_member_of_etcd(
+            &lab,
+            &HOSTS[..control_planes]
+        ));
     }
     ClusterCheck::of(&lab, &HOSTS[..3], &HOSTS)
         .with_known_fault(STORED_LEARNER)

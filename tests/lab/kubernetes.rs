@@ -16,7 +16,7 @@ fn json(ran: &FinishedCommand) -> Value {
 fn workers_are_drained_and_removed_while_a_service_goes_on() {
     let cluster = KubeCluster::new("kubernetes");
     let lab = &cluster.0;
-    status_is_one_screen(&cluster);
+    run_case!(status_is_one_screen(&cluster));
     // Applications run on the workers only.
     for plane in PLANES {
         let taint = "node-role.kubernetes.io/control-plane:NoSchedule";
@@ -24,20 +24,22 @@ fn workers_are_drained_and_removed_while_a_service_goes_on() {
     }
     cluster.apply(WEB);
     cluster.all_available();
-    a_budget_that_allows_nothing_is_named(&cluster);
-    nothing_is_lost_without_consent(&cluster);
+    run_case!(a_budget_that_allows_nothing_is_named(&cluster));
+    run_case!(nothing_is_lost_without_consent(&cluster));
     let watch = ReplicaWatch::start(&cluster);
-    a_drain_goes_on_without_the_api_server_that_it_began_with(&cluster);
-    a_worker_is_removed_whenever_kopsrun_is_killed(&cluster);
+    run_case!(a_drain_goes_on_without_the_api_server_that_it_began_with(
+        &cluster
+    ));
+    run_case!(a_worker_is_removed_whenever_kopsrun_is_killed(&cluster));
     let (fewest, seen) = watch.fewest();
     assert!(
         fewest >= 2 && seen > 3,
         "{fewest} replicas at worst, {seen} states seen"
     );
-    a_dead_worker_is_removed(&cluster);
-    other_programs_get_in(&cluster);
+    run_case!(a_dead_worker_is_removed(&cluster));
+    run_case!(other_programs_get_in(&cluster));
     ClusterCheck::new(&cluster, &PLANES, &NODES[..4]).assert_healthy("two workers have left");
-    a_stranger_begins_with_one_address(&cluster);
+    run_case!(a_stranger_begins_with_one_address(&cluster));
 }
 
 /// No inventory, only a host that SSH knows. What is found there is enough to work with.

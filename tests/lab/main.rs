@@ -2,6 +2,8 @@
 //!
 //! A test without `#[ignore]` runs in `make test`. Any other names its size in the reason: `make test-full`, `make test-long`, or both.
 
+#[macro_use]
+mod case_report;
 mod machines;
 #[path = "../oracle/mod.rs"]
 mod oracle;

@@ -1,11 +1,6 @@
 //! What goes wrong while nodes are worked on. Whatever it is, the operation ends in a clean state and says what helps, and the same
 //! command later goes to its end. Real Kubernetes on machines of the lab; needs root.
 
-#![allow(
-    clippy::print_stdout,
-    reason = "how long a trouble lasted is worth knowing"
-)]
-
 use crate::cluster_check::ClusterCheck;
 use crate::machines::kubernetes::{KubeCluster, NEW, NODES, ONE_PLANE, PLANES};
 use crate::machines::{FinishedCommand, finish};
@@ -19,9 +14,9 @@ use std::time::Instant;
 fn a_node_that_cant_be_emptied_goes_back_into_service() {
     let cluster = KubeCluster::with_one_plane("full");
     cluster.serve_web();
-    pods_that_never_end(&cluster);
-    a_volume_that_never_comes_off(&cluster);
-    a_deletion_that_a_finalizer_holds(&cluster);
+    run_case!(pods_that_never_end(&cluster));
+    run_case!(a_volume_that_never_comes_off(&cluster));
+    run_case!(a_deletion_that_a_finalizer_holds(&cluster));
     ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE[..3])
         .assert_healthy("two runs that were undone");
 }
@@ -30,19 +25,15 @@ fn a_node_that_cant_be_emptied_goes_back_into_service() {
 #[ignore = "make test-full"]
 fn whatever_goes_wrong_a_later_run_completes() {
     let cluster = KubeCluster::new("troubles");
-    notices_soon_that_a_host_is_gone(&cluster);
+    run_case!(notices_soon_that_a_host_is_gone(&cluster));
     cluster.serve_web();
-    let begin = Instant::now();
-    let print_time = |what: &str| println!("{:.1} s: {what}", begin.elapsed().as_secs_f32());
 
-    let node = a_second_operator_and_an_api_server_that_dies_in_mid_drain(&cluster);
-    print_time("a second operator, and an API server that dies in mid-drain");
-    a_node_that_never_gets_ready(&cluster, node);
-    print_time("a node that never gets ready");
-    ssh_that_is_lost_in_mid_join(&cluster, node);
-    print_time("SSH that is lost in mid-join");
-    let gone = a_host_that_restarts_in_mid_operation(&cluster);
-    print_time("a host that restarts in mid-operation");
+    let node = run_case!(a_second_operator_and_an_api_server_that_dies_in_mid_drain(
+        &cluster
+    ));
+    run_case!(a_node_that_never_gets_ready(&cluster, node));
+    run_case!(ssh_that_is_lost_in_mid_join(&cluster, node));
+    let gone = run_case!(a_host_that_restarts_in_mid_operation(&cluster));
     let mut nodes = NODES.to_vec();
     nodes.retain(|node| *node != gone);
     ClusterCheck::new(&cluster, &PLANES, &nodes).assert_healthy("all of that");

@@ -88,11 +88,11 @@ fn a_snapshot_is_what_etcd_says(version: &str) {
     lab.succeed(&["backup", "list"])
         .says(0, &[&sets[0].manifest.set]);
 
-    damage_is_found(&lab, &file);
+    run_case!(damage_is_found(&lab, &file));
     if version == "35" {
-        kubeone_leaves_half_a_snapshot_under_its_name(&lab);
-        a_survivor_is_still_worth_a_snapshot(&lab);
-        writes_go_on_meanwhile(&lab);
+        run_case!(kubeone_leaves_half_a_snapshot_under_its_name(&lab));
+        run_case!(a_survivor_is_still_worth_a_snapshot(&lab));
+        run_case!(writes_go_on_meanwhile(&lab));
     }
 }
 

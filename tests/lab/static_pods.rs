@@ -22,11 +22,11 @@ fn an_etcd_of_kubeadm_survives_every_disaster() {
     lab.run(&[&["pods"], &NODES[..]].concat());
     // The first that comes finds them electing.
     lab.etcdctl("node1", &["get", "one"]);
-    let set = it_is_looked_at_backed_up_and_renewed(&lab);
-    a_dead_member_is_replaced(&lab);
-    a_lost_quorum_is_restored(&lab, &set);
-    a_survivor_is_enough(&lab);
-    after_a_full_stop_all_start_together(&lab);
+    let set = run_case!(it_is_looked_at_backed_up_and_renewed(&lab));
+    run_case!(a_dead_member_is_replaced(&lab));
+    run_case!(a_lost_quorum_is_restored(&lab, &set));
+    run_case!(a_survivor_is_enough(&lab));
+    run_case!(after_a_full_stop_all_start_together(&lab));
 }
 
 /// Returns the name of a proven set.

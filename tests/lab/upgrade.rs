@@ -46,16 +46,16 @@ fn six_nodes_are_upgraded_while_a_service_and_a_writer_go_on() {
     let lab = &cluster.0;
     provide_new_version(lab);
     cluster.serve_web();
-    what_would_break_is_refused(&cluster);
-    let first = the_leader_of_etcd_comes_last(&cluster);
+    run_case!(what_would_break_is_refused(&cluster));
+    let first = run_case!(the_leader_of_etcd_comes_last(&cluster));
     if every_step() {
-        a_node_with_a_dead_proxy_is_not_drained(&cluster);
+        run_case!(a_node_with_a_dead_proxy_is_not_drained(&cluster));
     }
 
     let (watch, writer) = (ReplicaWatch::start(&cluster), ObjectWriter::start(&cluster));
-    control_planes_whenever_kopsrun_is_killed(&cluster, &first);
-    a_blocked_budget_leaves_the_node_in_service(&cluster);
-    a_node_that_never_gets_ready_goes_back(&cluster);
+    run_case!(control_planes_whenever_kopsrun_is_killed(&cluster, &first));
+    run_case!(a_blocked_budget_leaves_the_node_in_service(&cluster));
+    run_case!(a_node_that_never_gets_ready_goes_back(&cluster));
     let hook = "- copy: {content: '{{ kopsrun_step }}', dest: /root/after}\n";
     let hook = lab.write("hooks/after.yml", hook);
     let hook = hook.to_str().expect("a path");

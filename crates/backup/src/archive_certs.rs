@@ -101,8 +101,8 @@ pub async fn take(
     sink: &dyn EventSink,
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
-    let made = IncompleteSet::new(root, "certs", taken)?;
-    let packer = SetPacker::new(&made, seal);
+    let new_set = IncompleteSet::new(root, "certs", taken)?;
+    let packer = SetPacker::new(&new_set, seal);
     let sources = NodeSources {
         nodes,
         etcd_files: etcd.clone(),
@@ -120,7 +120,7 @@ pub async fn take(
 
     let manifest = SetManifest {
         version: 1,
-        set: made.set.clone(),
+        set: new_set.set.clone(),
         taken,
         paths: paths.to_vec(),
         nodes: archives,
@@ -131,7 +131,7 @@ pub async fn take(
         stored: Vec::new(),
         gaps,
     };
-    packer.publish(made, manifest).await
+    packer.publish(new_set, manifest).await
 }
 
 /// Stores one archive for each node, concurrently.

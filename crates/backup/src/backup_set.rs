@@ -20,6 +20,7 @@ const KINDS: [&str; 3] = ["certs", "etcd", "cluster"];
 /// A set on the disk: its directory and manifest.
 #[derive(Debug, Clone)]
 pub struct BackupSet {
+    /// The set's own directory, which has its files.
     pub dir: PathBuf,
     pub manifest: SetManifest,
     /// The directory of sets that contains this one.
@@ -137,7 +138,7 @@ impl IncompleteSet {
         let copy_all = || {
             for entry in fs::read_dir(&self.part)? {
                 let entry = entry?;
-                // Our own path.
+                // Our own path is trusted, so `join` needs no check for `..`.
                 let to = beside.join(entry.file_name());
                 let mut copy = private_file(&to).map_err(io::Error::other)?;
                 io::copy(&mut File::open(entry.path())?, &mut copy)?;
@@ -185,7 +186,7 @@ fn end_orphan(dir: &Path, opened: &File) {
         && let Some(name) = dir.file_name()
         && let Some(Ok(parent)) = dir.parent().map(fs::canonicalize)
     {
-        // Our own path.
+        // Our own path is trusted, so `join` needs no check for `..`.
         let dir = parent.join(name).to_string_lossy().into_owned();
         let kill = ProcessesArgs {
             selector: ProcessSelector::Directory(dir),

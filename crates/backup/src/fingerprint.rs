@@ -136,12 +136,12 @@ pub fn authorities(nodes: &[NodeArchive]) -> Result<BTreeMap<String, String>, St
             if !AUTHORITIES.contains(&path) {
                 continue;
             }
-            let (first, of) = found
+            let (first, first_node) = found
                 .entry(path.to_owned())
                 .or_insert_with(|| (key.to_owned(), node.node.clone()));
             if first != key {
                 return Err(format!(
-                    "the CA {path} differs between {of} and {}",
+                    "the CA {path} differs between {first_node} and {}",
                     node.node
                 ));
             }

@@ -71,8 +71,8 @@ pub async fn take(
     sink: &dyn EventSink,
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
-    let made = IncompleteSet::new(root, "cluster", taken)?;
-    let packer = SetPacker::new(&made, what.seal).always_compressed();
+    let new_set = IncompleteSet::new(root, "cluster", taken)?;
+    let packer = SetPacker::new(&new_set, what.seal).always_compressed();
 
     let api_servers = list_named_files(&what.servers.nodes, what.roles, what.paths).await;
     let paths_of = |node: &str| list_server_paths(what.paths, api_servers.get(node));
@@ -102,7 +102,7 @@ pub async fn take(
                     let stored = packer.store_file(&snapshot_manifest.file, &content);
                     stored.map(|()| (*snapshot_manifest, content))
                 };
-                run_blocking(&made.part, store).await??
+                run_blocking(&new_set.part, store).await??
             }
         };
         Ok::<_, BackupError>((archived, snapshot))
@@ -136,7 +136,7 @@ pub async fn take(
     let authorities = collect_authorities(&nodes, sink);
     let mut manifest = SetManifest {
         version: 1,
-        set: made.set.clone(),
+        set: new_set.set.clone(),
         taken,
         paths: what.paths.to_vec(),
         kubernetes_version: kubernetes_version(&contents, &nodes),
@@ -154,9 +154,9 @@ pub async fn take(
     };
 
     let compare = move || find_key_gaps(&snapshot_content, contents.values());
-    manifest.gaps = run_blocking(&made.part, compare)
+    manifest.gaps = run_blocking(&new_set.part, compare)
         .await?
-        .map_err(BackupError::io(&made.part))?;
+        .map_err(BackupError::io(&new_set.part))?;
     manifest
         .gaps
         .extend(find_file_gaps(&manifest, &api_servers));
@@ -165,7 +165,7 @@ pub async fn take(
         .extend(find_etcd_gaps(&manifest.nodes, &etcd_files));
     warn_of_gaps(&manifest.gaps, sink);
 
-    let complete = packer.publish(made, manifest).await?;
+    let complete = packer.publish(new_set, manifest).await?;
     if let Some(Err(why)) = early_set.map(|set| set.remove()) {
         sink.warn(None, format!("a second copy of the snapshot stays: {why}"));
     }
@@ -215,9 +215,9 @@ async fn store_snapshot(
     sink: &dyn EventSink,
 ) -> Option<BackupSet> {
     let store = async {
-        let made = IncompleteSet::new(root, "etcd", taken)?;
-        let manifest = SetManifest::from_snapshot(&made.set, taken, snapshot.clone());
-        packer.publish_linked(made, manifest).await
+        let new_set = IncompleteSet::new(root, "etcd", taken)?;
+        let manifest = SetManifest::from_snapshot(&new_set.set, taken, snapshot.clone());
+        packer.publish_linked(new_set, manifest).await
     };
     let warn = |why| {
         sink.warn(

@@ -45,7 +45,9 @@ fn pkcs8(der: &[u8]) -> Option<Vec<u8>> {
 /// `ECPrivateKey ::= SEQUENCE { version, privateKey, parameters [0], publicKey [1] BIT STRING }`.
 fn sec1(der: &[u8]) -> Option<Vec<u8>> {
     let (fields, _) = Vec::<AnyRef<'_>>::from_der_partial(der).ok()?;
-    let tag = TagNumber(1).context_specific(true);
+    // The field `[1]` wraps another element, which DER calls "constructed".
+    let is_constructed = true;
+    let tag = TagNumber(1).context_specific(is_constructed);
     let public_key = fields.into_iter().find(|field| field.tag() == tag)?;
     let bits = BitStringRef::from_der(public_key.value()).ok()?;
     Some(bits.raw_bytes().to_vec())

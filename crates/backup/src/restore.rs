@@ -248,14 +248,15 @@ async fn put(
                     path: archive.to_owned(),
                     source,
                 })?;
-            let changed = remote
-                .write(
-                    &entry.path,
-                    bytes.expose(),
-                    [&entry.mode, &entry.owner, &entry.group],
-                    check,
-                )
-                .await?;
+            let content = bytes.expose();
+            let rights = [&entry.mode, &entry.owner, &entry.group].map(String::as_str);
+            let changed = if check {
+                remote
+                    .would_change_file(&entry.path, content, rights)
+                    .await?
+            } else {
+                remote.write(&entry.path, content, rights).await?
+            };
             return Ok(changed);
         }
         EntryKind::Directory => json!({

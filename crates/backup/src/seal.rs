@@ -48,10 +48,10 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
 
 impl SetPacker {
     /// Creates a packer that compresses the files only if it also encrypts them.
-    pub(crate) fn new(made: &IncompleteSet, seal: &SetEncryption) -> Self {
+    pub(crate) fn new(new_set: &IncompleteSet, seal: &SetEncryption) -> Self {
         Self {
-            part: made.part.clone(),
-            directory: made.directory.clone(),
+            part: new_set.part.clone(),
+            directory: new_set.directory.clone(),
             seal: seal.clone(),
             is_compressed: !seal.is_plain(),
             packed: Arc::default(),
@@ -137,31 +137,31 @@ impl SetPacker {
     /// links, so they take no space.
     pub(crate) async fn publish_linked(
         &self,
-        made: IncompleteSet,
+        new_set: IncompleteSet,
         manifest: SetManifest,
     ) -> Result<BackupSet, BackupError> {
         let key = matches!(self.seal, SetEncryption::Passphrase(_)).then_some(KEY_FILE);
         let stored = self.list_stored(&manifest);
         for name in stored.iter().map(|packed| &*packed.file).chain(key) {
-            let link = made.part.entry(name);
+            let link = new_set.part.entry(name);
             fs::hard_link(self.part.entry(name), &link).map_err(BackupError::io(&link))?;
         }
-        self.publish(made, manifest).await
+        self.publish(new_set, manifest).await
     }
 
     /// Runs [`Self::complete_manifest`] on a blocking thread, and publishes the set.
     pub(crate) async fn publish(
         &self,
-        made: IncompleteSet,
+        new_set: IncompleteSet,
         manifest: SetManifest,
     ) -> Result<BackupSet, BackupError> {
         let packer = self.clone();
-        let part = made.part.clone();
+        let part = new_set.part.clone();
         // Publish the set here and not on the blocking thread, which keeps running if this future
         // is cancelled.
         let checked =
             run_blocking(&self.part, move || packer.complete_manifest(part, manifest)).await??;
-        made.finish(checked)
+        new_set.finish(checked)
     }
 
     /// Adds the packed files to the manifest, and reads them back from the directory `part`.

@@ -96,9 +96,9 @@ impl SetSigner {
         }
 
         let pair = Ed25519Keypair::from_seed(&rand::rng().random());
-        let made = PrivateKey::new(KeypairData::Ed25519(pair), "kopsrun backups")
+        let encoded_key = PrivateKey::new(KeypairData::Ed25519(pair), "kopsrun backups")
             .and_then(|key| key.to_openssh(LineEnding::LF));
-        let text = made.map_err(|error| BackupError::io(&path)(io::Error::other(error)))?;
+        let text = encoded_key.map_err(|error| BackupError::io(&path)(io::Error::other(error)))?;
         super::backup_set::private_dir(&self.dir)?;
 
         // If two processes create a key at once, both use the key of the first.
@@ -293,41 +293,47 @@ mod tests {
         let old = SetSigner::in_state(&dir.path().join("old"));
         let new = SetSigner::in_state(&dir.path().join("new"));
         let signature = old.sign(b"manifest").expect("signed");
-        let of = |signer: &SetSigner, what: &[u8], signature: Option<&str>| {
+        let find_doubt = |signer: &SetSigner, what: &[u8], signature: Option<&str>| {
             signer
                 .check_signature("a", what, signature.map(str::as_bytes))
                 .expect("judged")
         };
 
-        assert_eq!(of(&old, b"manifest", Some(&signature)), None);
+        assert_eq!(find_doubt(&old, b"manifest", Some(&signature)), None);
         assert_eq!(
-            of(&old, b"other", Some(&signature)),
+            find_doubt(&old, b"other", Some(&signature)),
             Some(SignatureDoubt::Wrong)
         );
         assert_eq!(
-            of(&old, b"manifest", Some("nonsense")),
+            find_doubt(&old, b"manifest", Some("nonsense")),
             Some(SignatureDoubt::Wrong)
         );
 
         let key = old.fingerprint().expect("a key");
         assert!(is_fingerprint(&key));
         assert_eq!(
-            of(&new, b"manifest", Some(&signature)),
+            find_doubt(&new, b"manifest", Some(&signature)),
             Some(SignatureDoubt::Stranger(key.clone()))
         );
         new.trust_key(&key).expect("written");
-        assert_eq!(of(&new, b"manifest", Some(&signature)), None);
+        assert_eq!(find_doubt(&new, b"manifest", Some(&signature)), None);
 
-        assert_eq!(of(&new, b"unsigned", None), Some(SignatureDoubt::Unsigned));
+        assert_eq!(
+            find_doubt(&new, b"unsigned", None),
+            Some(SignatureDoubt::Unsigned)
+        );
         new.trust_set("a", b"unsigned").expect("written");
-        assert_eq!(of(&new, b"unsigned", None), None);
-        assert_eq!(of(&new, b"changed", None), Some(SignatureDoubt::Unsigned));
+        assert_eq!(find_doubt(&new, b"unsigned", None), None);
+        assert_eq!(
+            find_doubt(&new, b"changed", None),
+            Some(SignatureDoubt::Unsigned)
+        );
 
         for whom in [key.as_str(), "a"] {
             assert!(new.withdraw(whom).expect("written"));
             assert!(!new.withdraw(whom).expect("written"));
         }
-        assert!(of(&new, b"manifest", Some(&signature)).is_some());
-        assert!(of(&new, b"unsigned", None).is_some());
+        assert!(find_doubt(&new, b"manifest", Some(&signature)).is_some());
+        assert!(find_doubt(&new, b"unsigned", None).is_some());
     }
 }

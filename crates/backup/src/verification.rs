@@ -64,22 +64,27 @@ impl DrillVerification {
 impl BackupSet {
     /// Returns the set's verification, if it was made for this manifest and no file is missing or truncated.
     pub fn read_verification(&self) -> Option<DrillVerification> {
-        let (text, None) = read_signed(&self.directory, &self.manifest.set, FILE).ok()?? else {
+        let signed_file = read_signed(&self.directory, &self.manifest.set, FILE).ok()?;
+        let (text, signature_doubt) = signed_file?;
+        if signature_doubt.is_some() {
             return None;
-        };
-        let mark: DrillVerification = serde_json::from_slice(&text).ok()?;
-        (self.is_whole() && self.manifest_sha256().ok()? == mark.manifest_sha256).then_some(mark)
+        }
+
+        let verification: DrillVerification = serde_json::from_slice(&text).ok()?;
+        (self.is_whole() && self.manifest_sha256().ok()? == verification.manifest_sha256)
+            .then_some(verification)
     }
 
     /// Returns true if no file of the set is missing or truncated. Their contents are not read.
+    /// A set whose files are in a store, with only its manifest on the controller, counts as whole.
     pub fn is_whole(&self) -> bool {
         let size_here = |name: &str| Some(self.dir.entry(name).symlink_metadata().ok()?.len());
         self.directory.has_only_manifests || self.manifest.has_all_files(&size_here)
     }
 
     /// Returns true if the set has Kubernetes data, but its drill ran without an API server.
-    pub fn lacks_api_check(&self, mark: &DrillVerification) -> bool {
-        self.manifest.has_kubernetes() && mark.api_server.is_none()
+    pub fn lacks_api_check(&self, verification: &DrillVerification) -> bool {
+        self.manifest.has_kubernetes() && verification.api_server.is_none()
     }
 
     /// Returns the SHA-256 of the manifest file, in hexadecimal.
@@ -96,10 +101,10 @@ impl BackupSet {
     ///
     /// # Errors
     /// The verification can't be signed or written.
-    pub fn set_mark(&self, mark: &DrillVerification) -> Result<(), BackupError> {
+    pub fn set_mark(&self, verification: &DrillVerification) -> Result<(), BackupError> {
         self.directory
             .signer
-            .write_signed(&self.dir, FILE, &mark.text())
+            .write_signed(&self.dir, FILE, &verification.text())
     }
 
     /// Removes the verification, because the set has failed a check.

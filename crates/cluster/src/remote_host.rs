@@ -421,7 +421,6 @@ impl RemoteHost {
     }
 
     /// Gives a file this content, mode, owner and group. Returns true if that changed the file.
-    /// With `check`, it only reports whether it would.
     ///
     /// # Errors
     /// The host is unreachable, or the file can't be written.
@@ -429,12 +428,40 @@ impl RemoteHost {
         &self,
         path: &str,
         content: &[u8],
-        [mode, owner, group]: [&str; 3],
-        check: bool,
+        rights: [&str; 3],
     ) -> Result<bool, RemoteHostError> {
+        let (task, blobs) = self.prepare_copy(path, content, rights);
+        let is_changed = self.run(task, blobs).await?.changed;
+        if is_changed {
+            self.report_change(format!("Write {path}"));
+        }
+        Ok(is_changed)
+    }
+
+    /// Returns true if [`Self::write`] would change the file. It changes nothing.
+    ///
+    /// # Errors
+    /// The host is unreachable, or the file can't be compared.
+    pub async fn would_change_file(
+        &self,
+        path: &str,
+        content: &[u8],
+        rights: [&str; 3],
+    ) -> Result<bool, RemoteHostError> {
+        let (mut task, blobs) = self.prepare_copy(path, content, rights);
+        task.check = true;
+        Ok(self.run(task, blobs).await?.changed)
+    }
+
+    /// Returns the task that writes a file, and the content that is sent with it.
+    fn prepare_copy(
+        &self,
+        path: &str,
+        content: &[u8],
+        [mode, owner, group]: [&str; 3],
+    ) -> (host::ModuleTask, IndexMap<String, BlobContent>) {
         let args = json!({ "dest": path, "mode": mode, "owner": owner, "group": group });
         let mut task = self.task("copy", args);
-        task.check = check;
         task.blobs = vec![host::BlobRef {
             name: "content".to_owned(),
             sha1: hex::encode(Sha1::digest(content)),
@@ -442,11 +469,7 @@ impl RemoteHost {
             inline: None,
         }];
         let blobs = IndexMap::from([("content".to_owned(), BlobContent::Bytes(content.into()))]);
-        let is_changed = self.run(task, blobs).await?.changed;
-        if is_changed && !check {
-            self.report_change(format!("Write {path}"));
-        }
-        Ok(is_changed)
+        (task, blobs)
     }
 }
 

@@ -214,13 +214,13 @@ impl NodeReplay {
             .position(|rule| rule.name == node_snapshot.rule)?;
         let check_results = settings.rules[rule].checks.iter().map(|check| {
             let recorded = node_snapshot.checks.get(&check.name);
-            let look = recorded.map_or(CheckResult::Fine, |text| {
+            let check_result = recorded.map_or(CheckResult::Fine, |text| {
                 match text.strip_prefix("broken: ") {
                     Some(why) => CheckResult::Broken(why.to_owned()),
                     None => CheckResult::Bad(text.trim_start_matches("bad: ").to_owned()),
                 }
             });
-            Some((look, None))
+            Some((check_result, None))
         });
         let ours = self
             .records

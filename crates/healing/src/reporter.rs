@@ -394,7 +394,7 @@ fn fleet(
             fleet.needs_human += 1;
         }
 
-        let health = |look: &CheckResult| match look {
+        let health = |check_result: &CheckResult| match check_result {
             CheckResult::Fine => CheckHealth::Well,
             CheckResult::Bad(_) => CheckHealth::Sick,
             CheckResult::Broken(_) => CheckHealth::Unknown,

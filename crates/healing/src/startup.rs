@@ -239,11 +239,11 @@ fn election(settings: &HealSettings, parts: &HealerDependencies) -> Candidacy {
         }
         _ => {
             // Each node's agent has its own lock. So has each plan, which must block nobody.
-            let of = parts.own.as_deref().unwrap_or(&parts.site.cluster);
+            let scope = parts.own.as_deref().unwrap_or(&parts.site.cluster);
             let name = if parts.plan_only {
                 format!("heal-plan-{}", std::process::id())
             } else {
-                format!("heal{suffix}-{of}")
+                format!("heal{suffix}-{scope}")
             };
             Candidacy::local(parts.site.locks.clone(), name, parts.holder.clone())
         }

@@ -40,6 +40,7 @@ pub struct HealingStateStore {
 #[serde(default)]
 struct AgentState {
     history: Option<HostHistory>,
+    /// The reason why this agent's node is not being remediated, although it is unhealthy.
     held: Option<String>,
     /// The last time that this agent saw too many unhealthy nodes. Other agents ignore it.
     storm: Option<Timestamp>,
@@ -49,13 +50,13 @@ struct AgentState {
 }
 
 /// Returns the current incidents by node name.
-pub fn records(all: &[Node], fleet_state: &FleetState) -> BTreeMap<String, NodeIncident> {
-    let uids: BTreeMap<&str, &str> = all
+pub fn records(nodes: &[Node], fleet_state: &FleetState) -> BTreeMap<String, NodeIncident> {
+    let uids: BTreeMap<&str, &str> = nodes
         .iter()
         .filter_map(|node| Some((node::name(node), node.metadata.uid.as_deref()?)))
         .collect();
-    let incidents = fleet_state.slots.iter().filter_map(|(name, slot)| {
-        let incident = slot.find_incident(uids.get(name.as_str()).copied())?;
+    let incidents = fleet_state.slots.iter().filter_map(|(name, history)| {
+        let incident = history.find_incident(uids.get(name.as_str()).copied())?;
         Some((name.clone(), incident.clone()))
     });
     incidents.collect()
@@ -76,17 +77,18 @@ pub struct HealingStatus {
 }
 
 impl HealingStateStore {
+    /// Reads the status that operators see: the stored state, the agents' reports and the leader.
     pub async fn fleet(&self) -> Result<HealingStatus, String> {
         let lease = self.kube.lease(&self.namespace, NAME);
         let map = self.kube.config_map(&self.namespace, NAME);
-        let (map, all, lease) =
+        let (map, nodes, lease) =
             tokio::try_join!(map, self.kube.nodes(), lease).map_err(store_error)?;
 
         let mut fleet_state = read_with_agents(map.as_ref(), None)?;
-        let incidents = records(&all, &fleet_state);
+        let incidents = records(&nodes, &fleet_state);
         // An agent's key stays in the ConfigMap after its node is deleted.
         fleet_state.held.retain(|name, _| {
-            incidents.contains_key(name) || all.iter().any(|node| node::name(node) == name)
+            incidents.contains_key(name) || nodes.iter().any(|node| node::name(node) == name)
         });
 
         // The Lease still names a daemon that was killed. The limit allows for some clock skew.
@@ -209,7 +211,9 @@ impl HealingStateStore {
         // then, so a failure to remove it is not an error.
         if let Some(node) = &node
             && cordoned_by(node).is_none()
-            && annotations(node).take_for_own_node().contains_key(CORDON)
+            && annotations(node)
+                .use_for_this_node_only()
+                .contains_key(CORDON)
             && let Err(why) = self.kube.annotate(node, CORDON, None).await
         {
             tracing::debug!("{name} keeps the note of a cordon that has ended: {why}");
@@ -296,7 +300,7 @@ mod tests {
 
     /// Proves docs/security.md: "Root on a worker does not get a say in what the healing daemon does, beyond being unhealthy".
     #[test]
-    fn an_incident_comes_only_from_the_ledger_and_ends_with_its_node() {
+    fn an_incident_comes_only_from_the_config_map_and_ends_with_its_node() {
         let mut state = FleetState::default();
         assert!(records(&[make_node("1")], &state).is_empty());
 
@@ -318,6 +322,7 @@ mod tests {
 
     #[test]
     fn an_agent_has_no_say_about_other_nodes() {
+        // `FleetState::requests` is stored under the key `wishes`.
         let request = json!({ "by": "ann", "at": AT, "force": true });
         let forged = json!({ "storm": AT, "answered": AT, "wishes": { "node6": request }, "slots": { "node6": {} } });
         let shared = json!({ "wishes": { "node4": request, "node5": request } });

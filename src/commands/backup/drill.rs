@@ -112,13 +112,13 @@ pub(super) fn run(args: &DrillArgs, context: &CommandContext) -> Result<u8, CliF
         };
         let proven = Box::pin(drill::verify_set(&site, &set, &wanted, depth, &record)).await;
         let proven = match (proven, &full) {
-            (Ok(mark), Some(full)) => {
-                let measured = measure_recovery(full, &site, &set, mark, &record).await;
+            (Ok(verification), Some(full)) => {
+                let measured = measure_recovery(full, &site, &set, verification, &record).await;
                 measured.map_err(|why| ("is VERIFIED, but the full drill failed", why))
             }
             (proven, _) => proven.map_err(|why| ("is NOT verified", why)),
         };
-        let mut result = proven.map(|mark| sentence(&set, &mark));
+        let mut result = proven.map(|verification| sentence(&set, &verification));
 
         if let (Ok(verified), Some(version)) = (&result, args.to) {
             let wait = WaitControl {
@@ -164,21 +164,21 @@ async fn measure_recovery(
     full: &FullDrill<'_>,
     site: &ClusterSite,
     set: &BackupSet,
-    mut mark: DrillVerification,
+    mut verification: DrillVerification,
     sink: &dyn EventSink,
 ) -> Result<DrillVerification, StepFailure> {
     let measured = full.run(sink).await;
     if measured.as_ref().err() != Some(&StepFailure::stopped_by_operator()) {
-        mark.recovery = measured.as_ref().ok().copied();
-        set.set_mark(&mark)?;
+        verification.recovery = measured.as_ref().ok().copied();
+        set.set_mark(&verification)?;
         backup_locations::sync_verification(&site.places(), set, sink).await;
     }
-    measured.map(|_| mark)
+    measured.map(|_| verification)
 }
 
 /// Describes a successful restore drill for the final message of the run.
-fn sentence(set: &BackupSet, mark: &DrillVerification) -> String {
-    let hash = if mark.hash_compared {
+fn sentence(set: &BackupSet, verification: &DrillVerification) -> String {
+    let hash = if verification.hash_compared {
         "hash matches"
     } else {
         "no hash recorded"
@@ -186,18 +186,18 @@ fn sentence(set: &BackupSet, mark: &DrillVerification) -> String {
     format!(
         "VERIFIED {}: etcd {} served {} at revision {}, {hash}, ready after {:.1} s{}",
         set.manifest.set,
-        mark.etcd_version,
-        count_of(mark.keys, "key"),
-        mark.revision,
-        mark.seconds,
-        describe_depth(set, mark)
+        verification.etcd_version,
+        count_of(verification.keys, "key"),
+        verification.revision,
+        verification.seconds,
+        describe_depth(set, verification)
     )
 }
 
 /// Describes what the drill checked beyond etcd's data, as a suffix for the sentence about that
 /// data. The text is empty or begins with "; ".
-pub(super) fn describe_depth(set: &BackupSet, mark: &DrillVerification) -> String {
-    let mut text = match &mark.api_server {
+pub(super) fn describe_depth(set: &BackupSet, verification: &DrillVerification) -> String {
+    let mut text = match &verification.api_server {
         None if set.manifest.has_kubernetes() => "; etcd only, no API server read it".to_owned(),
         None => String::new(),
         Some(reads) => format!(
@@ -213,7 +213,7 @@ pub(super) fn describe_depth(set: &BackupSet, mark: &DrillVerification) -> Strin
         ),
     };
 
-    if let Some(time) = mark.recovery {
+    if let Some(time) = verification.recovery {
         let took = format_duration(time.seconds);
         let nodes = count_of(time.nodes, "node");
         let _infallible = write!(text, "; recovery time {took} for {nodes}");

@@ -262,12 +262,15 @@ fn choose_hosts(
     workers: &[String],
     in_set: impl Fn(&str) -> bool,
 ) -> [String; 2] {
-    let plane = control_plane_hosts.iter().find(|host| in_set(host));
+    let control_plane_host = control_plane_hosts.iter().find(|host| in_set(host));
     let worker = workers
         .iter()
         .find(|host| in_set(host) && !control_plane_hosts.contains(host));
-    [(plane, "drill-control-plane"), (worker, "drill-worker")]
-        .map(|(host, new)| host.map_or(new, String::as_str).to_owned())
+    [
+        (control_plane_host, "drill-control-plane"),
+        (worker, "drill-worker"),
+    ]
+    .map(|(host, new)| host.map_or(new, String::as_str).to_owned())
 }
 
 fn emit_line(sink: &dyn EventSink, text: String) {

@@ -12,6 +12,7 @@ use crate::cluster::{ClusterView, MemberHealth, ObservedMember};
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::facts::etcd::status::{self, EtcdStatus};
 use crate::operations::hint::{HintCompleter, suggest_command};
+use crate::operations::reports::etcd_status::read_etcd_status;
 use crate::operations::steps::members;
 use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
@@ -157,7 +158,7 @@ async fn read_status(
     site: &ClusterSite,
     context: &CommandContext,
 ) -> Result<EtcdStatus, CliFailure> {
-    let status = slow_hosts::with_notice(site, context, status::etcd(site)).await?;
+    let status = slow_hosts::with_notice(site, context, read_etcd_status(site)).await?;
     status.map_err(|error| CliFailure {
         kind: ExitKind::Input,
         ..CliFailure::from(error)

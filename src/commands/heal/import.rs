@@ -28,7 +28,8 @@ pub(super) fn run(args: &ImportArgs, context: &CommandContext) -> Result<u8, Cli
     })?;
     let text = import_settings::environment(&text).map_or(text, |value| value.to_string());
     let file: Arc<Path> = Arc::from(path.as_path());
-    let root = yaml::parse_one(&text, &file, &mut Vec::new())?;
+    let mut ignored_warnings = Vec::new();
+    let root = yaml::parse_one(&text, &file, &mut ignored_warnings)?;
 
     let Some(imported) = import_settings::import(&root) else {
         let why = format!(

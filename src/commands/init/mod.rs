@@ -219,7 +219,8 @@ fn read(
     key: &str,
 ) -> Result<ImportedInventory, CliFailure> {
     let text = fs::read_to_string(path).map_err(|error| file_failure(path, &error.to_string()))?;
-    let root = yaml::parse_one(&text, &Arc::from(path), &mut Vec::new())?;
+    let mut ignored_warnings = Vec::new();
+    let root = yaml::parse_one(&text, &Arc::from(path), &mut ignored_warnings)?;
     tool(&root).ok_or_else(|| file_failure(path, &format!("there is no `{key}` in it")))
 }
 

@@ -39,8 +39,8 @@ pub(super) fn run(args: &SchemaArgs, context: &CommandContext) -> Result<u8, Cli
     Ok(0)
 }
 
-fn schema(of: SchemaKind) -> Value {
-    match of {
+fn schema(kind: SchemaKind) -> Value {
+    match kind {
         SchemaKind::Playbook => playbook::schema(),
         SchemaKind::Inventory => inventory(),
         #[cfg(feature = "daemons")]

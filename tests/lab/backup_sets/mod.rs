@@ -82,18 +82,18 @@ fn sealed(dir: &Path) -> bool {
 #[ignore = "make test-full"]
 fn a_set_holds_a_cluster_and_proves_it() {
     let lab = TestLab::with_etcd("sets", "35");
-    an_etcd_without_any_key_is_proven_too(&lab);
+    run_case!(an_etcd_without_any_key_is_proven_too(&lab));
     fill(&lab);
     let plain = create(&lab, &["--plain"]);
-    a_set_is_complete(&lab, &plain);
-    sets_are_looked_into(&lab, &plain);
-    encrypted_sets_open_with_their_key_only(&lab);
-    a_drill_proves_what_can_be_restored(&lab, &plain);
-    damaged_sets_are_never_verified(&lab, &plain);
-    sets_of_other_clusters_are_never_verified(&lab, &plain);
-    old_sets_go_by_rule(&lab, &plain);
-    stores::copies_lie_on_a_disk_and_on_another_host(&lab);
-    crate::backup_api_server::a_set_follows_the_api_servers_flags(&lab);
+    run_case!(a_set_is_complete(&lab, &plain));
+    run_case!(sets_are_looked_into(&lab, &plain));
+    run_case!(encrypted_sets_open_with_their_key_only(&lab));
+    run_case!(a_drill_proves_what_can_be_restored(&lab, &plain));
+    run_case!(damaged_sets_are_never_verified(&lab, &plain));
+    run_case!(sets_of_other_clusters_are_never_verified(&lab, &plain));
+    run_case!(old_sets_go_by_rule(&lab, &plain));
+    run_case!(stores::copies_lie_on_a_disk_and_on_another_host(&lab));
+    run_case!(crate::backup_api_server::a_set_follows_the_api_servers_flags(&lab));
 }
 
 #[test]

@@ -25,9 +25,9 @@ fn every_fault_of_kubernetes_is_reported() {
     cluster.kubectl(&["delete", "configmap", "write-1"]);
     assert_eq!(writer.result(&cluster).1, ["write-1"]);
     check.pod_seconds = 10;
-    faults_of_workers(&cluster, &check);
-    faults_of_objects(&cluster, &check);
-    faults_of_a_control_plane(&cluster.0, &check);
+    run_case!(faults_of_workers(&cluster, &check));
+    run_case!(faults_of_objects(&cluster, &check));
+    run_case!(faults_of_a_control_plane(&cluster.0, &check));
 }
 
 fn faults_of_workers(cluster: &KubeCluster, check: &ClusterCheck<'_>) {

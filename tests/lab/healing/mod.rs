@@ -132,9 +132,13 @@ fn prometheus_has_a_say_and_rights_and_a_leader_are_enough() {
     let mut cluster = workers(KubeCluster::with_one_plane("others"));
     let pairs = partitions::prepare(&mut cluster);
     std::thread::scope(|all| {
-        all.spawn(|| partitions::two_daemons_never_lead_at_once(&cluster, &pairs));
-        rights::an_agent_needs_no_more_than_its_manifests_give(&cluster);
-        monitoring::prometheus_and_alertmanager_speak_of_nodes(&cluster);
+        all.spawn(|| run_case!(partitions::two_daemons_never_lead_at_once(&cluster, &pairs)));
+        run_case!(rights::an_agent_needs_no_more_than_its_manifests_give(
+            &cluster
+        ));
+        run_case!(monitoring::prometheus_and_alertmanager_speak_of_nodes(
+            &cluster
+        ));
     });
     ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE)
         .assert_healthy("healing by alerts");
@@ -145,10 +149,10 @@ fn prometheus_has_a_say_and_rights_and_a_leader_are_enough() {
 #[ignore = "make test-full"]
 fn machines_of_clouds_are_restarted_and_replaced() {
     let cluster = workers(KubeCluster::new("clouds"));
-    others::a_silent_node_of_digitalocean_is_recycled(&cluster);
-    others::a_silent_worker_of_magnum_is_restarted_and_then_rebuilt(&cluster);
+    run_case!(others::a_silent_node_of_digitalocean_is_recycled(&cluster));
+    run_case!(others::a_silent_worker_of_magnum_is_restarted_and_then_rebuilt(&cluster));
     ClusterCheck::new(&cluster, &PLANES, &NODES[..4]).assert_healthy("two machines were given up");
-    a_stopped_api_server_is_started(&cluster);
+    run_case!(a_stopped_api_server_is_started(&cluster));
 }
 
 /// For any cluster: by a rule that needs no program on its nodes.
@@ -191,12 +195,16 @@ fn a_stopped_api_server_is_started(cluster: &KubeCluster) {
 fn sick_nodes_are_healed_and_everything_is_taken_back() {
     let cluster = workers(KubeCluster::with_one_plane("healing"));
     let watch = ReplicaWatch::start(&cluster);
-    a_plan_changes_nothing(&cluster);
+    run_case!(a_plan_changes_nothing(&cluster));
     let daemon = HealDaemon::start(&cluster, "one", SETTINGS);
-    a_failing_service_takes_its_node_out_and_back(&cluster, &daemon);
+    run_case!(a_failing_service_takes_its_node_out_and_back(
+        &cluster, &daemon
+    ));
     let (fewest, _) = watch.fewest();
     assert!(fewest >= 2, "{fewest} replicas at worst");
-    another_daemon_goes_on_where_one_was_killed(&cluster, daemon);
+    run_case!(another_daemon_goes_on_where_one_was_killed(
+        &cluster, daemon
+    ));
     ClusterCheck::new(&cluster, cluster.control_planes(), &ONE_PLANE).assert_healthy("healing");
 }
 

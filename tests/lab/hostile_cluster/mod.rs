@@ -19,12 +19,12 @@ fn nodes_of_an_attacker_run_nothing_elsewhere() {
         "group_vars/all.yml",
         &format!("provisioner: binaries\nkubernetes_programs: {programs}"),
     );
-    a_kubeconfig_of_a_host_runs_nothing_here(&cluster);
-    a_lying_kubelet_runs_nothing_here(&cluster);
+    run_case!(a_kubeconfig_of_a_host_runs_nothing_here(&cluster));
+    run_case!(a_lying_kubelet_runs_nothing_here(&cluster));
     cluster.0.more(&["node7"]);
     cluster.0.write_inventory();
-    a_lying_api_server_runs_nothing_here(&cluster.0);
-    a_bad_worker_doesnt_shape_a_new_one(&cluster.0);
+    run_case!(a_lying_api_server_runs_nothing_here(&cluster.0));
+    run_case!(a_bad_worker_doesnt_shape_a_new_one(&cluster.0));
 }
 
 fn a_lying_api_server_runs_nothing_here(lab: &TestLab) {

@@ -15,10 +15,10 @@ fn a_tenant_holds_up_nothing() {
     let cluster = KubeCluster::of_kubeadm("tenant", NEW, &HOSTS);
     cluster.kubectl(&["create", "namespace", "shop"]);
 
-    a_service_with_the_dashboards_name_gets_no_token(&cluster);
+    run_case!(a_service_with_the_dashboards_name_gets_no_token(&cluster));
     start_critical_daemon_that_fails(&cluster);
-    a_trial_start_has_no_port(&cluster);
-    an_immutable_copy_of_the_ca_keeps_no_key_alive(&cluster);
+    run_case!(a_trial_start_has_no_port(&cluster));
+    run_case!(an_immutable_copy_of_the_ca_keeps_no_key_alive(&cluster));
 
     cluster.kubectl(&["delete", "namespace", "shop"]);
     ClusterCheck::new(&cluster, &HOSTS, &HOSTS).assert_healthy("a tenant's tries");

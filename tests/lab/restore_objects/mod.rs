@@ -217,13 +217,13 @@ fn deletions_are_undone_while_others_write() {
     let (lab, set) = (&shop.0.0, proven_set(&shop.0.0));
     shop.kubectl(r#"patch secret card -p {"stringData":{"pin":"after-the-backup"}}"#);
     let writer = ObjectWriter::start(&shop.0);
-    shop.undo_deleted_namespace();
+    run_case!(shop.undo_deleted_namespace());
     assert_no_write_failed(writer, &shop.0);
-    shop.undo_deleted_owners();
-    shop.converge_after_kills();
-    shop.replace_claim_that_was_made_again();
-    shop.keep_secrets_from_a_new_owner_of_the_name();
-    shop.read_earlier_set(&set);
+    run_case!(shop.undo_deleted_owners());
+    run_case!(shop.converge_after_kills());
+    run_case!(shop.replace_claim_that_was_made_again());
+    run_case!(shop.keep_secrets_from_a_new_owner_of_the_name());
+    run_case!(shop.read_earlier_set(&set));
     let search = crate::machines::finish(
         lab.inside("grep")
             .args(["-rlE", "the-backup|YWZ0ZXItdGhl|YmVmb3JlLXRo"])

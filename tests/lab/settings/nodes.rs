@@ -18,11 +18,11 @@ fn one_control_plane_node_recovers_by_itself_and_passes_the_cis_benchmark() {
     let machines = EmptyMachines::with_version("settings-one", NEW, &NODES[..1], &NODES[1..]);
     machines.0.succeed(&["apply", "--yes"]);
     let cluster = machines.into_cluster();
-    the_api_returns_without_the_controller(&cluster);
-    kube_proxy_and_add_ons_are_changed_or_rolled_back(&cluster);
-    a_node_is_drained_for_fewer_pods(&cluster);
-    the_example_for_the_benchmark_is_applied(&cluster.0);
-    what_runs_counts_and_not_only_the_files(&cluster.0);
+    run_case!(the_api_returns_without_the_controller(&cluster));
+    run_case!(kube_proxy_and_add_ons_are_changed_or_rolled_back(&cluster));
+    run_case!(a_node_is_drained_for_fewer_pods(&cluster));
+    run_case!(the_example_for_the_benchmark_is_applied(&cluster.0));
+    run_case!(what_runs_counts_and_not_only_the_files(&cluster.0));
     ClusterCheck::new(&cluster, &NODES[..1], &NODES).assert_healthy("new settings");
 }
 

@@ -239,11 +239,11 @@ fn a_machine_leaves_only_as_the_live_cluster_allows() {
     let cluster = KubeCluster::with_one_plane("leaving");
     let lab = &cluster.0;
     cluster.serve_web();
-    swapped_addresses_are_refused(lab);
-    a_disabled_unit_forbids_the_reboot(lab);
-    an_old_record_does_not_keep_a_node(&cluster);
-    data_of_drained_pods_need_consent(&cluster);
-    a_node_stays_until_its_pods_run_elsewhere(&cluster);
+    run_case!(swapped_addresses_are_refused(lab));
+    run_case!(a_disabled_unit_forbids_the_reboot(lab));
+    run_case!(an_old_record_does_not_keep_a_node(&cluster));
+    run_case!(data_of_drained_pods_need_consent(&cluster));
+    run_case!(a_node_stays_until_its_pods_run_elsewhere(&cluster));
 
     lab.sh("node4", "mkdir /srv/db");
     cluster.apply(DATABASE);

@@ -43,8 +43,8 @@ pub fn import(
         path: file.to_owned(),
         reason: why.to_string(),
     };
-    let made = IncompleteSet::new(root, "etcd", taken)?;
-    let packer = SetPacker::new(&made, seal);
+    let new_set = IncompleteSet::new(root, "etcd", taken)?;
+    let packer = SetPacker::new(&new_set, seal);
     let name = FileName::made_of(FILE);
     let (copy, mut writer) = packer.create_file(&name)?;
     std::io::copy(&mut from, &mut writer).map_err(BackupError::io(&packer.locate_file(&name)))?;
@@ -92,9 +92,9 @@ pub fn import(
             kube_system_uid,
             ..ClusterFingerprint::default()
         }),
-        ..SetManifest::from_snapshot(&made.set, taken, snapshot)
+        ..SetManifest::from_snapshot(&new_set.set, taken, snapshot)
     };
-    made.finish(packer.complete_manifest(made.part.clone(), manifest)?)
+    new_set.finish(packer.complete_manifest(new_set.part.clone(), manifest)?)
 }
 
 /// Returns the value of a key, or no bytes if the key is missing or the snapshot can't be read.

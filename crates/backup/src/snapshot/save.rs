@@ -176,11 +176,11 @@ pub async fn take_with_encryption(
     sink: &dyn EventSink,
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
-    let made = IncompleteSet::new(root, "etcd", taken)?;
-    let packer = SetPacker::new(&made, seal);
+    let new_set = IncompleteSet::new(root, "etcd", taken)?;
+    let packer = SetPacker::new(&new_set, seal);
     let (snapshot, _) = receive_snapshot(&packer, etcd, source, sink).await?;
-    let manifest = SetManifest::from_snapshot(&made.set, taken, snapshot);
-    packer.publish(made, manifest).await
+    let manifest = SetManifest::from_snapshot(&new_set.set, taken, snapshot);
+    packer.publish(new_set, manifest).await
 }
 
 /// Takes a snapshot into a set, and checks it. It is hashed and packed while it arrives. Returns its manifest entry and its content.

@@ -34,7 +34,7 @@ impl StoreLocation {
         if !text.contains("://") {
             return match text.trim() {
                 "" => Err("the store name is empty".to_owned()),
-                // Our own path, or the operator's.
+                // Our own path or the operator's is trusted, so `join` needs no check for `..`.
                 path => Ok(Self::Directory(base.join(path))),
             };
         }

@@ -187,9 +187,16 @@ pub async fn sync_verification(
 
     let result = match set.read_verification() {
         _ if !is_stored(MANIFEST) => Ok(()),
-        Some(mark) => {
-            upload_signature(store, name, verification::FILE, &mark.text(), signer).await?;
-            put(store, name, verification::FILE, &mark.text()).await
+        Some(verification) => {
+            upload_signature(
+                store,
+                name,
+                verification::FILE,
+                &verification.text(),
+                signer,
+            )
+            .await?;
+            put(store, name, verification::FILE, &verification.text()).await
         }
         // Remove the file only if it exists, because the credentials may allow writing but not
         // removal.
@@ -216,7 +223,7 @@ pub async fn download(
         ))));
     }
 
-    let made = IncompleteSet::with_name(here, name)?;
+    let new_set = IncompleteSet::with_name(here, name)?;
     let signer = &here.signer;
     let manifest = read_small_file(store, name, MANIFEST)
         .await
@@ -226,7 +233,7 @@ pub async fn download(
     if let Some(doubt) = signer.check_signature(name, &manifest, signature.as_deref())? {
         return Err(doubt.error(name, store.name()));
     }
-    signer.write_signed(&made.part, MANIFEST, &manifest)?;
+    signer.write_signed(&new_set.part, MANIFEST, &manifest)?;
     let manifest = parse_manifest(&manifest, name, Path::new(store.name()))?;
 
     let files = manifest.files();
@@ -237,7 +244,7 @@ pub async fn download(
         total: sizes.iter().map(|object| object.size).sum(),
     };
     for file in &files {
-        let path = made.part.entry(&file.name);
+        let path = new_set.part.entry(&file.name);
         let from = store.read(name, &file.name).await.map_err(&failed)?;
         let mut from = UploadReader::new(from, Some(watch));
         let mut into = tokio::fs::File::from_std(private_file(&path)?);
@@ -268,10 +275,10 @@ pub async fn download(
             .check_signature(name, &text, signature.as_deref())?
             .is_none()
     {
-        signer.write_signed(&made.part, verification::FILE, &text)?;
+        signer.write_signed(&new_set.part, verification::FILE, &text)?;
     }
 
-    made.publish(manifest)
+    new_set.publish(manifest)
 }
 
 /// Turns the error `NotFound` into `None`.

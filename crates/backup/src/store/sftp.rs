@@ -102,8 +102,8 @@ impl SftpStore {
 
         if none_if_missing(session.metadata(&dir).await, &dir)?.is_none() {
             // Two concurrent uploads of one set may both try to create the folder.
-            let made = session.create_dir(&dir).await;
-            if let Err(error) = made
+            let creation = session.create_dir(&dir).await;
+            if let Err(error) = creation
                 && session.metadata(&dir).await.is_err()
             {
                 let root = self.path(&[""]);

@@ -18,7 +18,7 @@ pub struct LeaderKey {
     key: String,
     lease: i64,
     /// The revision at which the key was created.
-    made: i64,
+    create_revision: i64,
 }
 
 pub enum CampaignResult {
@@ -46,7 +46,7 @@ impl LeaderKey {
         }
 
         let lease = grant(etcd, ttl).await?;
-        let made = etcd.call_any_member(
+        let response = etcd.call_any_member(
             "create the leader election key",
             CALL_LIMIT,
             |mut client| async move {
@@ -58,7 +58,7 @@ impl LeaderKey {
                 client.txn(txn).await
             },
         );
-        let found = made
+        let found = response
             .await?
             .op_responses()
             .into_iter()
@@ -73,7 +73,7 @@ impl LeaderKey {
                 etcd: Arc::clone(etcd),
                 key: key.to_owned(),
                 lease,
-                made: kv.create_revision(),
+                create_revision: kv.create_revision(),
             })),
             other => {
                 revoke(etcd, lease).await;
@@ -105,7 +105,7 @@ impl LeaderKey {
             Ok(found) => Ok(found
                 .kvs()
                 .first()
-                .is_some_and(|kv| kv.create_revision() == self.made)),
+                .is_some_and(|kv| kv.create_revision() == self.create_revision)),
             Err(error) if error.message_contains("lease not found") => Ok(false),
             Err(error) => Err(error),
         }
@@ -114,7 +114,7 @@ impl LeaderKey {
     /// Returns the revision at which the key was created. It is higher than that of any earlier
     /// leader, and writes to etcd can be made conditional on it.
     pub fn term(&self) -> u64 {
-        self.made.cast_unsigned()
+        self.create_revision.cast_unsigned()
     }
 
     /// Releases the leadership at once.

@@ -120,8 +120,8 @@ impl KubeClient {
         };
 
         let params = PostParams::default();
-        let made = self.call("create a bootstrap token", || api.create(&params, &object));
-        made_once(made.await)?;
+        let creation = self.call("create a bootstrap token", || api.create(&params, &object));
+        made_once(creation.await)?;
         Ok(Secret::new(format!("{id}.{secret}")))
     }
 

@@ -102,11 +102,11 @@ echo '{current-context: a, contexts: [{name: a, context: {cluster: a, user: a}}]
     async fn a_certificate_of_version_1_is_named_instead_of_its_key() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut shell = Command::new("sh");
-        let made = shell
+        let output = shell
             .args(["-c", MAKE_KUBECONFIG])
             .current_dir(&dir)
             .output();
-        assert!(made.expect("a shell").status.success());
+        assert!(output.expect("a shell").status.success());
         let opened = KubeClient::direct(&dir.path().join("kubeconfig")).await;
         let why = opened.err().expect("a refusal").to_string();
         assert!(why.contains("has X.509 version 1"), "{why}");

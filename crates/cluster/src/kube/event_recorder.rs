@@ -132,10 +132,10 @@ impl EventRecorder {
             last: now,
         };
 
-        let made = self
+        let creation = self
             .kube
             .call("write an event", || api.create(&params, &event));
-        super::made_once(made.await)?;
+        super::made_once(creation.await)?;
         Ok(series)
     }
 

@@ -295,8 +295,8 @@ impl KubeClient {
 }
 
 /// Treats "already exists" as success. With a name that kopsrun chose, it means that an earlier response was lost.
-fn made_once<T>(made: Result<T, KubeError>) -> Result<(), KubeError> {
-    match made {
+fn made_once<T>(creation: Result<T, KubeError>) -> Result<(), KubeError> {
+    match creation {
         Err(error) if error.code() != 409 => Err(error),
         _ => Ok(()),
     }

@@ -191,7 +191,7 @@ impl KubeClient {
         let path = "/apis/storage.k8s.io/v1/volumeattachments";
         let mut by_node = BTreeMap::<_, Vec<_>>::new();
         let keep = |attachment: WrittenBy<Tenant, Value>| {
-            let attachment = attachment.take_from_administrator();
+            let attachment = attachment.trust_as_admin_written();
             let node = attachment["spec"]["nodeName"].as_str().unwrap_or_default();
             let volume = attachment["spec"]["source"]["persistentVolumeName"].as_str();
             let name = volume.or(attachment["metadata"]["name"].as_str());
@@ -282,7 +282,7 @@ pub fn machine_id(node: &Node) -> WrittenBy<Kubelet, Option<&str>> {
 /// Returns true if the node was last seen on the machine with this id, or reports no machine id.
 pub fn is_on(node: &Node, machine: &str) -> bool {
     machine_id(node)
-        .take_to_confirm()
+        .use_with_cross_check()
         .is_none_or(|id| id == machine)
 }
 
@@ -301,7 +301,7 @@ pub fn taints(node: &Node) -> Vec<NodeTaint> {
 /// Returns the status of the node's Ready condition: `True`, `False`, or `Unknown` if its kubelet doesn't report.
 pub fn ready(node: &Node) -> &str {
     conditions(node)
-        .take_for_own_node()
+        .use_for_this_node_only()
         .iter()
         .find(|c| c.type_ == "Ready")
         .map_or("Unknown", |c| c.status.as_str())
@@ -325,7 +325,7 @@ pub fn cordoned_by(node: &Node) -> Option<NodeCordon> {
     let entry = cordon_entry(node);
     let manager = entry.and_then(|entry| entry.manager.clone());
     let since = cordoned_at(node).map(|time| time.strftime("%F %T UTC").to_string());
-    let note = annotations(node).take_for_own_node().get(CORDON);
+    let note = annotations(node).use_for_this_node_only().get(CORDON);
     let ours = note.is_some() && manager.as_deref().is_none_or(|m| m == MANAGER);
     let by = match (note, manager) {
         (Some(note), _) if ours => note.clone(),

@@ -80,10 +80,10 @@ impl KubeClient {
             },
             ..TokenRequest::default()
         };
-        let made = self.call("create a ServiceAccount token", || {
+        let creation = self.call("create a ServiceAccount token", || {
             accounts.create_token_request(&name, &params, &request)
         });
-        let token = made.await?.status.map(|status| status.token);
+        let token = creation.await?.status.map(|status| status.token);
         Ok(TemporaryAccount {
             token: Secret::new(token.unwrap_or_default()),
             name,

@@ -34,38 +34,38 @@ impl<W, T> WrittenBy<W, T> {
     }
 
     /// Returns the value for display only. No decision may depend on it.
-    pub fn take_to_show(self) -> T {
+    pub fn use_for_display(self) -> T {
         self.0
     }
 
     /// Returns the value as a reason to refuse or to wait. The message has to name the object, and
     /// the operator needs a way to continue anyway.
-    pub fn take_to_hold_up(self) -> T {
+    pub fn use_to_refuse_or_wait(self) -> T {
         self.0
     }
 
     /// Returns the value for a check that also uses a source which this writer doesn't control.
-    pub fn take_to_confirm(self) -> T {
+    pub fn use_with_cross_check(self) -> T {
         self.0
     }
 
     /// Returns a value that an administrator must have written, because of its kind, its namespace
     /// or its key, or because the node is a control-plane node.
-    pub fn take_from_administrator(self) -> T {
+    pub fn trust_as_admin_written(self) -> T {
         self.0
     }
 }
 
 impl<T> WrittenBy<Kubelet, T> {
     /// Returns the value for a decision that affects only that node, or the node that replaces it.
-    pub fn take_for_own_node(self) -> T {
+    pub fn use_for_this_node_only(self) -> T {
         self.0
     }
 }
 
 impl<T> WrittenBy<Tenant, T> {
     /// Returns the value for a decision that affects only that object.
-    pub fn take_for_own_object(self) -> T {
+    pub fn use_for_this_object_only(self) -> T {
         self.0
     }
 }

@@ -86,8 +86,7 @@ impl ComponentConfig {
         {
             let lookup = |name: &str| Some(variables.iter().rfind(|(known, _)| *known == name)?.1);
             let word = expand(word, "$(", ')', lookup);
-            // One word may hold a whole command, as in `sh -c 'exec kube-apiserver --flag'`.
-            if !word.starts_with('-') && word.contains(" --") {
+            if is_whole_command(&word) {
                 words.extend(split_words(&word));
             } else {
                 words.push(word);
@@ -151,7 +150,9 @@ fn list_bind_mounts(unit: &str) -> Option<Vec<(String, Option<String>)>> {
         .map(|name| unit_values(unit, name))
         .concat()
         .join(" ");
+    // The added mount of `/` on `/` maps all other paths to the host's.
     let binds = lists.split_whitespace().chain(["/:/"]).filter_map(|bind| {
+        // A leading `-` only says that the source may be missing.
         let mut parts = bind.trim_start_matches('-').split(':').map(str::to_owned);
         let outside = parts.next();
         Some((parts.next()?, outside))
@@ -174,8 +175,9 @@ pub(super) fn expand_specifiers(unit: &str, name: &str) -> String {
         })
 }
 
-/// Returns the first setting that hides where a unit's settings or files are. `is_opaque` says that
-/// the unit's command is not understood.
+/// Returns the first line of a unit that kopsrun can't follow to the component's settings or files:
+/// an `EnvironmentFile` with a specifier or wildcard, another root directory, or an `ExecStart` that
+/// is not understood, which `is_opaque` says. Returns `None` if there is no such line.
 pub(super) fn find_unresolved(unit: &str, is_opaque: bool) -> Option<String> {
     let names = ["EnvironmentFile", "RootDirectory", "RootImage", "ExecStart"];
     names.into_iter().find_map(|name| {
@@ -193,9 +195,11 @@ pub(super) fn find_unresolved(unit: &str, is_opaque: bool) -> Option<String> {
 
 /// Finds the word that starts `program`. With a subcommand, as in `etcd gateway`, it is not that component.
 pub(super) fn find_program(words: &[String], program: &str) -> Option<String> {
+    /// The characters that systemd accepts before the program in `ExecStart`.
+    const EXEC_PREFIXES: [char; 5] = ['-', '@', ':', '+', '!'];
+
     let before_flags = words.iter().take_while(|word| !word.starts_with("--"));
-    let mut before_flags =
-        before_flags.map(|word| word.trim_start_matches(['-', '@', ':', '+', '!']));
+    let mut before_flags = before_flags.map(|word| word.trim_start_matches(EXEC_PREFIXES));
     let found = before_flags
         .find(|word| !word.contains(' ') && word.rsplit('/').next() == Some(program))?;
     let has_subcommand = before_flags.any(|word| matches!(word, "gateway" | "grpc-proxy"));
@@ -241,7 +245,7 @@ pub(super) fn expand_command(
     for word in split_words(line) {
         match word.strip_prefix('$').filter(|name| !name.starts_with('{')) {
             Some(name) => words.extend(split_words(lookup(name)?)),
-            None if !word.starts_with('-') && word.contains(" --") => {
+            None if is_whole_command(&word) => {
                 words.extend(split_words(&expand(&word, "${", '}', lookup)));
             }
             None => words.push(expand(&word, "${", '}', lookup)),
@@ -253,11 +257,16 @@ pub(super) fn expand_command(
     Some(words)
 }
 
+/// Returns true if one word holds a whole command, as in `sh -c 'exec kube-apiserver --flag'`.
+fn is_whole_command(word: &str) -> bool {
+    !word.starts_with('-') && word.contains(" --")
+}
+
 /// Limits an expanded command, in bytes, because variables could multiply a host's text.
 const MAX_COMMAND_BYTES: usize = 64 << 10;
 
 /// Returns the first YAML document, or `None` if there is no valid one. The error is dropped,
-/// because it would quote a file with keys.
+/// because it would quote the file, which may contain private keys.
 pub fn parse_yaml(text: &str) -> Option<YamlNode> {
     let documents = yaml::parse(text, &Arc::from(Path::new("a file of a host")));
     documents.ok()?.into_iter().next()
@@ -274,6 +283,7 @@ pub fn text<'a>(node: &'a YamlNode, key: &str) -> Option<&'a str> {
     node.get(key)?.as_str()
 }
 
+/// Splits a line into words as a shell does. A line with an unclosed quote has no words.
 pub(super) fn split_words(line: &str) -> Vec<String> {
     host::words::split(&line.replace("\\\n", " ")).unwrap_or_default()
 }

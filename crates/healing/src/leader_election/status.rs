@@ -74,10 +74,10 @@ impl LeaderStatusSender {
     /// Reports that this process doesn't lead, and that it is not yet known whether the holder
     /// `other` is still running.
     pub fn mark_uncertain(&self, other: Option<String>) {
-        self.standing.send_modify(|now| {
-            *now = LeaderState {
+        self.standing.send_modify(|current| {
+            *current = LeaderState {
                 other: other.filter(|name| !name.is_empty()),
-                settled: now.settled,
+                settled: current.settled,
                 ..LeaderState::default()
             }
         });
@@ -85,7 +85,8 @@ impl LeaderStatusSender {
 
     /// Reports that the lease can't be reached. An existing leadership lasts until its deadline.
     pub fn report_error(&self, why: String) {
-        self.standing.send_modify(|now| now.trouble = Some(why));
+        self.standing
+            .send_modify(|current| current.trouble = Some(why));
     }
 }
 

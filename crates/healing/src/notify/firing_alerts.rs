@@ -188,23 +188,26 @@ mod tests {
 
     #[test]
     fn nodes_are_found_by_name_or_address() {
-        let of = |pairs: &[(&str, &str)]| {
+        let find_node = |pairs: &[(&str, &str)]| {
             let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
             node(&pairs.iter().map(own).collect())
         };
         assert_eq!(
-            of(&[("instance", "10.0.0.1:9100"), ("node", "a")]).as_deref(),
+            find_node(&[("instance", "10.0.0.1:9100"), ("node", "a")]).as_deref(),
             Some("a")
         );
         assert_eq!(
-            of(&[("instance", "10.0.0.1:9100")]).as_deref(),
+            find_node(&[("instance", "10.0.0.1:9100")]).as_deref(),
             Some("10.0.0.1")
         );
         assert_eq!(
-            of(&[("instance", "[fd00::1]:9100")]).as_deref(),
+            find_node(&[("instance", "[fd00::1]:9100")]).as_deref(),
             Some("fd00::1")
         );
-        assert_eq!(of(&[("instance", "fd00::1")]).as_deref(), Some("fd00::1"));
-        assert_eq!(of(&[("job", "x")]), None);
+        assert_eq!(
+            find_node(&[("instance", "fd00::1")]).as_deref(),
+            Some("fd00::1")
+        );
+        assert_eq!(find_node(&[("job", "x")]), None);
     }
 }

@@ -397,8 +397,8 @@ fn a_moment_without_a_kubelet_says_nothing_of_the_machine() {
 fn control_planes_count_as_members_of_an_etcd_that_nobody_knows() {
     let mut fleet = TestFleet::new();
     fleet.around.etcd = None;
-    for plane in ["plane0", "plane1", "plane2"] {
-        fleet.observation(plane).member = None;
+    for node in ["plane0", "plane1", "plane2"] {
+        fleet.observation(node).member = None;
     }
     fleet.sick("plane0");
     assert_eq!(fleet.act("plane0"), Some(HealingAction::Step(0)));

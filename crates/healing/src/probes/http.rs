@@ -33,7 +33,7 @@ impl HttpProber {
         let addresses = watched
             .node
             .iter()
-            .flat_map(|one| node::addresses(one).take_for_own_node());
+            .flat_map(|one| node::addresses(one).use_for_this_node_only());
         let mut addresses = addresses.filter(|address| address.parse::<IpAddr>().is_ok());
         // Prefer the inventory's address. A node reports its own addresses, so it could direct the
         // check and its token anywhere.

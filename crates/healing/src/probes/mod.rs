@@ -410,9 +410,9 @@ impl NodeProber {
 /// Returns why healing must leave the node alone, if a label, annotation or taint says so.
 fn find_skip_reason(node: &Node) -> Option<String> {
     let ignored = annotations(node)
-        .take_for_own_node()
+        .use_for_this_node_only()
         .iter()
-        .chain(labels(node).take_for_own_node())
+        .chain(labels(node).use_for_this_node_only())
         .any(|(key, value)| key == IGNORE && value != "false");
     if ignored {
         return Some(format!("the node has the label or annotation {IGNORE}"));
@@ -434,7 +434,7 @@ fn evaluate_condition(
     is: &[String],
     not: &[String],
 ) -> (CheckResult, Option<Timestamp>) {
-    let conditions = node.map(|node| conditions(node).take_for_own_node());
+    let conditions = node.map(|node| conditions(node).use_for_this_node_only());
     let condition = conditions.and_then(|all| all.iter().find(|c| c.type_ == kind));
     let Some(condition) = condition else {
         // A condition may be missing because no node problem detector is installed. Only Ready has
@@ -502,7 +502,7 @@ fn names(watched: &WatchedNode) -> Vec<&str> {
     let addresses = watched
         .node
         .iter()
-        .flat_map(|one| node::addresses(one).take_for_own_node());
+        .flat_map(|one| node::addresses(one).use_for_this_node_only());
     let host = watched.host.as_deref();
     std::iter::once(watched.name.as_str())
         .chain(host)

@@ -243,12 +243,15 @@ mod tests {
     /// For the node service checker, output on standard error always means a broken check.
     #[test]
     fn what_a_program_says_is_judged_as_the_node_service_checker_does() {
-        let look = |said: &str| read_check_output(said, &[0, 3], StderrMeaning::Broken, 4.0);
-        assert_eq!(look("0"), CheckResult::Fine);
-        assert_eq!(look("3\n"), CheckResult::Fine);
-        assert_eq!(look("1\n"), CheckResult::Bad("exit code 1".to_owned()));
+        let evaluate = |said: &str| read_check_output(said, &[0, 3], StderrMeaning::Broken, 4.0);
+        assert_eq!(evaluate("0"), CheckResult::Fine);
+        assert_eq!(evaluate("3\n"), CheckResult::Fine);
+        assert_eq!(evaluate("1\n"), CheckResult::Bad("exit code 1".to_owned()));
         for broken in ["0\nnc: not found", "1\noh", "124\n", "127\n", ""] {
-            assert!(matches!(look(broken), CheckResult::Broken(_)), "{broken}");
+            assert!(
+                matches!(evaluate(broken), CheckResult::Broken(_)),
+                "{broken}"
+            );
         }
         let quiet = read_check_output("1\nwords", &[0], StderrMeaning::Ignored, 4.0);
         assert_eq!(quiet, CheckResult::Bad("exit code 1".to_owned()));
@@ -266,25 +269,25 @@ mod tests {
             kubelet: true,
             reaches_api: true,
         };
-        let look = |text: &str| {
+        let evaluate = |text: &str| {
             let check: HealthCheck = serde_json::from_str(text).expect("a check");
             facts.evaluate_check(&open, &check)
         };
-        let bad = |text: &str| matches!(look(text), CheckResult::Bad(_));
+        let bad = |text: &str| matches!(evaluate(text), CheckResult::Bad(_));
 
         assert!(bad(r#"{"kind": "unit", "unit": "a=b.service"}"#));
         assert!(bad(r#"{"kind": "disk", "free_below": 5}"#));
         assert!(bad(r#"{"kind": "disk", "path": "/srv", "free_below": 5}"#));
         assert!(bad(r#"{"kind": "clock", "off_by": "5s"}"#));
         assert_eq!(
-            look(r#"{"kind": "memory", "free_below": 5}"#),
+            evaluate(r#"{"kind": "memory", "free_below": 5}"#),
             CheckResult::Fine
         );
         assert_eq!(
-            look(r#"{"kind": "clock", "off_by": "10s"}"#),
+            evaluate(r#"{"kind": "clock", "off_by": "10s"}"#),
             CheckResult::Fine
         );
-        let other = look(r#"{"kind": "disk", "path": "/var", "free_below": 5}"#);
+        let other = evaluate(r#"{"kind": "disk", "path": "/var", "free_below": 5}"#);
         assert!(matches!(other, CheckResult::Broken(_)));
     }
 

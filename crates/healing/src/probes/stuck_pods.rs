@@ -41,7 +41,7 @@ impl PodStartProber {
         limit: SignedDuration,
     ) -> CheckResult {
         let is_stuck = async {
-            let pods = kube.pods_on(node, "").await?.take_to_confirm();
+            let pods = kube.pods_on(node, "").await?.use_with_cross_check();
             Ok::<_, KubeError>(are_pods_stuck(&pods, limit) && !self.starts_pods(kube, node).await?)
         };
         match is_stuck.await {

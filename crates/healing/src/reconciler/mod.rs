@@ -247,9 +247,9 @@ impl<W: Environment> Reconciler<W> {
         counts
             .checks
             .resize(rule.checks.len(), FailureCounter::default());
-        for (tally, look) in counts.checks.iter_mut().zip(&seen.check_results) {
-            if let Some((look, since)) = look {
-                tally.add(look.clone(), *since, now);
+        for (tally, check_result) in counts.checks.iter_mut().zip(&seen.check_results) {
+            if let Some((check_result, since)) = check_result {
+                tally.add(check_result.clone(), *since, now);
             }
         }
         counts.reconnect.apply(&mut observation, now);

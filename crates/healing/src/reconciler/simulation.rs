@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
 const WORKERS: usize = 9;
-const CONTROL_PLANES: usize = 3;
+const CONTROL_PLANE_COUNT: usize = 3;
 const DAEMONS: usize = 2;
 const SETTINGS: &str = r#"{
   "mode": "act", "every": "15s",
@@ -287,7 +287,10 @@ impl SimulatedEnvironment {
                 .iter()
                 .filter(|(node, _)| is_control_plane(node));
             let up = control_plane_nodes.filter(|(node, state)| *node != name && state.is_up());
-            must(up.count() * 2 > CONTROL_PLANES, "etcd keeps its majority");
+            must(
+                up.count() * 2 > CONTROL_PLANE_COUNT,
+                "etcd keeps its majority",
+            );
         }
 
         cluster.broken.extend(broken);
@@ -344,7 +347,7 @@ impl Environment for SimulatedEnvironment {
             unsure: None,
             gate: Ok(()),
             etcd: Some(EtcdCount {
-                total: CONTROL_PLANES,
+                total: CONTROL_PLANE_COUNT,
                 healthy: control_plane_nodes.filter(|(_, node)| node.is_up()).count(),
                 learners: 0,
             }),
@@ -527,7 +530,7 @@ async fn life(
 async fn history(seed: u64) -> (usize, Vec<String>) {
     let settings: Arc<HealSettings> = Arc::new(serde_json::from_str(SETTINGS).expect("settings"));
     let workers = (1..=WORKERS).map(|n| format!("worker{n}"));
-    let names = workers.chain((1..=CONTROL_PLANES).map(|n| format!("plane{n}")));
+    let names = workers.chain((1..=CONTROL_PLANE_COUNT).map(|n| format!("plane{n}")));
     let cluster = Arc::new(Mutex::new(SimulatedCluster {
         nodes: names.map(|name| (name, SimulatedNode::default())).collect(),
         ..SimulatedCluster::default()

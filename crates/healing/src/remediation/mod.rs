@@ -194,7 +194,10 @@ impl Remediator {
         }
         if let Some(taint) = &ours.taint {
             let taint = [taint.clone()];
-            retaint(kube, sick_node.name, |now| written::taints(now, &taint)).await?;
+            retaint(kube, sick_node.name, |current| {
+                written::taints(current, &taint)
+            })
+            .await?;
         }
         Ok(node)
     }
@@ -528,7 +531,7 @@ impl Remediator {
 /// Returns the script to run before a kubelet restart. It starts the container runtime, which the
 /// kubelet needs, and enables both, because a disabled unit would be missing after the next boot.
 fn before_kubelet(node: Option<&Node>) -> String {
-    let info = node.and_then(|node| system_info(node).take_for_own_node());
+    let info = node.and_then(|node| system_info(node).use_for_this_node_only());
     let runtime = info.and_then(|info| info.container_runtime_version.split(':').next());
     let units = match runtime {
         Some("containerd") => "containerd",

@@ -107,8 +107,8 @@ impl Remediator {
         loop {
             // A node that has recovered during a long wait for the cloud keeps its machine.
             if !was_ready
-                && let Ok(Some(now)) = kube.node(sick_node.name).await
-                && is_ready(&now)
+                && let Ok(Some(current)) = kube.node(sick_node.name).await
+                && is_ready(&current)
             {
                 return Ok(ActionResult::Done);
             }
@@ -151,10 +151,11 @@ impl Remediator {
 
         // Delete the old Node only now, when the cloud can confirm that its machine is powered off.
         // A new machine may already have taken over the name and the Node, which must then stay.
-        let now = retry_until_stored(|| kube.node(sick_node.name)).await;
-        let is_old = now.is_some_and(|now| {
-            now.metadata.uid == uid
-                && machine_id(&now).take_for_own_node() == order.machine.machine_id.as_deref()
+        let current = retry_until_stored(|| kube.node(sick_node.name)).await;
+        let is_old = current.is_some_and(|current| {
+            current.metadata.uid == uid
+                && machine_id(&current).use_for_this_node_only()
+                    == order.machine.machine_id.as_deref()
         });
         let power = cloud.power(&order.machine);
         if is_old && matches!(power.await, Ok(PowerState::Missing | PowerState::Stopped)) {

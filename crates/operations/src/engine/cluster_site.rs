@@ -137,7 +137,7 @@ impl ClusterSite {
     /// the inventory's directory, and `~` at the home directory.
     pub fn resolve_path(&self, host: &str, path: &str) -> PathBuf {
         let base = self.inventory_dir(host);
-        // Our own path, or the operator's.
+        // Our own path or the operator's is trusted, so `join` needs no check for `..`.
         PathBuf::from(base).join(expand_home(path, &self.request.environment))
     }
 

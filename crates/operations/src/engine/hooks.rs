@@ -67,9 +67,9 @@ impl HookFiles {
         &self,
         moment: HookMoment,
         cx: &RunContext,
-        of: HookVariables<'_>,
+        hook_variables: HookVariables<'_>,
     ) -> Result<(), StepFailure> {
-        let Some(request) = self.request(moment, cx, of)? else {
+        let Some(request) = self.request(moment, cx, hook_variables)? else {
             return Ok(());
         };
 
@@ -79,14 +79,22 @@ impl HookFiles {
         } else {
             tagged_playbook::UnreachedDelegate::AsThePlaySays
         };
-        tagged_playbook::play(&cx.site, &cx.run, &request, of.host, &what, unreached).await
+        tagged_playbook::play(
+            &cx.site,
+            &cx.run,
+            &request,
+            hook_variables.host,
+            &what,
+            unreached,
+        )
+        .await
     }
 
     fn request(
         &self,
         moment: HookMoment,
         cx: &RunContext,
-        of: HookVariables<'_>,
+        hook_variables: HookVariables<'_>,
     ) -> Result<Option<PlaybookRequest>, StepFailure> {
         let Some(file) = self.file(moment) else {
             return Ok(None);
@@ -99,11 +107,12 @@ impl HookFiles {
         })?;
 
         let variables = tagged_playbook::vars([
-            ("kopsrun_operation", json!(of.operation)),
-            ("kopsrun_node", json!(of.host)),
-            ("kopsrun_step", json!(of.step)),
+            ("kopsrun_operation", json!(hook_variables.operation)),
+            ("kopsrun_node", json!(hook_variables.host)),
+            ("kopsrun_step", json!(hook_variables.step)),
         ]);
-        let mut request = tagged_playbook::request(&cx.site, playbook, of.host, variables);
+        let mut request =
+            tagged_playbook::request(&cx.site, playbook, hook_variables.host, variables);
         request.host_is_off = self.machine_is_off;
         Ok(Some(request))
     }

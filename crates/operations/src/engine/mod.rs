@@ -179,12 +179,12 @@ pub trait OperationStep: Send + Sync {
 pub type SharedStep = Arc<dyn OperationStep>;
 
 /// Returns the entry with which the plan shows `step`.
-pub fn planned_step(step: &dyn OperationStep, done: bool) -> PlannedStep {
+pub fn planned_step(step: &dyn OperationStep) -> PlannedStep {
     PlannedStep {
         id: step.id().to_owned(),
         title: step.title(),
         sentence: step.sentence(),
-        done,
+        done: false,
         point_of_no_return: step.point_of_no_return(),
         tolerance: None,
     }

@@ -46,7 +46,7 @@ pub(crate) struct PlanEffects {
     /// Hosts whose etcd and control plane stop.
     pub(crate) retired_hosts: Vec<String>,
     /// Hosts that get an API server, and aren't in the inventory's group yet.
-    pub(crate) new_planes: Vec<String>,
+    pub(crate) new_control_plane_hosts: Vec<String>,
     /// Workloads whose downtime the operator has agreed to.
     pub(crate) stranded_workloads: Vec<String>,
     /// Hints for the final report.
@@ -57,7 +57,7 @@ pub(crate) struct PlanEffects {
 
 impl PlanPart {
     pub(crate) fn new(notes: Vec<String>, steps: Vec<SharedStep>) -> Self {
-        let planned = steps.iter().map(|step| planned_step(step.as_ref(), false));
+        let planned = steps.iter().map(|step| planned_step(step.as_ref()));
         Self {
             planned: planned.collect(),
             notes,
@@ -128,7 +128,9 @@ impl PlanPart {
         effects.removed_nodes.extend(more.removed_nodes);
         effects.dead_nodes.extend(more.dead_nodes);
         effects.retired_hosts.extend(more.retired_hosts);
-        effects.new_planes.extend(more.new_planes);
+        effects
+            .new_control_plane_hosts
+            .extend(more.new_control_plane_hosts);
         effects.stranded_workloads.extend(more.stranded_workloads);
         effects.left_to_do.extend(more.left_to_do);
         self

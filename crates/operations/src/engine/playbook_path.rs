@@ -26,10 +26,10 @@ enum StepSource {
 }
 
 impl StepFiles {
-    /// `typed` is the value of `--steps`, as an absolute path. With `None`, the inventory decides.
-    pub fn new(typed: Option<PathBuf>) -> Self {
+    /// `steps_directory` is the value of `--steps`, as an absolute path. With `None`, the inventory decides.
+    pub fn new(steps_directory: Option<PathBuf>) -> Self {
         Self {
-            source: typed.map_or(StepSource::Inventory, StepSource::Directory),
+            source: steps_directory.map_or(StepSource::Inventory, StepSource::Directory),
             own: Arc::default(),
         }
     }
@@ -37,9 +37,9 @@ impl StepFiles {
     /// Returns the step files that a run began with, whatever the inventory says now. Fails if
     /// `--steps` names others, or if the directory is gone.
     pub fn for_resume(&self, meta: &RunMeta) -> Result<Self, StepFailure> {
-        if let StepSource::Directory(typed) = &self.source
+        if let StepSource::Directory(steps_directory) = &self.source
             && meta.steps.as_ref().map(|dir| dir.canonicalize().ok())
-                != Some(typed.canonicalize().ok())
+                != Some(steps_directory.canonicalize().ok())
         {
             let used = meta.steps.as_ref().map_or_else(
                 || "the built-in step files".to_owned(),
@@ -152,7 +152,7 @@ impl StepFile {
             roles.insert(0, Path::new(name).with_file_name("roles"));
         }
         Self {
-            // Our own path, or the operator's.
+            // Our own path or the operator's is trusted, so `join` needs no check for `..`.
             playbook: root.join("playbooks").join(name),
             roles,
         }

@@ -55,7 +55,7 @@ fn checksum(content: &[u8]) -> String {
 }
 
 fn path_in(dir: &Path, name: &str) -> PathBuf {
-    // Our own path, or the operator's.
+    // Our own path or the operator's is trusted, so `join` needs no check for `..`.
     dir.join(name)
 }
 

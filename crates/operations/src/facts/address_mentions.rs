@@ -60,7 +60,7 @@ pub(crate) async fn find_mentions(
                 });
             }
         };
-        kube.for_each_object(path, |object| visit(object.take_to_show()))
+        kube.for_each_object(path, |object| visit(object.use_for_display()))
             .await?;
     }
     Ok(found)

@@ -125,7 +125,7 @@ pub async fn list_nodes(site: &ClusterSite, kube: &KubeClient) -> Result<Vec<Nod
         let claims = addresses.iter().filter(|other| *other == address).count();
         let has_address = |node: &&Node| {
             node::addresses(node)
-                .take_to_confirm()
+                .use_with_cross_check()
                 .any(|text| text.parse().ok() == *address)
         };
         if address.is_some() && claims == 1 && nodes.iter().filter(has_address).count() == 1 {
@@ -295,7 +295,7 @@ async fn read_nodes(site: &ClusterSite, all: &mut [HostNetwork]) {
 
 fn node_address(node: &Node) -> Option<IpAddr> {
     node::internal_addresses(node)
-        .take_to_confirm()
+        .use_with_cross_check()
         .next()?
         .parse()
         .ok()

@@ -34,7 +34,7 @@ pub(crate) async fn list_webhook_services(
     let mut found = Vec::new();
     for kind in ["mutating", "validating"] {
         let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
-        let configurations = kube.objects(&path).await?.take_to_show();
+        let configurations = kube.objects(&path).await?.use_for_display();
         for configuration in configurations.unwrap_or_default() {
             let webhook = configuration["metadata"]["name"].as_str();
             for (namespace, name) in list_strict_services(&configuration) {
@@ -81,7 +81,7 @@ async fn has_backend(kube: &KubeClient, namespace: &str, name: &str) -> Result<b
         "/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices?labelSelector=kubernetes.io/service-name={name}"
     );
     // Kubernetes 1.20 doesn't serve this API version.
-    let Some(slices) = kube.objects(&path).await?.take_to_show() else {
+    let Some(slices) = kube.objects(&path).await?.use_for_display() else {
         return Ok(true);
     };
 
@@ -94,7 +94,7 @@ pub(crate) async fn list_unavailable_apis(
     kube: &KubeClient,
 ) -> Result<Vec<UnavailableApi>, StepFailure> {
     let path = "/apis/apiregistration.k8s.io/v1/apiservices";
-    let services = kube.objects(path).await?.take_to_show();
+    let services = kube.objects(path).await?.use_for_display();
     let read_unavailable = |service: &Json| {
         let condition = items(&service["status"]["conditions"])
             .find(|one| one["type"] == "Available" && one["status"] == "False")?;

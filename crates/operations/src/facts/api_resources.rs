@@ -41,10 +41,12 @@ impl ServedResource {
         })
     }
 
-    /// Returns true if `typed` names this resource in a form that kubectl accepts: `deployments`,
+    /// Returns true if `type_name` names this resource in a form that kubectl accepts: `deployments`,
     /// `Deployment` or `deploy`, each also with `.apps`.
-    pub(crate) fn is_called(&self, typed: &str) -> bool {
-        let (name, group) = typed.split_once('.').unwrap_or((typed, self.group()));
+    pub(crate) fn is_called(&self, type_name: &str) -> bool {
+        let (name, group) = type_name
+            .split_once('.')
+            .unwrap_or((type_name, self.group()));
         group == self.group()
             && [&self.plural, &self.kind]
                 .into_iter()

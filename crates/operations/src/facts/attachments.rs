@@ -18,7 +18,7 @@ pub(crate) struct AttachmentAge {
 impl AttachmentAge {
     pub(crate) async fn read_all(kube: &KubeClient) -> Result<Vec<Self>, StepFailure> {
         let path = "/apis/storage.k8s.io/v1/volumeattachments";
-        let attachments = kube.objects(path).await?.take_to_show();
+        let attachments = kube.objects(path).await?.use_for_display();
         let read_age = |attachment: &Json| {
             let created = attachment["metadata"]["creationTimestamp"].as_str();
             Some(Self {

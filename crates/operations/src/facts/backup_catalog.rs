@@ -165,7 +165,7 @@ impl ListedSet {
             revision: snapshot.summary.revision,
             lacks_api_check: verification
                 .as_ref()
-                .is_some_and(|mark| set.lacks_api_check(mark)),
+                .is_some_and(|verification| set.lacks_api_check(verification)),
             verification,
         })
     }

@@ -51,7 +51,7 @@ pub fn total_requests(pods: &[Pod]) -> ResourceAmount {
 
 pub fn allocatable(node: &Node) -> ResourceAmount {
     kopsrun_cluster::kube::allocatable(node)
-        .take_for_own_node()
+        .use_for_this_node_only()
         .map_or_else(ResourceAmount::default, amount)
 }
 
@@ -92,11 +92,11 @@ fn container_requests(container: &Container) -> ResourceAmount {
 }
 
 fn amount(resources: &BTreeMap<String, Quantity>) -> ResourceAmount {
-    let of = |name: &str| resources.get(name).map_or(0.0, |q| number(&q.0));
+    let read_amount = |name: &str| resources.get(name).map_or(0.0, |q| number(&q.0));
     ResourceAmount {
-        cpu: of("cpu") * 1000.0,
-        memory: of("memory"),
-        pods: of("pods"),
+        cpu: read_amount("cpu") * 1000.0,
+        memory: read_amount("memory"),
+        pods: read_amount("pods"),
     }
 }
 

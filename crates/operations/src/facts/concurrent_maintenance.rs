@@ -73,19 +73,19 @@ async fn find_tools_at_work(
     let now = Timestamp::now();
     let sets = sets
         .into_iter()
-        .filter_map(WrittenBy::take_to_hold_up)
+        .filter_map(WrittenBy::use_to_refuse_or_wait)
         .flatten();
     let mut found: Vec<String> = sets.flat_map(|set| restarts(&set, now)).collect();
     found.extend(
         plans
-            .take_from_administrator()
+            .trust_as_admin_written()
             .iter()
             .flatten()
             .filter_map(upgrades),
     );
     found.extend(
         machines
-            .take_from_administrator()
+            .trust_as_admin_written()
             .iter()
             .flatten()
             .filter_map(machine_deletion),
@@ -172,7 +172,9 @@ fn machine_deletion(machine: &Value) -> Option<String> {
 /// them. Returns `None` if there are none.
 fn managed_by_cluster_api(nodes: &[Node]) -> Option<String> {
     let is_managed = |node: &&Node| {
-        annotations(node).take_to_hold_up().contains_key(MACHINE)
+        annotations(node)
+            .use_to_refuse_or_wait()
+            .contains_key(MACHINE)
             || taints(node).iter().any(|t| t.key == OUTDATED)
     };
     let names: Vec<&str> = nodes.iter().filter(is_managed).map(node::name).collect();

@@ -82,14 +82,14 @@ pub fn is_out_of_service(node: &Node) -> bool {
 pub fn describe_machine(node: &Node) -> CloudMachine {
     CloudMachine {
         node: node::name(node).to_owned(),
-        provider_id: provider_id(node).take_to_confirm().map(str::to_owned),
-        machine_id: machine_id(node).take_to_confirm().map(str::to_owned),
+        provider_id: provider_id(node).use_with_cross_check().map(str::to_owned),
+        machine_id: machine_id(node).use_with_cross_check().map(str::to_owned),
         addresses: node::addresses(node)
-            .take_to_confirm()
+            .use_with_cross_check()
             .map(str::to_owned)
             .collect(),
         control_plane: node::is_control_plane(node),
-        labels: labels(node).take_to_confirm().clone(),
+        labels: labels(node).use_with_cross_check().clone(),
     }
 }
 
@@ -114,7 +114,7 @@ impl HostPower {
             )
         })?;
 
-        let info = node.and_then(|node| system_info(node).take_to_confirm());
+        let info = node.and_then(|node| system_info(node).use_with_cross_check());
         let without_node = || CloudMachine {
             node: host.to_owned(),
             ..CloudMachine::default()

@@ -162,7 +162,7 @@ async fn list_pods(
     let lists = try_join_all(names.iter().map(|name| kube.pods_on(name, selector))).await?;
     Ok(lists
         .into_iter()
-        .map(WrittenBy::take_for_own_object)
+        .map(WrittenBy::use_for_this_object_only)
         .collect())
 }
 

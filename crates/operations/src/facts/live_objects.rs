@@ -50,7 +50,7 @@ impl ObjectWrite {
 
 /// Returns the objects that the API lists at `path`. A resource that is not served has none.
 pub(crate) async fn list_objects(kube: &KubeClient, path: &str) -> Result<Vec<Json>, KubeError> {
-    let objects = kube.objects(path).await?.take_to_hold_up();
+    let objects = kube.objects(path).await?.use_to_refuse_or_wait();
     Ok(objects.unwrap_or_default())
 }
 
@@ -164,7 +164,9 @@ pub(crate) async fn read_allocations(
                 .map(|(allocation, ..)| (allocation, name.clone())),
         );
     };
-    kube.for_each_object("/api/v1/services", |item| note(item.take_to_hold_up()))
-        .await?;
+    kube.for_each_object("/api/v1/services", |item| {
+        note(item.use_to_refuse_or_wait())
+    })
+    .await?;
     Ok(taken)
 }

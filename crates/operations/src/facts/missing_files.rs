@@ -15,30 +15,30 @@ const MIN_VALIDITY: SignedDuration = SignedDuration::from_hours(24);
 
 /// Returns the files that are missing or differ, and the certificates that are missing or invalid.
 pub(crate) async fn missing_files<'a>(
-    shares: &'a [NodeFile],
+    node_files: &'a [NodeFile],
     remote: &RemoteHost,
-    adoption: &HostSubstitution,
+    substitution: &HostSubstitution,
 ) -> Result<Vec<&'a NodeFile>, StepFailure> {
-    let existing = read_existing(shares, remote).await?;
-    let lacks = |share: &&NodeFile| match share {
+    let existing = read_existing(node_files, remote).await?;
+    let lacks = |node_file: &&NodeFile| match node_file {
         NodeFile::File {
             path,
             content,
             rights,
         } => !existing
             .get(path)
-            .is_some_and(|now| same_file(now, content.expose(), rights)),
-        NodeFile::Sibling(sibling) => !is_valid_certificate(sibling, &existing, adoption),
+            .is_some_and(|current| same_file(current, content.expose(), rights)),
+        NodeFile::Sibling(sibling) => !is_valid_certificate(sibling, &existing, substitution),
     };
-    Ok(shares.iter().filter(lacks).collect())
+    Ok(node_files.iter().filter(lacks).collect())
 }
 
 /// Reads the files that the machine already has at these paths, in one request.
 async fn read_existing(
-    shares: &[NodeFile],
+    node_files: &[NodeFile],
     remote: &RemoteHost,
 ) -> Result<BTreeMap<String, HostFile>, StepFailure> {
-    let paths = shares.iter().flat_map(|share| match share {
+    let paths = node_files.iter().flat_map(|node_file| match node_file {
         NodeFile::File { path, .. } => vec![path.as_str()],
         NodeFile::Sibling(sibling) => vec![sibling.path.as_str(), sibling.key.as_str()],
     });
@@ -55,7 +55,7 @@ fn same_file(now: &HostFile, content: &[u8], rights: &FileRights) -> bool {
 fn is_valid_certificate(
     sibling: &SiblingCertificate,
     existing: &BTreeMap<String, HostFile>,
-    adoption: &HostSubstitution,
+    substitution: &HostSubstitution,
 ) -> bool {
     let (Some(certificate), Some(key)) = (existing.get(&sibling.path), existing.get(&sibling.key))
     else {
@@ -70,11 +70,12 @@ fn is_valid_certificate(
     let covers =
         |der, address| CertificateInfo::der(der).is_some_and(|info| info.covers_host(address));
     // The machine may have had another address.
-    (!covers(&sibling.of.der, &adoption.from.address) || covers(&issued.der, &adoption.to.address))
+    (!covers(&sibling.of.der, &substitution.from.address)
+        || covers(&issued.der, &substitution.to.address))
         && sibling.hosts.iter().all(|host| covers(&issued.der, host))
         && (sibling.chain.is_empty() || IssuedCertificate::read_all(certificate).len() > 1)
         && issued.signed_by(&sibling.authority)
-        && issued.subject == adoption.name(&sibling.of.subject)
+        && issued.subject == substitution.name(&sibling.of.subject)
         && issued.not_after > Timestamp::now() + MIN_VALIDITY
         && key_of(certificate, key) == KeyState::Match
 }

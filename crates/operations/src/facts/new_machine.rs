@@ -19,6 +19,9 @@ pub(crate) const USUAL_MODULES: [&str; 2] = ["overlay", "br_netfilter"];
 /// and the container runtime its network plugins in the second.
 const PROGRAM_DIRECTORIES: [&str; 2] = ["/var/lib/dpkg/info", "/opt/cni/bin"];
 
+/// Prints one line for each finding. It needs the shell function `disk` of [`disk::FUNCTION`], and the
+/// variables `modules` and `directories`. A directory below `/opt` may be created only later, so its
+/// nearest existing parent is checked.
 const SCRIPT: &str = r#"echo "id $(cat /etc/machine-id)"; disk /var
 [ ! -d /run/systemd/system ] || echo systemd
 echo "kernel $(uname -r)"
@@ -48,7 +51,7 @@ pub(crate) struct NewMachineInspection {
     pub(crate) swaps_at_boot: bool,
     pub(crate) systemd: bool,
     /// The CA in the kubeconfig of the machine's kubelet, in base64. Empty if there is none.
-    /// A recording has its digest.
+    /// The file of `doctor --report` has only a digest of it.
     #[serde(serialize_with = "record_authority")]
     pub(crate) authority: String,
     pub(crate) kernel: Option<ReleaseVersion>,
@@ -94,9 +97,11 @@ impl NewMachineInspection {
         })
     }
 
-    pub(crate) fn read(text: &str, asked: [Timestamp; 2]) -> Self {
+    /// Parses the output of the script. The two times are those of the controller before and after
+    /// the script ran; the machine's clock is compared with them.
+    pub(crate) fn read(text: &str, start_and_end: [Timestamp; 2]) -> Self {
         let mut inspection = Self {
-            skew: clock::offset(text, asked).as_secs().abs(),
+            skew: clock::offset(text, start_and_end).as_secs().abs(),
             free: disk::read(text)
                 .get("/var")
                 .map_or(u64::MAX, |disk| disk.free_mib),

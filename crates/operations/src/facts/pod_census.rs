@@ -51,7 +51,7 @@ impl PodCensus {
     ) -> Result<Self, StepFailure> {
         let mut census = Self::default();
         kube.for_each_pod(None, |pod| {
-            let pod = pod.take_to_hold_up();
+            let pod = pod.use_to_refuse_or_wait();
             census.count_pod(&pod);
             if !is_bound_to_node(&pod) && volumes.has_unpinned(&pod) {
                 census.with_host_data.push(pod);

@@ -31,7 +31,8 @@ const NOT_ZERO_BY_DEFAULT: &str = "authentication.webhook.enabled cgroupsPerQOS 
 pub(crate) fn parse_document(text: &[u8]) -> Option<Json> {
     let text = String::from_utf8_lossy(text);
     let name = Path::new("document").into();
-    let parsed = yaml::parse_one(&text, &name, &mut Vec::new());
+    let mut ignored_warnings = Vec::new();
+    let parsed = yaml::parse_one(&text, &name, &mut ignored_warnings);
     let value = parsed.and_then(|node| node.value()).ok()?;
     Some(value.to_json()).filter(Json::is_object)
 }
@@ -53,15 +54,28 @@ pub(crate) fn require_document(text: &[u8], what: &str) -> Result<Json, StepFail
     parse_document(text).ok_or_else(|| StepFailure::new(format!("{what} is not a YAML mapping")))
 }
 
-/// Formats a document as block-style YAML without folded lines, as kubeadm writes it. With
-/// `is_one_line`, uses flow style instead.
-pub(crate) fn format_document(document: &Json, is_one_line: bool) -> String {
+/// Formats a document as block-style YAML without folded lines, as kubeadm writes it.
+pub(crate) fn format_document(document: &Json) -> String {
     let style = DumpStyle {
         width: Some(-1),
-        flow: Some(is_one_line),
+        flow: Some(false),
         ..DumpStyle::YAML
     };
-    yaml::dump(&Value::from_json(document), &style).unwrap_or_else(|_| document.to_string())
+    format_yaml(document, &style)
+}
+
+/// Formats a value as flow-style YAML, on one line.
+pub(crate) fn format_one_line(value: &Json) -> String {
+    let style = DumpStyle {
+        width: Some(-1),
+        flow: Some(true),
+        ..DumpStyle::YAML
+    };
+    format_yaml(value, &style)
+}
+
+fn format_yaml(value: &Json, style: &DumpStyle) -> String {
+    yaml::dump(&Value::from_json(value), style).unwrap_or_else(|_| value.to_string())
 }
 
 pub(crate) fn manifest_path(kind: ComponentKind) -> String {

@@ -118,7 +118,7 @@ impl ClusterSpec {
     }
 
     pub fn is_control_plane(&self, host: &str) -> bool {
-        self.control_plane_hosts.iter().any(|plane| plane == host)
+        self.control_plane_hosts.iter().any(|other| other == host)
     }
 
     /// Returns the paths of all manifests, in the order in which they are applied.
@@ -298,7 +298,7 @@ impl ClusterSpec {
         let variables = ClusterVariables {
             hosts: &["cp1".to_owned(), "cp2".to_owned()],
             value: &value,
-            // Our own path.
+            // Our own path is trusted, so `join` needs no check for `..`.
             resolve_path: &|file| PathBuf::from("/site").join(file),
             declared: RefCell::default(),
         };

@@ -35,7 +35,7 @@ impl ClaimedVolumes {
         let mut all = Vec::new();
         let mut keep = |volume| all.push(serde_json::from_value(volume));
         kube.for_each_object("/api/v1/persistentvolumes", |one| {
-            keep(one.take_from_administrator());
+            keep(one.trust_as_admin_written());
         })
         .await?;
         let all: Result<Vec<_>, _> = all.into_iter().collect();

@@ -98,7 +98,7 @@ impl WorkloadSet {
     ) -> Result<Self, KubeError> {
         let mut set = Self::default();
         let pods = kube.for_each_pod(namespace, |pod| {
-            set.count_pod(&pod.take_to_hold_up(), ready_nodes, since);
+            set.count_pod(&pod.use_to_refuse_or_wait(), ready_nodes, since);
         });
         let ((), desired) = tokio::try_join!(pods, read_desired(kube, namespace))?;
         set.set_desired(desired);
@@ -244,8 +244,10 @@ async fn read_desired(
 
         let path = format!("/apis/apps/v1/{scope}{resource}");
         let mut all = Vec::new();
-        kube.for_each_object(&path, |owner| all.extend(read(owner.take_to_hold_up())))
-            .await?;
+        kube.for_each_object(&path, |owner| {
+            all.extend(read(owner.use_to_refuse_or_wait()))
+        })
+        .await?;
         Ok::<_, KubeError>(all)
     });
     Ok(try_join_all(owners).await?.concat())
@@ -281,7 +283,7 @@ pub(crate) async fn read_idle_templates(
         let path = format!("/apis/{group}/v1/{resource}");
         let mut pods = Vec::<Pod>::new();
         kube.for_each_object(&path, |owner| {
-            pods.extend(read(owner.take_to_hold_up()).filter(is_wanted));
+            pods.extend(read(owner.use_to_refuse_or_wait()).filter(is_wanted));
         })
         .await?;
         Ok::<_, StepFailure>(pods)

@@ -7,7 +7,7 @@ use crate::facts::node;
 use crate::hint::{OperatorHint, suggest_command};
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult};
-use crate::steps::fence::{self, HostFence};
+use crate::steps::fence::{self, HostFence, QuorumStatus};
 use crate::steps::lock_cluster;
 use kopsrun_cluster::kube::Node;
 use serde::{Deserialize, Serialize};
@@ -84,12 +84,17 @@ impl Operation for FenceOptions {
         let device = host.fence_device(node.as_ref()).attempt()?;
         let device =
             device.map_err(|why| OperationReport::failed(why).hint(self.advise_by_hand()))?;
+        let quorum_status = if self.is_cluster_down {
+            QuorumStatus::Lost
+        } else {
+            QuorumStatus::Intact
+        };
         Ok(HostFence::new(
             cx,
             host.name,
             node.as_ref(),
             device.clone(),
-            self.is_cluster_down,
+            quorum_status,
         ))
     }
 

@@ -120,7 +120,7 @@ mod tests {
     #[test]
     fn clients_leave_first_and_keepalived_learns_it_last() {
         let facts = RemoveFacts {
-            plane: true,
+            is_control_plane: true,
             member: true,
             membership: Some(Vec::new()),
             ..RemoveFacts::for_test("node3")

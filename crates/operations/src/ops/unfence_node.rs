@@ -13,8 +13,8 @@ use crate::facts::node;
 use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanOutcome, PlanResult};
-use crate::steps::fence::release_pods::{FencedNode, set_out_of_service};
-use crate::steps::fence::switch_power;
+use crate::steps::fence::release_pods::{FencedNode, clear_out_of_service};
+use crate::steps::fence::{PowerTarget, switch_power};
 use crate::steps::lock_cluster;
 use kopsrun_cluster::kube::{Node, is_ready};
 use serde::{Deserialize, Serialize};
@@ -155,14 +155,14 @@ async fn power_on(
     PowerOnContext { cx, host, node }: &PowerOnContext,
 ) -> Result<String, StepFailure> {
     let power = HostPower::require(&cx.site, host, node.as_ref())?;
-    switch_power(cx, &power, true).await?;
+    switch_power(cx, &power, PowerTarget::On).await?;
     Ok(format!("{} reports on", power.device_name()))
 }
 
 async fn check_in_service(node: &FencedNode) -> Result<StepCheck, StepFailure> {
-    let now = node.cx.kube().await?.node(&node.name).await?;
+    let current = node.cx.kube().await?.node(&node.name).await?;
     Ok(StepCheck::done_if(
-        now.is_some_and(|now| is_ready(&now) && !is_out_of_service(&now)),
+        current.is_some_and(|current| is_ready(&current) && !is_out_of_service(&current)),
         "",
     ))
 }
@@ -173,7 +173,10 @@ async fn return_to_service(FencedNode { cx, name }: &FencedNode) -> Result<(), S
     // shows that it is back.
     let before = kube.heartbeat(name).await?;
     let probe = async || {
-        let is_back = kube.heartbeat(name).await.is_ok_and(|now| now != before)
+        let is_back = kube
+            .heartbeat(name)
+            .await
+            .is_ok_and(|current| current != before)
             && kube.node(name).await?.as_ref().is_some_and(is_ready);
         Ok(if is_back { Ok(()) } else { Err(String::new()) })
     };
@@ -190,5 +193,5 @@ async fn return_to_service(FencedNode { cx, name }: &FencedNode) -> Result<(), S
             on_timeout,
         )
         .await?;
-    set_out_of_service(kube, name, false).await
+    clear_out_of_service(kube, name).await
 }

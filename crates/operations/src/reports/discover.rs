@@ -1,8 +1,8 @@
 //! Discovers the machines of a cluster through one of its control-plane nodes.
 
+use super::etcd_status::read_etcd_status;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::facts::etcd::status;
 use crate::facts::node;
 use futures::future::join_all;
 use kopsrun_cluster::EtcdMember;
@@ -23,7 +23,7 @@ pub async fn discover(
 ) -> Result<ImportedInventory, StepFailure> {
     let all = kube.nodes().await?;
     let mut draft = ImportedInventory::default();
-    let members = match status::etcd(site).await {
+    let members = match read_etcd_status(site).await {
         Ok(etcd) => etcd
             .view
             .members
@@ -93,7 +93,7 @@ fn list_claims<'a>(all: &'a [Node], members: &'a [EtcdMember]) -> Vec<MemberClai
             let at = address(member).filter(|at| is_plain(at))?;
             (member.name == name
                 || node::addresses(worker)
-                    .take_to_confirm()
+                    .use_with_cross_check()
                     .any(|own| own == at))
             .then_some((name, at))
         }));
@@ -126,7 +126,7 @@ async fn confirm_claims<'a>(
         // A worker can also report another node's machine ID.
         let nodes_there = all
             .iter()
-            .filter(|node| machine_id(node).take_to_confirm() == Some(&id));
+            .filter(|node| machine_id(node).use_with_cross_check() == Some(&id));
         nodes_there.map(node::name).eq([name]).then_some((name, at))
     });
     join_all(asked).await.into_iter().flatten().collect()
@@ -145,32 +145,32 @@ fn assign_members(
     let mut machines = Vec::new();
     let mut left: Vec<&EtcdMember> = members.iter().collect();
     let contested = contested_addresses(all);
-    let is_control_plane = choose_control_plane_test(all);
+    let runs_control_plane = choose_control_plane_test(all);
 
     for node in all {
         let name = node::name(node);
-        let plane = is_control_plane(node);
+        let is_control_plane = runs_control_plane(node);
         let is_of_other_member = |at: &str| {
-            !plane
+            !is_control_plane
                 && !confirmed.contains(&(name, at))
                 && members.iter().any(|member| address(member) == Some(at))
         };
         let is_own = |at: &&str| is_plain(at) && !contested.contains(at) && !is_of_other_member(at);
         let addresses: Vec<&str> = node::addresses(node)
-            .take_to_confirm()
+            .use_with_cross_check()
             .filter(is_own)
             .collect();
 
         let before = left.len();
         left.retain(|member| {
             let at = address(member).unwrap_or_default();
-            let is_here = plane && (addresses.contains(&at) || member.name == name);
+            let is_here = is_control_plane && (addresses.contains(&at) || member.name == name);
             !is_here && !confirmed.contains(&(name, at))
         });
         machines.push(ImportedMachine {
-            plane,
+            plane: is_control_plane,
             etcd: left.len() < before,
-            worker: !plane,
+            worker: !is_control_plane,
             ..ImportedMachine::new(name, addresses.first().copied().unwrap_or(name), None)
         });
     }
@@ -197,7 +197,7 @@ fn contested_addresses(all: &[Node]) -> BTreeSet<&str> {
     let mut seen = BTreeSet::new();
     let reported = all.iter().flat_map(|node| {
         node::addresses(node)
-            .take_to_confirm()
+            .use_with_cross_check()
             .collect::<BTreeSet<_>>()
     });
     reported

@@ -4,6 +4,7 @@ pub mod check_certs;
 pub mod cluster_status;
 pub mod discover;
 pub mod doctor;
+pub mod etcd_status;
 pub mod finding;
 pub mod list_certs;
 pub mod recorded_plans;

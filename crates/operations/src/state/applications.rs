@@ -54,7 +54,7 @@ impl ClusterState {
         let selector = selector.to_owned();
         let pods = self.observe(&["pods", selection.trim_end()], async move |reader| {
             let pods = reader.kube().await?.pods_on(&node, &selector).await?;
-            let pods = pods.take_for_own_object();
+            let pods = pods.use_for_this_object_only();
 
             let by_label = pods.iter().map(|pod| (pod_label(pod), pod.clone()));
             let trials = &reader.state.admission;
@@ -167,7 +167,7 @@ impl ClusterState {
     pub(crate) fn budgets(&self) -> PlanResult<&[DisruptionBudget]> {
         let budgets = self.observe(&["budgets"], async |reader| {
             let budgets = reader.kube().await?.budgets().await?;
-            Ok(Redacted::new(budgets.take_to_hold_up()))
+            Ok(Redacted::new(budgets.use_to_refuse_or_wait()))
         })?;
         Ok(budgets)
     }

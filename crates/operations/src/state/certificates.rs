@@ -51,7 +51,7 @@ impl ClusterState {
             let mut older = 0;
             let kube = reader.kube().await?;
             kube.for_each_pod(None, |pod| {
-                older += usize::from(rotation::is_older_pod(&pod.take_to_hold_up(), change));
+                older += usize::from(rotation::is_older_pod(&pod.use_to_refuse_or_wait(), change));
             })
             .await?;
             Ok(older)

@@ -5,7 +5,7 @@ use crate::engine::StepFailure;
 use crate::facts::api_route::former_address;
 use crate::facts::etcd::etcd_service::EtcdService;
 use crate::facts::etcd::inspect_member_machine::{MachineInspection, MemberPaths};
-use crate::facts::etcd::member_host::{self, RestoreHost, RestoreTools};
+use crate::facts::etcd::member_host::{self, RestoreHost, RestoreTools, SettingsSource};
 use crate::facts::etcd::stored_data;
 use crate::facts::host::find_owning_packages;
 use kopsrun_backup::snapshot::StoredDatabase;
@@ -93,20 +93,19 @@ impl<'a> ClusterHost<'a> {
     /// the cluster `kind` was set up on it.
     pub(crate) fn member_host(self, kind: EtcdClusterKind) -> PlanResult<Option<RestoreHost>> {
         let service = self.etcd_service(kind)?;
-        let host = service.map(|service| self.member_host_as(service, false));
+        let host = service.map(|service| self.member_host_as(service, SettingsSource::Host));
         host.transpose()
     }
 
-    /// Does the same as [`Self::member_host`] for a member that is set up as `service`. `bare` is
-    /// true if these settings come from a backup set, because the host has none.
+    /// Does the same as [`Self::member_host`] for a member that is set up as `service`.
     pub(crate) fn member_host_as(
         self,
         service: EtcdService,
-        bare: bool,
+        source: SettingsSource,
     ) -> PlanResult<RestoreHost> {
         let tools = self.restore_tools(&service);
         let inspection = self.inspect_member(&service)?;
-        let host = RestoreHost::new(self.name, service, bare, &inspection, tools?);
+        let host = RestoreHost::new(self.name, service, source, &inspection, tools?);
         Ok(host?)
     }
 

@@ -94,12 +94,17 @@ impl<'a> ClusterHost<'a> {
 
     /// Returns true if SSH reaches the host within `limit`.
     pub(crate) fn is_reachable_within(self, limit: std::time::Duration) -> PlanResult<bool> {
-        let key = ["is_reachable_within", &format!("{limit:?}")];
-        self.observe_by_name(&key, async move |reader, host| {
-            let attempt = reader.site.host_within(host, limit).await;
+        let text = format!("{limit:?}");
+        let key = ["hosts", self.name, "is_reachable_within", &text];
+        let host = self.name.to_owned();
+        let answer = self.state.observe(&key, async move |reader| {
+            let attempt = reader.site.host_within(&host, limit).await;
             Ok(matches!(attempt, Some(Ok(_))))
-        })
-        .copied()
+        });
+
+        // Thousands of dead hosts must cost the time limit only once.
+        self.state.skip_queue(&key);
+        answer.copied()
     }
 
     /// Returns the components of the machine, their supervisors and their configuration.

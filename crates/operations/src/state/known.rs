@@ -82,6 +82,8 @@ type ReadFact = dyn for<'r> FnOnce(&'r StateReader) -> LocalBoxFuture<'r, Observ
 pub(super) struct WantedFact {
     pub(super) kind: FactKind,
     pub(super) read: Box<ReadFact>,
+    /// True if the read doesn't count against the limit of hosts that are read at once.
+    pub(super) skips_queue: bool,
 }
 
 /// Returns a short stand-in for a large parameter of a fact, as a part of its key.
@@ -182,9 +184,50 @@ impl ClusterState {
             };
             observe.boxed_local()
         });
-        let mut wanted = self.wanted.borrow_mut();
-        wanted.insert(key, WantedFact { kind, read });
+        let fact = WantedFact {
+            kind,
+            read,
+            skips_queue: false,
+        };
+        self.wanted.borrow_mut().insert(key, fact);
+        self.misses.set(self.misses.get() + 1);
         Err(PlanStop::Waiting)
+    }
+}
+
+/// The ways to keep a plan fast with thousands of hosts.
+impl ClusterState {
+    /// Returns the result of `compute`. Once that has lacked no fact and has had no message to show,
+    /// the later rounds of the same plan get a copy of its result.
+    ///
+    /// Everything that `compute` captures must be in the key, or be the same in each round. So it
+    /// must not capture a [`PlanResult`].
+    pub(crate) fn compute_once<T: Clone + 'static>(
+        &self,
+        key: &[&str],
+        compute: impl FnOnce() -> T,
+    ) -> T {
+        let key = to_key(key);
+        if let Some(kept) = self.computed.borrow().get(&key) {
+            let kept = kept.downcast_ref::<T>();
+            return kept.expect("each key belongs to one result").clone();
+        }
+
+        let misses = self.misses.get();
+        let messages = self.messages.borrow().len();
+        let result = compute();
+        if misses == self.misses.get() && messages == self.messages.borrow().len() {
+            let kept: Box<dyn Any> = Box::new(result.clone());
+            self.computed.borrow_mut().insert(key, kept);
+        }
+        result
+    }
+
+    /// Lets the read of a fact that was just asked for begin at once, however many others there are.
+    pub(super) fn skip_queue(&self, key: &[&str]) {
+        if let Some(fact) = self.wanted.borrow_mut().get_mut(&to_key(key)) {
+            fact.skips_queue = true;
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! The facts about the nodes and the controllers of Kubernetes.
 
 use super::{ClusterState, PlanResult};
+use crate::engine::StepFailure;
+use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node::applied_marks::{self, AppliedMarks};
 use crate::facts::{addresses, concurrent_maintenance, controllers, node};
 use kopsrun_cluster::kube::{Node, Redacted, cordoned_by};
@@ -45,6 +47,38 @@ impl ClusterState {
             Ok(Redacted::new(nodes.await?))
         })?;
         Ok(nodes)
+    }
+
+    /// Returns the result of [`node::find`]. Use it in a loop over many hosts: if `nodes` is the
+    /// result of [`Self::nodes`], it is searched only once for each host, and not in every round.
+    pub(crate) fn find_node<'n>(
+        &self,
+        site: &ClusterSite,
+        nodes: &'n [Node],
+        host: &str,
+    ) -> Option<&'n Node> {
+        let is_whole_list =
+            self.has_fact(NODES) && self.nodes().is_ok_and(|all| std::ptr::eq(all, nodes));
+        if !is_whole_list {
+            return node::find(site, nodes, host);
+        }
+
+        let index = self.compute_once(&["index_of_node", host], || {
+            let own = node::find(site, nodes, host)?;
+            nodes.iter().position(|other| std::ptr::eq(other, own))
+        });
+        nodes.get(index?)
+    }
+
+    /// Returns the result of [`node::require_node`], as fast as [`Self::find_node`].
+    pub(crate) fn require_node<'n>(
+        &self,
+        site: &ClusterSite,
+        nodes: &'n [Node],
+        host: &str,
+    ) -> Result<&'n Node, StepFailure> {
+        let own = self.find_node(site, nodes, host);
+        own.map_or_else(|| node::require_node(site, nodes, host), Ok)
     }
 
     /// Returns true if listing all nodes costs nothing. A recording has only the whole list.

@@ -6,6 +6,21 @@
 //! the file of `doctor --report`.
 //!
 //! Each fact is one method, in the file of its subject. It names the fact, and says how to read it.
+//! There are four kinds:
+//!
+//! - A recorded fact (`observe`) goes into `doctor --report`, so its JSON must have no secret.
+//! - A secret fact (`observe_secret`) never does, so no plan that needs it is made from a report.
+//! - An input (`read_input`) is on the controller, and is read from there even with a report.
+//! - A question (`has_consent`) goes to the operator, alone and after all other facts.
+//!
+//! The plan of an operation is its `decide`. Each call of it is a round. It follows three rules:
+//!
+//! 1. It runs many times, so it has no I/O and no side effects. It uses [`ClusterState::now`] and
+//!    [`ClusterState::warn`], and puts slow work on all nodes into [`ClusterState::compute_once`].
+//! 2. It never takes "not read yet" for an answer. So it uses `?` or [`PlanOutcome::attempt`] on a
+//!    [`PlanResult`], and never `ok` or `is_ok`.
+//! 3. It asks for independent facts before it applies `?` to any, and joins checks with
+//!    [`PlanChecks`]. The facts are then read in parallel, and all refusals are shown at once.
 
 mod applications;
 mod archived_certificates;
@@ -55,7 +70,8 @@ use jiff::Timestamp;
 use known::{FactKey, ObservedFact, WantedFact};
 use kopsrun_journal::EventSink;
 use serde_json::{Value as Json, json};
-use std::cell::RefCell;
+use std::any::Any;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 /// Everything that has been read about one cluster. The methods say what each fact means.
@@ -69,6 +85,10 @@ pub(crate) struct ClusterState {
     wanted: RefCell<BTreeMap<FactKey, WantedFact>>,
     /// The messages of the current call of the plan. Only those of the last call are shown.
     messages: RefCell<Vec<PlanMessage>>,
+    /// The number of times that a plan has asked for a fact that was not read yet.
+    misses: Cell<usize>,
+    /// The results of [`Self::compute_once`] in the rounds of the current plan.
+    computed: RefCell<BTreeMap<FactKey, Box<dyn Any>>>,
     admission: applications::AdmissionTrials,
 }
 
@@ -98,6 +118,8 @@ impl ClusterState {
             facts: BTreeMap::new(),
             wanted: RefCell::default(),
             messages: RefCell::default(),
+            misses: Cell::new(0),
+            computed: RefCell::default(),
             admission: applications::AdmissionTrials::default(),
         }
     }

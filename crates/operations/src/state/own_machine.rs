@@ -12,7 +12,8 @@ impl ClusterState {
     /// Returns true if the host should be a node but isn't, as after a restore of etcd onto a new
     /// machine. Returns false if that can't be determined, because etcd may need repair first.
     pub(crate) fn lacks_node(&self, site: &ClusterSite, host: &str) -> PlanResult<bool> {
-        Ok(self.compare_with_node(site, host).attempt()? == Ok(true))
+        let comparison = self.compare_with_node(site, host).attempt()?;
+        Ok(comparison.unwrap_or(false))
     }
 
     /// Does the check of [`Self::lacks_node`], but refuses if a fact can't be read.
@@ -25,6 +26,8 @@ impl ClusterState {
             return Ok(!self.host(host).runs_node(own)?);
         }
 
+        // Some clusters run their control plane outside of any node. So a control-plane host lacks
+        // its node only if another one has a node.
         let control_plane_hosts = groups::control_plane_hosts(site);
         let is_node = |other: &String| node::find(site, nodes, other).is_some();
         Ok(control_plane_hosts.iter().any(|other| other == host)
@@ -36,6 +39,7 @@ impl<'a> ClusterHost<'a> {
     /// Returns the node to which the machine at the host's address belongs. `own` is the node that
     /// is expected there.
     pub(crate) fn find_owner(self, own: &Node) -> PlanResult<MachineOwner<'a>> {
+        // Ask for both facts before the first `?`, so that they are read in parallel.
         let id = self.machine_id();
         let addresses = self.addresses();
         let id = id?;
@@ -72,6 +76,7 @@ impl<'a> ClusterHost<'a> {
             MachineOwner::Own => return Ok(()),
             MachineOwner::OtherNode(other) => format!("the machine of the node {other}"),
             MachineOwner::Unknown => "a machine that is no node of this cluster".to_owned(),
+            // A successor has the node's address, but another machine ID.
             MachineOwner::Successor if self.is_of_other_cluster()? => {
                 "a node of another cluster".to_owned()
             }

@@ -8,8 +8,9 @@ impl ClusterState {
     /// Returns those of the `probes` that get no connection while the `listeners` listen.
     ///
     /// A listener blocks its ports for a moment. So don't ask for this while a server may start
-    /// there, or in the same round as a fact about the ports that are in use. A report runs on
-    /// live servers, so it tries no probe, and the result is empty.
+    /// there. Don't ask for it together with the ports that are in use either, because both would
+    /// be read in parallel. The result is empty for a report such as that of `doctor`, which must
+    /// not disturb running servers.
     pub(crate) fn failing_probes(
         &self,
         listeners: &[PortListener],
@@ -26,11 +27,11 @@ impl ClusterState {
         let connecting = probes
             .iter()
             .map(|probe| format!("{} to {} {}", probe.from, probe.address, probe.port));
-        let test = listening.chain(connecting).collect::<Vec<_>>().join("; ");
+        let fact_key = listening.chain(connecting).collect::<Vec<_>>().join("; ");
 
         let listeners = listeners.to_vec();
         let probes = probes.to_vec();
-        self.observe(&["failing_probes", &test], async move |reader| {
+        self.observe(&["failing_probes", &fact_key], async move |reader| {
             ports::list_failing_probes(&reader.site, &listeners, &probes).await
         })
     }

@@ -8,6 +8,7 @@ use crate::engine::cluster_site::{ClusterSite, RecordedFacts};
 use crate::engine::fan_out::join_hosts;
 use crate::engine::run_context::RunClients;
 use crate::engine::{RunContext, StepFailure};
+use futures::future::{join, join_all};
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_journal::EventSink;
@@ -74,6 +75,8 @@ impl StateReader {
         &mut self,
         plan: impl Fn(&ClusterState) -> PlanResult<T>,
     ) -> PlanResult<T> {
+        // An earlier plan may have computed the same things with other options.
+        self.state.computed.get_mut().clear();
         loop {
             self.state.wanted.get_mut().clear();
             let result = plan(&self.state);
@@ -108,15 +111,19 @@ impl StateReader {
             wanted.retain(|_, fact| !is_question(fact));
         }
 
-        let reads = wanted.into_iter();
-        let reads = reads.map(|(key, fact)| self.read_fact(key, fact));
-        // A report asks all hosts at once, so that thousands of silent ones cost one timeout.
-        let results = if self.is_report() {
-            futures::future::join_all(reads).await
-        } else {
-            join_hosts(reads.collect()).await
-        };
-        for result in results {
+        let mut at_once = Vec::new();
+        let mut queued = Vec::new();
+        for (key, fact) in wanted {
+            // A report asks all hosts at once, so that thousands of silent ones cost one timeout.
+            if self.is_report() || fact.skips_queue {
+                at_once.push(self.read_fact(key, fact));
+            } else {
+                queued.push(self.read_fact(key, fact));
+            }
+        }
+
+        let (first, others) = join(join_all(at_once), join_hosts(queued)).await;
+        for result in first.into_iter().chain(others) {
             let (key, fact) = result?;
             self.state.facts.insert(key, fact);
         }
@@ -229,6 +236,27 @@ mod tests {
         let answer = block_on(StateReader::new(&cluster.cx).decide(careless));
 
         assert_eq!(answer.expect("a result"), Some(42));
+    }
+
+    #[test]
+    fn a_result_is_kept_only_when_complete_and_only_for_one_plan() {
+        let cluster = TestCluster::new();
+        let mut reader = StateReader::new(&cluster.cx);
+        let calls = std::cell::Cell::new(0);
+        let plan = |state: &ClusterState| -> PlanResult<i32> {
+            let first = state.compute_once(&["result"], || {
+                calls.set(calls.get() + 1);
+                state.observe(&["first"], async |_| Ok(1)).copied()
+            })?;
+            let second: &i32 = state.observe(&["second"], async |_| Ok(2))?;
+            Ok(first + second)
+        };
+
+        assert_eq!(block_on(reader.decide(plan)).expect("a sum"), 3);
+        assert_eq!(calls.get(), 2, "the third round takes the copy");
+
+        assert_eq!(block_on(reader.decide(plan)).expect("a sum"), 3);
+        assert_eq!(calls.get(), 3);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Any flag or variable may have a password, so whole documents and files are never recorded.
 
 use super::known::hash_input;
+use super::templates::name_role;
 use super::{ClusterHost, ClusterState, PlanResult};
 use crate::engine::StepFailure;
 use crate::facts::api_route::declared_endpoint::ConfiguredEndpoint;
@@ -156,11 +157,7 @@ impl<'a> ClusterHost<'a> {
             self.state.setting_documents()?;
         }
 
-        let role = if is_control_plane {
-            "control_plane"
-        } else {
-            "worker"
-        };
+        let role = name_role(is_control_plane);
         self.observe_by_name(&["kubeadm_preview", role], async move |reader, host| {
             let documents = reader.state.setting_documents()?;
             let remote = reader.site.host(host).await?;

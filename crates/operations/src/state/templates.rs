@@ -11,7 +11,7 @@ use crate::facts::template::saved_files::{SavedFiles, WantedArchive};
 use crate::facts::template::template_node::TemplateNode;
 use kopsrun_cluster::kube::{Node, annotations};
 
-fn name_role(is_control_plane: bool) -> &'static str {
+pub(super) fn name_role(is_control_plane: bool) -> &'static str {
     if is_control_plane {
         "control_plane"
     } else {
@@ -83,7 +83,7 @@ impl ClusterState {
     pub(crate) fn runtime_socket(&self, listed: &Node) -> PlanResult<Option<&str>> {
         // A listed node has the keys of its annotations, but not their values.
         if !annotations(listed)
-            .take_to_confirm()
+            .use_with_cross_check()
             .contains_key(SOCKET_ANNOTATION)
         {
             return Ok(None);
@@ -94,7 +94,9 @@ impl ClusterState {
             &["runtime_sockets", node::name(listed)],
             async move |reader| {
                 let node = reader.kube().await?.node(&name).await?.unwrap_or_default();
-                let socket = annotations(&node).take_to_confirm().get(SOCKET_ANNOTATION);
+                let socket = annotations(&node)
+                    .use_with_cross_check()
+                    .get(SOCKET_ANNOTATION);
                 Ok(socket
                     .filter(|socket| kubeconfig::is_plain(socket))
                     .cloned())

@@ -21,46 +21,38 @@ pub(crate) const STEP_FILE: &str = "certificates.yml";
 pub(crate) const SKEW: SignedDuration = SignedDuration::from_mins(5);
 
 /// Puts the missing files and certificates on `remote`. `signer` is the peer whose CAs sign the
-/// certificates.
+/// certificates. Each is modelled on a certificate of that peer, and so is called its sibling.
+/// `substitution` replaces the peer's names and addresses by those of the new node.
 pub(crate) async fn place(
     cx: &RunContext,
-    shares: &[NodeFile],
+    node_files: &[NodeFile],
     remote: &RemoteHost,
     signer: &RemoteHost,
-    adoption: &HostSubstitution,
+    substitution: &HostSubstitution,
 ) -> Result<(), StepFailure> {
-    let missing = missing_files(shares, remote, adoption).await?;
+    let missing = missing_files(node_files, remote, substitution).await?;
     let directories: BTreeSet<_> = missing
         .iter()
-        .filter_map(|share| Some(share.path().rsplit_once('/')?.0))
+        .filter_map(|node_file| Some(node_file.path().rsplit_once('/')?.0))
         .filter(|path| !path.is_empty())
         .collect();
     let directories: Vec<_> = directories.into_iter().collect();
     remote.make_directories(&directories, "755").await?;
 
-    for share in &missing {
-        match share {
+    for node_file in &missing {
+        match node_file {
             NodeFile::File {
                 path,
                 content,
                 rights,
             } => put(remote, path, content.expose(), rights).await?,
             NodeFile::Sibling(sibling) => {
-                let is_first = shares.iter().find_map(|share| match share {
-                    NodeFile::Sibling(other) if other.key == sibling.key => {
-                        Some(other.path == sibling.path)
-                    }
+                let first_with_key = node_files.iter().find_map(|node_file| match node_file {
+                    NodeFile::Sibling(other) if other.key == sibling.key => Some(&other.path),
                     _ => None,
                 });
-                issue_certificate(
-                    cx,
-                    sibling,
-                    is_first == Some(false),
-                    remote,
-                    signer,
-                    adoption,
-                )
-                .await?;
+                let shares_key = first_with_key.is_some_and(|path| *path != sibling.path);
+                issue_certificate(cx, sibling, shares_key, remote, signer, substitution).await?;
             }
         }
     }
@@ -75,10 +67,10 @@ async fn issue_certificate(
     shares_key: bool,
     remote: &RemoteHost,
     signer: &RemoteHost,
-    adoption: &HostSubstitution,
+    substitution: &HostSubstitution,
 ) -> Result<(), StepFailure> {
     let [mode, owner, group] = &sibling.key_rights;
-    let key = vars([
+    let key_variables = vars([
         ("certificate_key", json!(sibling.key)),
         ("certificate_keeps_key", json!(shares_key)),
         ("certificate_key_mode", json!(mode)),
@@ -86,7 +78,7 @@ async fn issue_certificate(
     ]);
     let step_file = cx.step_file(STEP_FILE);
     step_file
-        .run(&remote.name, "key", key.clone())
+        .run(&remote.name, "key", key_variables.clone())
         .await
         .map_err(|why| why.hint("that host needs openssl"))?;
 
@@ -107,13 +99,15 @@ async fn issue_certificate(
             ))
         })?;
 
-    let rename = |text: &str| adoption.name(text);
+    let rename = |text: &str| substitution.name(text);
     let now = Timestamp::now();
-    let lasts = sibling.of.not_after.duration_since(sibling.of.not_before);
+    let peer_certificate = &sibling.of;
+    let lifetime = peer_certificate
+        .not_after
+        .duration_since(peer_certificate.not_before);
     // A certificate must not expire later than its CA.
-    let end = (now + lasts).min(sibling.authority.not_after);
-    let renewal = sibling
-        .of
+    let end = (now + lifetime).min(sibling.authority.not_after);
+    let unsigned = peer_certificate
         .issue_for_other_host(
             &sibling.authority,
             &public,
@@ -122,12 +116,19 @@ async fn issue_certificate(
             [now - SKEW, end],
         )
         .map_err(StepFailure::new)?;
-    let signed =
-        sign_certs::sign(signer, &sibling.authority_key, &renewal, &sibling.authority).await?;
+    let signed = sign_certs::sign(
+        signer,
+        &sibling.authority_key,
+        &unsigned,
+        &sibling.authority,
+    )
+    .await?;
 
     // Install the key first: after an interruption here, the next attempt finds no valid
     // certificate and issues it again.
-    step_file.run(&remote.name, "install-key", key).await?;
+    step_file
+        .run(&remote.name, "install-key", key_variables)
+        .await?;
     let chain = [&signed].into_iter().chain(&sibling.chain);
     let certificate: String = chain.map(IssuedCertificate::pem).collect();
     put(
@@ -145,8 +146,9 @@ async fn put(
     content: &[u8],
     [mode, owner, group]: &FileRights,
 ) -> Result<(), StepFailure> {
+    let is_check = false;
     remote
-        .write(path, content, [mode, owner, group], false)
+        .write(path, content, [mode, owner, group], is_check)
         .await?;
     Ok(())
 }

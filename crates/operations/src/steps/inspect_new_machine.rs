@@ -46,7 +46,7 @@ impl NewMachineInspection {
     pub(crate) fn problems(&self, node: &str, all: &[Node], peer_swaps: bool) -> Vec<String> {
         let mut problems = Vec::new();
         let twin = all.iter().find(|other| {
-            machine_id(other).take_to_hold_up() == Some(&self.id) && node::name(other) != node
+            machine_id(other).use_to_refuse_or_wait() == Some(&self.id) && node::name(other) != node
         });
         if let Some(twin) = twin {
             problems.push(format!(

@@ -184,7 +184,7 @@ pub(crate) fn with_host_last(site: &ClusterSite, host: &str) -> Result<ClusterSi
 }
 
 fn find_file(dir: &Path, names: &[&str]) -> Option<PathBuf> {
-    // Our own path, or the operator's.
+    // Our own path or the operator's is trusted, so `join` needs no check for `..`.
     let mut files = names.iter().map(|name| dir.join(name));
     files.find(|file| file.is_file())
 }

@@ -54,7 +54,7 @@ impl NodeMarks {
     /// Returns the node's labels and taints, without those of the kubelet and of maintenance, and
     /// without temporary taints.
     pub(crate) fn from_node(node: &Node) -> Self {
-        let labels = labels(node).take_for_own_node().iter();
+        let labels = labels(node).use_for_this_node_only().iter();
         let own = |(key, value): (&str, &str)| {
             OWN_LABELS.iter().any(|own| key.starts_with(own))
                 || maintenance_cordon::is_maintenance_label(key, value)
@@ -87,15 +87,19 @@ impl NodeMarks {
         marks
     }
 
-    /// Adapts the marks to the new node's own groups, which may differ from the template's. `plane`
-    /// is true for a control-plane node, `works` for a worker, and `peer_works` if the template is
-    /// a worker.
-    pub(crate) fn for_role(mut self, plane: bool, works: bool, peer_works: bool) -> Self {
+    /// Adapts the marks to the new node's own groups, which may differ from the template's.
+    /// `works` is true if the new node is a worker, and `peer_works` if the template is one.
+    pub(crate) fn for_role(
+        mut self,
+        is_control_plane: bool,
+        works: bool,
+        peer_works: bool,
+    ) -> Self {
         let belongs_to_control_plane = |key: &str| CONTROL_PLANE_ROLES.contains(&key);
-        if !plane {
+        if !is_control_plane {
             self.labels.retain(|key, _| !belongs_to_control_plane(key));
         }
-        if !plane || works {
+        if !is_control_plane || works {
             self.taints
                 .retain(|taint| !belongs_to_control_plane(&taint.key));
         } else if peer_works

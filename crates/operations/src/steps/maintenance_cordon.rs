@@ -43,7 +43,7 @@ pub fn is_maintenance_label(key: &str, value: &str) -> bool {
 
 fn balancer_label(node: &Node) -> Option<&str> {
     labels(node)
-        .take_for_own_node()
+        .use_for_this_node_only()
         .get(BALANCERS)
         .map(String::as_str)
 }

@@ -143,7 +143,7 @@ pub(crate) fn check_machines(
     let nodes = state.nodes_of_hosts(&hosts)?;
 
     let checks = hosts.iter().map(|host| {
-        let Some(own) = node::find(site, &nodes, host) else {
+        let Some(own) = state.find_node(site, &nodes, host) else {
             return Ok(());
         };
 
@@ -318,11 +318,11 @@ impl<'a> ClusterWatch<'a> {
         effects: &PlanEffects,
     ) -> (Vec<String>, Vec<String>) {
         let read = async {
-            let mut planes = groups::control_plane_hosts(&self.cx.site);
-            planes.retain(|host| !effects.retired_hosts.contains(host));
-            planes.extend(effects.new_planes.iter().cloned());
+            let mut control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
+            control_plane_hosts.retain(|host| !effects.retired_hosts.contains(host));
+            control_plane_hosts.extend(effects.new_control_plane_hosts.iter().cloned());
             // Connect again: the first client may know only removed hosts, and an old certificate.
-            let kube = open_kube(&self.cx.site, planes).await?;
+            let kube = open_kube(&self.cx.site, control_plane_hosts).await?;
             let kube = kube.ok_or_else(|| StepFailure::new("no control-plane host answers"))?;
 
             let mut servers: Vec<_> = before
@@ -366,7 +366,7 @@ impl<'a> ClusterWatch<'a> {
                 .components
                 .retain(|(host, _)| !effects.retired_hosts.contains(host));
             let effects = PlanEffects {
-                new_planes: effects.new_planes.clone(),
+                new_control_plane_hosts: effects.new_control_plane_hosts.clone(),
                 ..PlanEffects::default()
             };
             let (worse, _) = self.compare_once(&before, &effects).await;

@@ -56,7 +56,7 @@ pub async fn unmet_condition(
         return Ok(Some(format!("{name} is NotReady")));
     }
 
-    let version = kubelet_version(&node).take_for_own_node();
+    let version = kubelet_version(&node).use_for_this_node_only();
     if !wanted.version.is_empty() && version != wanted.version {
         return Ok(Some(format!(
             "{name} runs {version}, not {}",

@@ -3,7 +3,7 @@
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::engine::run_identity::lock_machines;
-use crate::facts::certs::etcd_files;
+use crate::facts::certs::etcd_files::{self, EtcdFileScope};
 use crate::facts::certs::rotation;
 use crate::facts::cluster_identity;
 use crate::hint::{list_texts, suggest_command, suggest_options};
@@ -52,7 +52,7 @@ pub async fn take(
     } else {
         Vec::new()
     };
-    let etcd = etcd_files::list_for_backup(site, &remotes, false).await;
+    let etcd = etcd_files::list_for_backup(site, &remotes, EtcdFileScope::Certificates).await;
 
     let nodes = hosts
         .iter()
@@ -183,12 +183,12 @@ pub async fn restore(
         LinkFailure::Link(error) => RestoreFailure::Unreachable(error.into()),
     })?;
 
-    let look = RestoreOptions {
+    let check_options = RestoreOptions {
         check: true,
         ..options.clone()
     };
     let shown: &dyn EventSink = if what.options.check { sink } else { &NullSink };
-    let changed = kopsrun_backup::restore(&set, &remote, &live, &look, shown)
+    let changed = kopsrun_backup::restore(&set, &remote, &live, &check_options, shown)
         .await
         .map_err(|halfway| refused(halfway.error.into()))?;
     let restored = |declined| RestoredCerts {

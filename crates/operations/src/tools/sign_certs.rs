@@ -17,6 +17,8 @@ pub(crate) async fn sign_bytes(
     bytes: &[u8],
 ) -> Result<Vec<u8>, StepFailure> {
     let host = &remote.name;
+    // The empty password keeps openssl from asking for one. `exit 0` turns a key that can't sign
+    // into an empty signature, not into an error.
     let script = format!(
         "command -v openssl >/dev/null || {{ echo 'no openssl'; exit 0; }}\n\
          echo {} | openssl base64 -d -A | openssl dgst -sha256 -sign {} -passin pass: | openssl base64 -A\nexit 0",
@@ -33,16 +35,16 @@ pub(crate) async fn sign_bytes(
     Ok(STANDARD.decode(answer.trim()).unwrap_or_default())
 }
 
-/// Signs `renewal` on `remote`. `key` is the path of the CA's private key on that host.
+/// Signs `unsigned` on `remote`. `key` is the path of the CA's private key on that host.
 pub(crate) async fn sign(
     remote: &RemoteHost,
     key: &str,
-    renewal: &UnsignedCertificate,
+    unsigned: &UnsignedCertificate,
     authority: &IssuedCertificate,
 ) -> Result<IssuedCertificate, StepFailure> {
     let host = &remote.name;
-    let signature = sign_bytes(remote, key, &renewal.to_sign).await?;
-    renewal.finish(&signature, authority).ok_or_else(|| {
+    let signature = sign_bytes(remote, key, &unsigned.to_sign).await?;
+    unsigned.finish(&signature, authority).ok_or_else(|| {
         StepFailure::new(format!(
             "{key} on {host} can't sign for the CA '{}': the key is encrypted or belongs to another CA",
             authority.subject
@@ -78,11 +80,13 @@ pub(crate) async fn sign_with_names(
         .find(|ca| old.signed_by(&ca.issued));
     let signer = signer.ok_or_else(|| refusal("the key of its CA is not beside it"))?;
 
+    // The "other host" is the same one here: it keeps its key, and no name is replaced.
+    let keep_name = str::to_owned;
     let validity = [old.not_before, old.not_after];
     let unsigned = old.issue_for_other_host(
         &signer.issued,
         &old.public_key(),
-        &str::to_owned,
+        &keep_name,
         names,
         validity,
     );

@@ -44,7 +44,7 @@ async fn read_node(
         }
     }
     if let Some(found) = &live.node {
-        live.pods = api.pods_on(node::name(found), "").await?.take_to_show();
+        live.pods = api.pods_on(node::name(found), "").await?.use_for_display();
     }
     Ok(live)
 }
@@ -113,11 +113,11 @@ fn describe_node(node: &Node, pods: &[Pod]) -> Value {
         ready => kube::ready(node),
         cordoned => Serde(kube::cordoned_by(node)),
         taints => Serde(kube::taints(node)),
-        labels => Serde(kube::labels(node).take_to_show()),
+        labels => Serde(kube::labels(node).use_for_display()),
         created => Serde(&node.metadata.creation_timestamp),
-        address => node::addresses(node).take_to_show().next(),
-        system => Serde(kube::system_info(node).take_to_show()),
-        conditions => Serde(kube::conditions(node).take_to_show()),
+        address => node::addresses(node).use_for_display().next(),
+        system => Serde(kube::system_info(node).use_for_display()),
+        conditions => Serde(kube::conditions(node).use_for_display()),
         cpu => vec![requested.cpu / 1000.0, room.cpu / 1000.0],
         memory => vec![requested.memory, room.memory],
         pods => vec![requested.pods, room.pods],

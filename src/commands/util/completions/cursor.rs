@@ -64,8 +64,10 @@ impl<'a> CursorPosition<'a> {
                 .get_positionals()
                 .filter(|argument| !argument.is_last_set())
         };
-        let list = arguments().find(|argument| matches!(argument.get_action(), ArgAction::Append));
-        arguments().nth(self.positionals).or(list)
+        // An argument that takes several values also takes all further words.
+        let repeatable =
+            arguments().find(|argument| matches!(argument.get_action(), ArgAction::Append));
+        arguments().nth(self.positionals).or(repeatable)
     }
 }
 

@@ -167,7 +167,7 @@ impl NodeEtcd {
         if let Some(WalEnding { offset, record }) = ending {
             let path = format!("{}/ending", self.dir);
             self.remote
-                .write(&path, &record, ["0600", "0", "0"], false)
+                .write(&path, &record, ["0600", "0", "0"])
                 .await?;
             // The file is replaced, not edited: if it were a link, an edit would change the
             // member's own log.
@@ -204,7 +204,7 @@ impl NodeEtcd {
         for (name, content) in root.files() {
             let path = format!("{}/{name}", self.dir);
             self.remote
-                .write(&path, content, ["0600", "0", "0"], false)
+                .write(&path, content, ["0600", "0", "0"])
                 .await?;
         }
 

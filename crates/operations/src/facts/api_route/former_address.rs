@@ -108,7 +108,7 @@ pub(crate) async fn dead_backends(site: &ClusterSite, routes: &[NodeRoute]) -> B
     };
     for address in nodes
         .iter()
-        .flat_map(|node| node::addresses(node).take_to_hold_up())
+        .flat_map(|node| node::addresses(node).use_to_refuse_or_wait())
     {
         dead.remove(address);
     }

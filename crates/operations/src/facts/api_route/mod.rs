@@ -197,17 +197,17 @@ impl NodeRoute {
         if !self.has_balancer
             || groups::control_plane_hosts(site)
                 .iter()
-                .any(|plane| node::address(site, plane).is_none())
+                .any(|host| node::address(site, host).is_none())
         {
             return None;
         }
 
-        if let Some(plane) = serving
+        if let Some(host) = serving
             .iter()
-            .find(|plane| names_of(site, plane).is_disjoint(&self.targets))
+            .find(|host| names_of(site, host).is_disjoint(&self.targets))
         {
             return Some(format!(
-                "its load balancer is missing the API server on {plane}"
+                "its load balancer is missing the API server on {host}"
             ));
         }
 
@@ -264,7 +264,7 @@ impl NodeRoute {
 fn find_control_plane_at(site: &ClusterSite, address: &str) -> Option<String> {
     groups::control_plane_hosts(site)
         .into_iter()
-        .find(|plane| names_of(site, plane).contains(address))
+        .find(|host| names_of(site, host).contains(address))
 }
 
 /// Returns the routes of all nodes of the inventory other than `except`, and the hosts whose route

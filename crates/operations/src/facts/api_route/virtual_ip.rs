@@ -11,20 +11,21 @@ use std::net::IpAddr;
 /// The peers in keepalived's configuration.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct KeepalivedConfig {
-    /// The file, with an `x` for each word other than `unicast_peer` and IP addresses. The file
-    /// itself has a password.
+    /// The file, with an `x` for each word other than `unicast_peer` and IP addresses. The other
+    /// words are hidden, because one of them may be the VRRP password.
     pub(crate) outline: String,
+    /// True if a run has begun to change the peers, and has not reloaded keepalived yet.
     pub(crate) is_reload_due: bool,
 }
 
 impl KeepalivedConfig {
     /// Returns `None` if the host has no such file.
     pub(crate) async fn read(remote: &RemoteHost) -> Result<Option<Self>, StepFailure> {
-        let mark = RestartMark::KeepalivedPeers.path();
-        let files = host_files::files(remote, &[KEEPALIVED_CONFIG, mark]).await?;
+        let reload_mark = RestartMark::KeepalivedPeers.path();
+        let files = host_files::files(remote, &[KEEPALIVED_CONFIG, reload_mark]).await?;
         Ok(files.get(KEEPALIVED_CONFIG).map(|file| Self {
             outline: outline_config(&String::from_utf8_lossy(file.bytes.expose())),
-            is_reload_due: files.contains_key(mark),
+            is_reload_due: files.contains_key(reload_mark),
         }))
     }
 }

@@ -253,12 +253,18 @@ fn select_related(files: &BTreeMap<String, HostFile>, named: BTreeSet<String>) -
     named.into_iter().chain(related).collect()
 }
 
-/// Returns etcd's files that a backup set must hold, by host. `with_configuration` adds etcd's
-/// configuration files, for a complete set.
+/// The kinds of etcd's files that go into a backup set.
+#[derive(Clone, Copy)]
+pub(crate) enum EtcdFileScope {
+    Certificates,
+    CertificatesAndConfiguration,
+}
+
+/// Returns etcd's files that a backup set must hold, by host.
 pub(crate) async fn list_for_backup(
     site: &ClusterSite,
     remotes: &[&RemoteHost],
-    with_configuration: bool,
+    scope: EtcdFileScope,
 ) -> EtcdFilesOfNodes {
     let reads = remotes.iter().map(|remote| async move {
         let found = EtcdFiles::read(site, remote)
@@ -269,10 +275,9 @@ pub(crate) async fn list_for_backup(
             });
 
         let certificates = found.files.keys().chain(found.links.keys());
-        let configuration: &[String] = if with_configuration {
-            &found.configuration
-        } else {
-            &[]
+        let configuration: &[String] = match scope {
+            EtcdFileScope::Certificates => &[],
+            EtcdFileScope::CertificatesAndConfiguration => &found.configuration,
         };
         let list = EtcdFileList {
             certificates: certificates

@@ -167,7 +167,7 @@ pub(crate) async fn list_credential_objects(
                 });
             }
         };
-        kube.for_each_object(path, |object| visit(object.take_to_show()))
+        kube.for_each_object(path, |object| visit(object.use_for_display()))
             .await?;
     }
     Ok(found)
@@ -186,7 +186,7 @@ pub(crate) async fn list_signed_requests(
             });
         }
     };
-    kube.for_each_object(SIGNING_REQUESTS, |request| visit(request.take_to_show()))
+    kube.for_each_object(SIGNING_REQUESTS, |request| visit(request.use_for_display()))
         .await?;
     Ok(found)
 }

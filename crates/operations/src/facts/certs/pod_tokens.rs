@@ -57,7 +57,7 @@ pub(crate) async fn list_token_holders<'k>(
         return Ok(Vec::new());
     }
 
-    let pods = kube.await?.pods_on(node, "").await?.take_to_hold_up();
+    let pods = kube.await?.pods_on(node, "").await?.use_to_refuse_or_wait();
     let files: Vec<String> = pods
         .iter()
         .flat_map(list_token_files)

@@ -194,5 +194,5 @@ pub(crate) fn is_older_pod(pod: &Pod, change: Timestamp) -> bool {
             .metadata
             .creation_timestamp
             .as_ref()
-            .is_some_and(|made| made.0 <= change)
+            .is_some_and(|created| created.0 <= change)
 }

@@ -274,13 +274,8 @@ pub(crate) fn list_inventory_lines<'a>(
     let used = variables
         .iter()
         .filter(|(_, value)| *value != json!({}) && *value != json!([]));
-    used.map(|(name, value)| {
-        format!(
-            "{name}: {}",
-            settings::format_document(value, true).trim_end()
-        )
-    })
-    .collect()
+    used.map(|(name, value)| format!("{name}: {}", settings::format_one_line(value).trim_end()))
+        .collect()
 }
 
 #[cfg(test)]

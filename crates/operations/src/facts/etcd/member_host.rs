@@ -16,6 +16,14 @@ use kopsrun_cluster::{RemoteHost, RemoteHostError, quote};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
+/// The place from which the settings of a member were read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SettingsSource {
+    Host,
+    /// The host has no etcd settings, so those in the backup set are used.
+    BackupSet,
+}
+
 /// A host, and the setup of its etcd member.
 #[derive(Clone)]
 pub(crate) struct RestoreHost {
@@ -136,14 +144,14 @@ fn read_tools(text: &str) -> RestoreTools {
 }
 
 impl RestoreHost {
-    /// Describes the host `name`, whose member is set up as `service`. For `bare`, see the field.
+    /// Describes the host `name`, whose member is set up as `service`.
     ///
     /// # Errors
     /// The settings have no peer URL.
     pub(crate) fn new(
         name: &str,
         service: EtcdService,
-        bare: bool,
+        source: SettingsSource,
         inspection: &MachineInspection,
         tools: &RestoreTools,
     ) -> Result<Self, StepFailure> {
@@ -182,7 +190,7 @@ impl RestoreHost {
         Ok(Self {
             name: name.to_owned(),
             settings,
-            bare,
+            bare: source == SettingsSource::BackupSet,
             data_dir: service.data_dir().to_owned(),
             program: service.program(),
             version,

@@ -173,19 +173,12 @@ pub(crate) async fn read_lock_holder(etcd: &EtcdCluster, view: &ClusterView) -> 
     serde_json::from_str(&holder(etcd).await.ok()??).ok()
 }
 
-/// Reads the status through all hosts of the group `etcd`. Changes nothing and needs no lock.
-pub async fn etcd(site: &ClusterSite) -> Result<EtcdStatus, StepFailure> {
+/// Reads a view through a new client. A step that waits for a member needs that: the run's client
+/// knows neither the hosts that have come back, nor new certificates.
+pub(crate) async fn read_view_anew(site: &ClusterSite) -> Result<ClusterView, StepFailure> {
     let (early, opened) = tokio::join!(EarlyView::read(site), open(site));
     let (etcd, _) = opened?;
-    let (view, split) = tokio::join!(read_view(&etcd, early), etcd.describe_split());
-    let view = view?;
-
-    let split = match split {
-        None => etcd.describe_other_clusters(&view).await,
-        split => split,
-    };
-    let lock = read_lock_holder(&etcd, &view).await;
-    Ok(EtcdStatus::new(view, &EtcdAccess::new(&etcd), split, lock))
+    read_view(&etcd, early).await
 }
 
 /// Returns a numeric setting of each member, or `usual` for a member where it is unset or 0.

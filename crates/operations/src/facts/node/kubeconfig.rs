@@ -127,12 +127,12 @@ mod tests {
     fn a_new_kubelet_gets_in_where_its_peers_do() {
         let text = "clusters:\n- cluster:\n    certificate-authority-data: QUJD\n    server: https://10.0.0.1:6443\n  name: a\n";
         let cluster = KubeconfigCluster::read(text, |_| None).expect("a cluster");
-        let made = cluster.kubeconfig("kubelet", &["token: a.b".to_owned()]);
+        let new_kubeconfig = cluster.kubeconfig("kubelet", &["token: a.b".to_owned()]);
         assert_eq!(
-            KubeconfigCluster::read(&made, |_| None).as_ref(),
+            KubeconfigCluster::read(&new_kubeconfig, |_| None).as_ref(),
             Some(&cluster)
         );
-        assert!(made.ends_with("  user:\n    token: a.b\n"));
+        assert!(new_kubeconfig.ends_with("  user:\n    token: a.b\n"));
         let named = text.replace(
             "certificate-authority-data: QUJD",
             "certificate-authority: /ca.crt",

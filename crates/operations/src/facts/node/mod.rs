@@ -19,7 +19,7 @@ use crate::hint::suggest_command;
 use crate::wording::list_some;
 use futures::future::join_all;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::kube::{self, KubeClient, KubeError, Kubelet, Node, WrittenBy, is_on};
+use kopsrun_cluster::kube::{self, KubeClient, KubeError, Kubelet, Node, WrittenBy};
 use kopsrun_cluster::machine::MachineModel;
 use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost};
@@ -108,7 +108,7 @@ pub fn is_control_plane(node: &Node) -> bool {
 
 pub(crate) fn has_control_plane_label(node: &Node) -> bool {
     kube::labels(node)
-        .take_from_administrator()
+        .trust_as_admin_written()
         .keys()
         .any(|key| is_control_plane_role(key))
 }
@@ -125,7 +125,7 @@ pub fn check_inventory_groups(
     node: &Node,
     host: &str,
 ) -> Result<(), StepFailure> {
-    if !is_control_plane(node) || control_plane_hosts(site).iter().any(|plane| plane == host) {
+    if !is_control_plane(node) || control_plane_hosts(site).iter().any(|other| other == host) {
         return Ok(());
     }
     Err(StepFailure::new(format!(
@@ -146,7 +146,7 @@ pub(crate) fn takes_pods(node: &Node) -> bool {
 /// Returns the node's zone label, or an empty string if it has none.
 pub fn zone(node: &Node) -> String {
     let zone = kube::labels(node)
-        .take_for_own_node()
+        .use_for_this_node_only()
         .get("topology.kubernetes.io/zone");
     zone.cloned().unwrap_or_default()
 }
@@ -187,7 +187,7 @@ pub fn list_candidates<'a>(site: &ClusterSite, nodes: &'a [Node], host: &str) ->
         |node: &Node| site.inventory.has_host(name(node)) && address_of(name(node)) != address;
     let claiming = nodes.iter().filter(|node| {
         addresses(node)
-            .take_to_confirm()
+            .use_with_cross_check()
             .any(|claimed| claimed == address)
     });
     claiming.filter(|node| !is_other_host(node)).collect()
@@ -268,7 +268,7 @@ pub(crate) fn require_absent(
             "{} ({})",
             name(node),
             internal_addresses(node)
-                .take_to_show()
+                .use_for_display()
                 .next()
                 .unwrap_or("no address")
         )
@@ -293,13 +293,14 @@ pub(crate) fn map_all_hosts(
     site: &ClusterSite,
     nodes: &[Node],
 ) -> Result<BTreeMap<String, String>, StepFailure> {
-    let planes = control_plane_hosts(site);
+    let control_plane_hosts = control_plane_hosts(site);
     let hosts = crate::engine::groups::control_planes_and_workers(site);
     let node_names: BTreeMap<_, _> = hosts
         .into_iter()
         .filter_map(|host| {
-            let node = find(site, nodes, &host)
-                .filter(|node| !has_control_plane_label(node) || planes.contains(&host))?;
+            let node = find(site, nodes, &host).filter(|node| {
+                !has_control_plane_label(node) || control_plane_hosts.contains(&host)
+            })?;
             Some((host, name(node).to_owned()))
         })
         .collect();
@@ -354,12 +355,6 @@ pub(crate) async fn has_kubeconfig(
     Ok(remote.stat(&machine.kubelet_kubeconfig()).await?.is_some())
 }
 
-/// Returns whether the node runs on this machine, and not on an earlier one at the same address.
-pub async fn runs_on_machine(node: &Node, machine: &RemoteHost) -> Result<bool, StepFailure> {
-    let id = read_kubelet_machine_id(machine).await?;
-    Ok(id.is_some_and(|id| is_on(node, &id)))
-}
-
 /// Returns the machine ID, or `None` if the machine has none of the [`KUBELET_TRACES`].
 pub(crate) async fn read_kubelet_machine_id(
     machine: &RemoteHost,
@@ -394,7 +389,7 @@ pub fn require_node<'a>(
 /// The kubelet reports something that is no version.
 pub(crate) fn parse_kubelet_version(node: &Node) -> Result<ReleaseVersion, StepFailure> {
     let name = name(node);
-    let reported = kube::kubelet_version(node).take_to_hold_up();
+    let reported = kube::kubelet_version(node).use_to_refuse_or_wait();
     ReleaseVersion::parse(reported).ok_or_else(|| {
         StepFailure::new(format!(
             "{name}: '{reported}' is not a valid kubelet version"

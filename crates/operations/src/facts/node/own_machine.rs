@@ -42,7 +42,9 @@ pub(crate) fn find_owner<'a>(
         return MachineOwner::Own;
     }
     let mut others = nodes.iter().filter(|node| name(node) != name(own));
-    match others.find(|node| machine_id(node).take_to_hold_up() == Some(id) && has_address(node)) {
+    match others
+        .find(|node| machine_id(node).use_to_refuse_or_wait() == Some(id) && has_address(node))
+    {
         Some(other) => MachineOwner::OtherNode(name(other)),
         None if is_on(own, id) => MachineOwner::Own,
         None if has_address(own) => MachineOwner::Successor,
@@ -63,14 +65,14 @@ pub(crate) fn has_id_and_address(own: &Node, id: &str, addresses: &[String]) -> 
 
 fn has_any_address(node: &Node, addresses: &[String]) -> bool {
     internal_addresses(node)
-        .take_to_confirm()
+        .use_with_cross_check()
         .any(|reported| addresses.iter().any(|address| address == reported))
 }
 
 /// Builds the refusal of a host whose address leads to `whose` machine.
 pub(crate) fn refuse_address(own: &Node, host: &str, whose: &str) -> StepFailure {
     let address = internal_addresses(own)
-        .take_to_show()
+        .use_for_display()
         .next()
         .unwrap_or("no address");
     StepFailure::new(format!(

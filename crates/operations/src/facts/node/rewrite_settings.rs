@@ -179,15 +179,15 @@ pub(crate) fn is_of_other_family(address: &str, first: &str) -> bool {
 pub(crate) fn read_node_names(node: &Node) -> NodeNames {
     // Some cloud providers list the hostname or a public address first.
     let mut addresses = node::internal_addresses(node)
-        .take_to_confirm()
-        .chain(node::addresses(node).take_to_confirm());
+        .use_with_cross_check()
+        .chain(node::addresses(node).use_with_cross_check());
     // Accept only an IP address: a kubelet can report any text, and file comparisons ignore what
     // they take for the node's address.
     let address = addresses
         .find(|address| address.parse::<IpAddr>().is_ok())
         .unwrap_or_default();
     let second = node::addresses(node)
-        .take_to_confirm()
+        .use_with_cross_check()
         .find(|other| is_of_other_family(other, address));
     NodeNames {
         name: node::name(node).to_owned(),
@@ -200,7 +200,7 @@ pub(crate) fn read_node_names(node: &Node) -> NodeNames {
 mod tests {
     use super::*;
 
-    fn adoption() -> HostSubstitution {
+    fn make_substitution() -> HostSubstitution {
         let who = |name: &str, address: &str| NodeNames {
             second_address: String::new(),
             name: name.to_owned(),
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn a_name_is_found_in_small_letters_and_without_its_domain() {
-        let mut names = adoption();
+        let mut names = make_substitution();
         names.from.name = "Node1.Corp.test".into();
         names.to.name = "Node3.Corp.test".into();
         for text in ["etcd-Node1.Corp.test", "node1.corp.test", "etcd-node1"] {
@@ -228,7 +228,7 @@ mod tests {
     fn a_filter_of_systemd_keeps_the_template() {
         let filter = "IPAddressAllow=localhost 10.0.0.1 \\\n 10.0.0.1/32\n";
         assert_eq!(
-            adoption().settings(&format!("{filter}Own=10.0.0.1\n")),
+            make_substitution().settings(&format!("{filter}Own=10.0.0.1\n")),
             format!("{filter}Own=10.0.0.6\n")
         );
     }
@@ -239,14 +239,14 @@ mod tests {
                     --etcd-certfile=/etc/ssl/etcd/ssl/node-master.pem --hostname-override=master --node-labels=node-role.kubernetes.io/master= \\\n  \
                     --peers=10.0.0.11,10.0.0.1\n";
         assert_eq!(
-            adoption().settings(unit),
+            make_substitution().settings(unit),
             "ExecStart=/usr/bin/kube-apiserver --advertise-address=10.0.0.6 --etcd-servers=https://10.0.0.1:2379,https://10.0.0.11:2379 \
              --etcd-certfile=/etc/ssl/etcd/ssl/node-cp6.pem --hostname-override=cp6 --node-labels=node-role.kubernetes.io/master= \\\n  \
              --peers=10.0.0.11,10.0.0.6\n"
         );
         let manifest = "    kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: 10.0.0.1:6443\n  hostnameOverride: \"master\"\n  role: master\n";
         assert_eq!(
-            adoption().settings(manifest),
+            make_substitution().settings(manifest),
             "    kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint: 10.0.0.6:6443\n  hostnameOverride: \"cp6\"\n  role: master\n"
         );
     }

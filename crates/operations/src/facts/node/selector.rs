@@ -8,7 +8,7 @@ pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 
 pub(crate) fn label_of<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
     labels(node)
-        .take_for_own_node()
+        .use_for_this_node_only()
         .get(key)
         .map(String::as_str)
 }

@@ -85,7 +85,7 @@ impl ContainerRuntime {
     /// if it reports none or an unknown one.
     pub(crate) fn of_node(node: &Node) -> Option<Self> {
         let version = &system_info(node)
-            .take_to_confirm()?
+            .use_with_cross_check()?
             .container_runtime_version;
         match version.split_once("://")?.0 {
             "containerd" => Some(Self::Containerd),

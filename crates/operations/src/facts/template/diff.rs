@@ -26,7 +26,7 @@ pub async fn diff_nodes(
     let control_plane_hosts = groups::control_plane_hosts(site);
     let is_control_plane = hosts
         .iter()
-        .all(|host| control_plane_hosts.iter().any(|plane| plane == host));
+        .all(|host| control_plane_hosts.iter().any(|other| other == host));
 
     let [one, other] =
         hosts.map(|host| Ok::<_, StepFailure>((host, node::require_node(site, &all, host)?)));
@@ -102,7 +102,7 @@ pub(crate) async fn find_odd_nodes(
     let mut odd = Vec::new();
     for is_control_plane in [true, false] {
         let of_role = hosts.iter().filter(|host| {
-            control_plane_hosts.iter().any(|plane| plane == *host) == is_control_plane
+            control_plane_hosts.iter().any(|other| other == *host) == is_control_plane
         });
         let reads: Vec<_> = of_role
             .filter_map(|host| {

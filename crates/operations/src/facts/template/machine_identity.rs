@@ -76,14 +76,14 @@ pub(crate) fn rewrite_file(
     names: &HostSubstitution,
     witness: Option<WitnessFile<'_>>,
 ) -> RewrittenFile {
-    let mut made = RewrittenFile::default();
+    let mut rewritten_file = RewrittenFile::default();
     if text.contains("-----BEGIN") {
         if text.contains("PRIVATE KEY-----") && has_own_certificate(text.as_bytes(), names) {
-            made.leftovers.push((1, "certificate"));
+            rewritten_file.leftovers.push((1, "certificate"));
         }
         if text.starts_with("-----BEGIN") {
-            text.clone_into(&mut made.text);
-            return made;
+            text.clone_into(&mut rewritten_file.text);
+            return rewritten_file;
         }
     }
 
@@ -119,22 +119,22 @@ pub(crate) fn rewrite_file(
 
         let mut leftover = None;
         if line.starts_with('#') {
-            made.text += whole;
+            rewritten_file.text += whole;
         } else if has_provider_id(line) {
             leftover = Some("provider ID");
-            made.text += by_key;
+            rewritten_file.text += by_key;
         } else if let Some(pem) = certificate {
             leftover = has_own_certificate(&pem, names).then_some("certificate");
-            made.text += whole;
+            rewritten_file.text += whole;
         } else if (is_only_address || line.ends_with(".pem")) && witness_has(line) {
-            made.text += whole;
+            rewritten_file.text += whole;
         } else if for_witness.is_some() && !is_list(line)
             || is_distinct
                 && (before == "nodeRegistration:" || line.starts_with("nodeRegistration:"))
         {
-            made.text += &names.name(whole);
+            rewritten_file.text += &names.name(whole);
         } else if is_only_address && names_server(line, before) {
-            made.text += whole;
+            rewritten_file.text += whole;
         } else {
             // The new name may contain the old one.
             let mut words = by_key.split_whitespace().filter(|word| {
@@ -142,14 +142,15 @@ pub(crate) fn rewrite_file(
             });
             leftover =
                 (is_distinct && words.any(|word| names.name(word) != word)).then_some("name");
-            made.text += by_key;
+            rewritten_file.text += by_key;
         }
 
-        made.leftovers
+        rewritten_file
+            .leftovers
             .extend(leftover.map(|what| (index + 1, what)));
         before = line;
     }
-    made
+    rewritten_file
 }
 
 impl RewrittenFile {
@@ -207,9 +208,9 @@ mod tests {
 controlPlaneEndpoint: 10.0.0.1:6443\ncertSANs:\n- cp1\n- \"https://10.0.0.1:2379\"\n- --bind\n- 10.0.0.<N>\nnodeRegistration:\n  name: \"cp<N>\"
 address: 10.0.0.<N>\nproviderID: \"\"\ncertFile: /ssl/node-cp<N>.pem\n";
         for has_witness in [false, true] {
-            let made = rewrite_for_six(text, has_witness);
+            let rewritten_file = rewrite_for_six(text, has_witness);
             assert_eq!(
-                (made.text, made.leftovers),
+                (rewritten_file.text, rewritten_file.leftovers),
                 (text.replace("<N>", "6"), Vec::new())
             );
         }
@@ -218,9 +219,9 @@ address: 10.0.0.<N>\nproviderID: \"\"\ncertFile: /ssl/node-cp<N>.pem\n";
     #[test]
     fn a_second_node_explains_unknown_settings() {
         let text = "lease: holder-cp<N>\nlogHost: cp1\nntp: 10.0.0.1\ncert: /node-cp1.pem\n";
-        let made = rewrite_for_six(text, true);
+        let rewritten_file = rewrite_for_six(text, true);
         assert_eq!(
-            (made.text, made.leftovers),
+            (rewritten_file.text, rewritten_file.leftovers),
             (text.replace("<N>", "6"), Vec::new())
         );
         assert_eq!(
@@ -235,10 +236,14 @@ address: 10.0.0.<N>\nproviderID: \"\"\ncertFile: /ssl/node-cp<N>.pem\n";
             "a: 1\nproviderID: aws:///i-<N>\n",
             "a=1\nA=\"--provider-id aws:///i-<N>\"\n",
         ] {
-            let made = rewrite_for_six(text, true);
-            assert_eq!(made.leftovers, [(2, "provider ID")]);
-            let accepts = |own: &str| made.is_corrected_by(own, &made.text);
-            assert!(accepts(&text.replace("<N>", "6")) && !accepts(&made.text) && !accepts(""));
+            let rewritten_file = rewrite_for_six(text, true);
+            assert_eq!(rewritten_file.leftovers, [(2, "provider ID")]);
+            let accepts = |own: &str| rewritten_file.is_corrected_by(own, &rewritten_file.text);
+            assert!(
+                accepts(&text.replace("<N>", "6"))
+                    && !accepts(&rewritten_file.text)
+                    && !accepts("")
+            );
         }
     }
 }

@@ -56,17 +56,17 @@ pub(crate) struct SiblingCertificate {
 /// A certificate needs a sibling, but the peer lacks the key of its CA or its own key file.
 pub(crate) fn files_to_copy(
     files: &BTreeMap<String, HostFile>,
-    adoption: &HostSubstitution,
+    substitution: &HostSubstitution,
     others: &[String],
     required: &BTreeMap<String, BTreeSet<String>>,
 ) -> Result<Vec<NodeFile>, String> {
     let authorities = find_authorities(files);
-    let mut shares = Vec::new();
+    let mut node_files = Vec::new();
     let mut keys = Vec::new();
     let foreign = |path: &str| {
         let is_named_after = |other: &String| called_after(path, other);
         // The peer may also hold the files of the new node's predecessor.
-        let is_superseded = |own: &String| own != path && adoption.path(own) == path;
+        let is_superseded = |own: &String| own != path && substitution.path(own) == path;
         others.iter().any(is_named_after) || files.keys().any(is_superseded)
     };
 
@@ -81,17 +81,19 @@ pub(crate) fn files_to_copy(
 
         let names_peer = CertificateInfo::read(bytes).is_some_and(|info| {
             let names = info.sans.iter().chain([&info.subject]);
-            names.into_iter().any(|name| adoption.name(name) != **name)
+            names
+                .into_iter()
+                .any(|name| substitution.name(name) != **name)
         });
         let hosts: Vec<_> = required
-            .get(&adoption.path(path))
+            .get(&substitution.path(path))
             .into_iter()
             .flatten()
             .cloned()
             .collect();
         let has_hosts = CertificateInfo::read(bytes)
             .is_some_and(|info| hosts.iter().all(|host| info.covers_host(host)));
-        if !names_peer && has_hosts && adoption.path(path) == *path {
+        if !names_peer && has_hosts && substitution.path(path) == *path {
             continue;
         }
 
@@ -101,7 +103,7 @@ pub(crate) fn files_to_copy(
             None => {
                 return Err(format!(
                     "{path} on {} has no key file of its own",
-                    adoption.from.name
+                    substitution.from.name
                 ));
             }
         };
@@ -111,14 +113,14 @@ pub(crate) fn files_to_copy(
             .ok_or_else(|| {
                 format!(
                     "{path} is issued for {}, but the private key of its CA '{}' is not on that host",
-                    adoption.from.name, issued.issuer
+                    substitution.from.name, issued.issuer
                 )
             })?;
 
-        shares.push(NodeFile::Sibling(Box::new(SiblingCertificate {
-            path: adoption.path(path),
+        node_files.push(NodeFile::Sibling(Box::new(SiblingCertificate {
+            path: substitution.path(path),
             rights: content.rights(),
-            key: adoption.path(&key),
+            key: substitution.path(&key),
             key_rights: files[&key].rights(),
             authority: authority.issued.clone(),
             authority_key: authority.key.clone(),
@@ -135,7 +137,7 @@ pub(crate) fn files_to_copy(
     for (path, content) in rest {
         let bytes = content.bytes.expose();
         if is_verbatim(path) {
-            shares.push(NodeFile::File {
+            node_files.push(NodeFile::File {
                 path: path.clone(),
                 content: Secret::new(bytes.clone()),
                 rights: content.rights(),
@@ -146,16 +148,16 @@ pub(crate) fn files_to_copy(
         let text = std::str::from_utf8(bytes).ok();
         let settings = text.filter(|text| !text.contains("-----BEGIN"));
         let content_now = match settings {
-            Some(text) => adoption.settings(text).into_bytes(),
+            Some(text) => substitution.settings(text).into_bytes(),
             None => bytes.clone(),
         };
-        shares.push(NodeFile::File {
-            path: adoption.path(path),
+        node_files.push(NodeFile::File {
+            path: substitution.path(path),
             content: Secret::new(content_now),
             rights: content.rights(),
         });
     }
-    Ok(shares)
+    Ok(node_files)
 }
 
 /// Returns true if the file is copied unchanged. Registry settings name registries, which don't
@@ -194,7 +196,7 @@ mod tests {
         let leaf = TestCertificate::leaf("alpha.example.test", &middle);
         let chain = leaf.pem.clone() + &middle.pem;
         let bundle = root.pem.clone() + &middle.pem;
-        let adoption = HostSubstitution {
+        let substitution = HostSubstitution {
             from: NodeNames::default(),
             to: NodeNames::default(),
         };
@@ -210,9 +212,9 @@ mod tests {
                 ("/s/peer.crt", peer),
                 ("/s/private.key", &leaf.key),
             ]);
-            let shares = files_to_copy(&files, &adoption, &[], &required).expect("shares");
-            let [NodeFile::Sibling(sibling), _, _] = &shares[..] else {
-                panic!("{shares:?}");
+            let node_files = files_to_copy(&files, &substitution, &[], &required).expect("shares");
+            let [NodeFile::Sibling(sibling), _, _] = &node_files[..] else {
+                panic!("{node_files:?}");
             };
             assert_eq!(sibling.authority.subject, "CN=middle");
             assert_eq!(
@@ -253,14 +255,14 @@ mod tests {
             name: name.to_owned(),
             address: address.to_owned(),
         };
-        let adoption = HostSubstitution {
+        let substitution = HostSubstitution {
             from: node_names("node1", "10.0.0.1"),
             to: node_names("node6", "10.0.0.6"),
         };
         let others = ["node2".to_owned()];
 
-        let describe_files = |shares: Vec<NodeFile>| -> Vec<String> {
-            let descriptions = shares.into_iter().map(|share| match share {
+        let describe_files = |node_files: Vec<NodeFile>| -> Vec<String> {
+            let descriptions = node_files.into_iter().map(|node_file| match node_file {
                 NodeFile::Sibling(s) => format!("{} with {} by {}", s.path, s.key, s.authority_key),
                 NodeFile::File { path, content, .. } => {
                     let text = String::from_utf8_lossy(content.expose()).into_owned();
@@ -279,7 +281,7 @@ mod tests {
 
         assert_eq!(
             describe_files(
-                files_to_copy(&files, &adoption, &others, &BTreeMap::new()).expect("shares")
+                files_to_copy(&files, &substitution, &others, &BTreeMap::new()).expect("shares")
             ),
             [
                 "/s/member-node6.pem with /s/member-node6-key.pem by /s/ca-key.pem",
@@ -292,7 +294,7 @@ mod tests {
         );
 
         files.remove("/s/ca-key.pem");
-        let why = files_to_copy(&files, &adoption, &others, &BTreeMap::new())
+        let why = files_to_copy(&files, &substitution, &others, &BTreeMap::new())
             .expect_err("nobody can sign");
         assert!(why.contains("member-node1.pem"), "{why}");
     }

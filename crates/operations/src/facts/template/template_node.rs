@@ -242,7 +242,7 @@ impl TemplateNode {
                 .chain(find_renewal_timer(&files))
                 .chain(balancer)
                 .collect(),
-            version: kubelet_version(node).take_to_confirm().to_owned(),
+            version: kubelet_version(node).use_with_cross_check().to_owned(),
             is_control_plane,
             has_same_role,
             withheld,

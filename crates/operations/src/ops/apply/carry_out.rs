@@ -29,6 +29,13 @@ use kopsrun_journal::RunEnd;
 use sha2::{Digest, Sha256};
 use std::sync::{Arc, OnceLock};
 
+/// Says whether an operation is only planned for the preview, or is run.
+#[derive(Clone, Copy)]
+pub(super) enum RequestPurpose {
+    Preview,
+    Run,
+}
+
 #[derive(Clone)]
 pub(super) struct ApplyContext {
     /// Its clients are for planning only: a step may remove or restart their servers.
@@ -187,14 +194,13 @@ impl ApplyContext {
         &self,
         facts: &DriftFacts,
         action: &ApplyAction,
-        is_preview: bool,
+        purpose: RequestPurpose,
     ) -> Option<OperationRequest> {
         let rolling = RollingOptions {
             hosts: action.hosts.clone(),
-            backup_age: if is_preview {
-                None
-            } else {
-                self.options.rolling.backup_age
+            backup_age: match purpose {
+                RequestPurpose::Preview => None,
+                RequestPurpose::Run => self.options.rolling.backup_age,
             },
             ..self.options.rolling.clone()
         };
@@ -285,7 +291,7 @@ impl ApplyContext {
             context.verify_leaving(facts, &actions[..1]).await?;
         }
 
-        match self.choose_request(facts, action, false) {
+        match self.choose_request(facts, action, RequestPurpose::Run) {
             Some(request) => {
                 let leaving = list_leaving(facts, &actions[..1]).pop();
                 let intent = leaving.map(|host| {

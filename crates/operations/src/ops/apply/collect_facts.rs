@@ -49,10 +49,12 @@ pub(super) fn describe_cluster(
     state: &ClusterState,
 ) -> PlanResult<DriftFacts> {
     let live = LiveCluster::new(site, spec, state)?;
-    let mut hosts = live.describe_hosts(spec, options)?;
+    let mut hosts = state.compute_once(&["apply_hosts"], || live.describe_hosts(spec, options))?;
 
-    let settings = declared_settings::compare_settings(&live, spec, options, &hosts);
-    let surplus = leaving_hosts::find_surplus(&live);
+    let settings = state.compute_once(&["apply_settings"], || {
+        declared_settings::compare_settings(&live, spec, options, &hosts)
+    });
+    let surplus = state.compute_once(&["apply_surplus"], || leaving_hosts::find_surplus(&live));
     let expiring =
         renew_certs::find_due_certificates(site, &renew_options(&hosts, options), cx, state);
     PlanChecks::default()
@@ -139,7 +141,7 @@ impl<'a> LiveCluster<'a> {
         }
         let declared_nodes: BTreeSet<String> = declared
             .iter()
-            .filter_map(|host| Some(node::name(node::find(site, nodes, host)?).to_owned()))
+            .filter_map(|host| Some(node::name(state.find_node(site, nodes, host)?).to_owned()))
             .collect();
         if declared_nodes.is_empty() && !nodes.is_empty() {
             return Err(
@@ -168,7 +170,7 @@ impl<'a> LiveCluster<'a> {
     pub(super) fn is_control_plane(&self, found: &Node) -> bool {
         node::is_control_plane(found)
             || node::addresses(found)
-                .take_for_own_node()
+                .use_for_this_node_only()
                 .any(|own| self.api_servers.iter().any(|server| server == own))
     }
 
@@ -199,7 +201,7 @@ impl<'a> LiveCluster<'a> {
         spec: &ClusterSpec,
     ) -> PlanResult<DeclaredHost> {
         let site = self.site;
-        let found = node::find(site, self.nodes, host);
+        let found = self.state.find_node(site, self.nodes, host);
         let wants_control_plane = spec.is_control_plane(host);
         let is_worker = spec.workers.iter().any(|worker| worker == host);
         // An unreachable host is a finding: the other hosts are still compared.
@@ -251,7 +253,7 @@ impl<'a> LiveCluster<'a> {
         // removed under the other.
         let id = machine.machine_id()?;
         let is_same = |other: &&Node| {
-            machine_id(other).take_to_hold_up() == Some(id)
+            machine_id(other).use_to_refuse_or_wait() == Some(id)
                 && !self.declared_nodes.contains(node::name(other))
         };
         Ok(match self.nodes.iter().find(is_same) {

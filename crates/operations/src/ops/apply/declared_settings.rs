@@ -195,7 +195,7 @@ fn compare_kubelets(
     hosts: &[String],
 ) -> PlanResult<SettingsFindings> {
     let comparisons = collect_all(hosts.iter().map(|host| {
-        let name = node::name(node::require_node(live.site, live.nodes, host)?);
+        let name = node::name(live.state.require_node(live.site, live.nodes, host)?);
         settings_drift::compare_running_kubelet(live.site, spec, host, name, live.state)
     }))?;
 

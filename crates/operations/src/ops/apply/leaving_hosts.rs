@@ -57,7 +57,7 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> PlanResult<Vec<SurplusHost
         let member = members.iter().position(|seen| {
             seen.member.name == own
                 || node::addresses(found)
-                    .take_to_confirm()
+                    .use_with_cross_check()
                     .any(|one| Some(one) == peer_address(seen))
         });
         let member = member.map(|index| members.remove(index));
@@ -67,9 +67,11 @@ pub(super) fn find_surplus(live: &LiveCluster<'_>) -> PlanResult<Vec<SurplusHost
         surplus.push(SurplusHost {
             name,
             address: address
-                .or(node::internal_addresses(found).take_to_confirm().next())
+                .or(node::internal_addresses(found)
+                    .use_with_cross_check()
+                    .next())
                 .map(str::to_owned),
-            machine_id: machine_id(found).take_to_confirm().map(str::to_owned),
+            machine_id: machine_id(found).use_with_cross_check().map(str::to_owned),
             member_id: member.map(|seen| seen.member.id),
             is_control_plane: live.is_control_plane(found) || member.is_some() && is_stacked(site),
             is_down: member.map_or(is_unreachable(found), |seen| {
@@ -250,7 +252,7 @@ pub(super) fn verify_machine(
     let mut others = nodes.iter().filter(|other| Some(node::name(other)) != own);
     let is_claimed = others.any(|other| {
         node::addresses(other)
-            .take_to_confirm()
+            .use_with_cross_check()
             .any(|one| Some(one) == address.as_deref())
     });
 

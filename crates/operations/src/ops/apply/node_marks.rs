@@ -42,7 +42,7 @@ fn summarize_marks(marks: &NodeMarks) -> AppliedMarks {
 impl MarkChanges {
     pub(super) fn find(declared: &NodeMarks, applied: &AppliedMarks, node: &Node) -> Self {
         let mut changes = Self::default();
-        let labels = labels(node).take_for_own_node();
+        let labels = labels(node).use_for_this_node_only();
         for (key, value) in &declared.labels {
             if labels.get(key) != Some(value) {
                 changes.labels.push(format!("{key}={value}"));
@@ -77,7 +77,10 @@ impl MarkChanges {
 
     pub(super) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), StepFailure> {
         if !self.taints.is_empty() {
-            retaint(kube, name, |now| parse_labels::taints(now, &self.taints)).await?;
+            retaint(kube, name, |current| {
+                parse_labels::taints(current, &self.taints)
+            })
+            .await?;
         }
         if !self.labels.is_empty() {
             kube.label(name, &parse_labels::labels(&self.labels)?)

@@ -169,19 +169,19 @@ impl ApplyPlan {
 
     fn remove_host(&mut self, host: &SurplusHost) -> Result<(), StepFailure> {
         let name = &host.name;
-        self.change_voters(|now| {
+        self.change_voters(|current| {
             let after = match host.member {
-                None => Ok(now),
-                Some(MemberStanding::Learner) => now.step(MembershipChange::RemoveLearner),
-                Some(MemberStanding::Dead) => may_remove(now, true),
-                Some(MemberStanding::Healthy) if now.total <= MIN_VOTERS => {
+                None => Ok(current),
+                Some(MemberStanding::Learner) => current.step(MembershipChange::RemoveLearner),
+                Some(MemberStanding::Dead) => may_remove(current, true),
+                Some(MemberStanding::Healthy) if current.total <= MIN_VOTERS => {
                     return Err(StepFailure::new(format!(
                         "{name} can't be removed: etcd would have {}, with a failure tolerance of 0",
-                        count_of(now.total.saturating_sub(1), "voter")
+                        count_of(current.total.saturating_sub(1), "voter")
                     ))
                     .hint("put it back into the inventory, or add another etcd host in its place"));
                 }
-                Some(MemberStanding::Healthy) => may_remove(now, false),
+                Some(MemberStanding::Healthy) => may_remove(current, false),
             };
             after.map_err(|why| StepFailure::new(format!("{name} can't be removed: {why}")))
         })?;
@@ -192,19 +192,19 @@ impl ApplyPlan {
 
     fn join_server(&mut self, host: &DeclaredHost) -> Result<(), StepFailure> {
         let name = &host.name;
-        self.change_voters(|now| {
+        self.change_voters(|current| {
             let after = match host.member {
-                None if host.wants_member && (now.dead() > 0 || now.learners > 0) => {
+                None if host.wants_member && (current.dead() > 0 || current.learners > 0) => {
                     return Err(StepFailure::new(format!(
                         "{name} can't join etcd while a member is unhealthy or a learner"
                     ))
                     .hint(suggest_command("see which", "kopsrun etcd status")));
                 }
-                None if host.wants_member => now
+                None if host.wants_member => current
                     .step(MembershipChange::AddLearner)
-                    .and_then(|now| now.step(MembershipChange::Promote)),
-                Some(MemberStanding::Learner) => now.step(MembershipChange::Promote),
-                _ => Ok(now),
+                    .and_then(|current| current.step(MembershipChange::Promote)),
+                Some(MemberStanding::Learner) => current.step(MembershipChange::Promote),
+                _ => Ok(current),
             };
             after.map_err(|why| StepFailure::new(format!("{name} can't join etcd: {why}")))
         })?;

@@ -2,7 +2,7 @@
 //! plan with one confirmation.
 
 use super::action::ApplyAction;
-use super::carry_out::{ApplyContext, Reconciliation};
+use super::carry_out::{ApplyContext, Reconciliation, RequestPurpose};
 use super::compare::{self, DifferenceKind};
 use super::facts::DriftFacts;
 use super::{collect_facts, leaving_hosts, plan};
@@ -122,7 +122,7 @@ impl ApplyContext {
         let cx = self.context_for(facts, actions)?;
         for (index, action) in actions.iter().enumerate() {
             self.cx.check_cancelled()?;
-            let Some(request) = self.choose_request(facts, action, true) else {
+            let Some(request) = self.choose_request(facts, action, RequestPurpose::Preview) else {
                 continue;
             };
             let title = action.planned_step(facts.version).title;

@@ -106,7 +106,7 @@ impl EndpointContext {
                 .collect();
             let new = json!({ "controlPlaneEndpoint": format_address(&self.new), "apiServer": { "certSANs": names } });
             settings::merge_over(&mut cluster, &new);
-            *text = settings::format_document(&cluster, false);
+            *text = settings::format_document(&cluster);
             Ok(())
         };
         let kube = self.cx.kube().await?;

@@ -39,7 +39,8 @@ pub(super) fn decide(cx: &RunContext, state: &ClusterState) -> PlanResult<Endpoi
     let mut former = drift.former;
     former.extend(published?.and_then(host_and_port));
     former.remove(&new);
-    let nodes = node::map_all_hosts(site, nodes?)?;
+    let all = nodes?;
+    let nodes = state.compute_once(&["nodes_by_host"], || node::map_all_hosts(site, all))?;
 
     let control_plane = nodes.keys().filter(|host| spec.is_control_plane(host));
     let servers = collect_all(control_plane.map(|host| require_api_server(state.host(host))))?;

@@ -48,12 +48,7 @@ async fn run(upload: &ManifestUpload) -> Result<String, StepFailure> {
 
     remote.make_directories(&[DIR], "755").await?;
     remote
-        .write(
-            &path,
-            file.text.expose().as_bytes(),
-            ["0600", "0", "0"],
-            false,
-        )
+        .write(&path, file.text.expose().as_bytes(), ["0600", "0", "0"])
         .await?;
     let variables = vars([
         ("settings_manifest", json!(path)),

@@ -124,10 +124,7 @@ impl ConfigureContext {
         if live != *self.drift.configured.get(kind) && !is_own {
             return Err(changed_meanwhile(name));
         }
-        Ok(std::mem::replace(
-            text,
-            settings::format_document(desired, false),
-        ))
+        Ok(std::mem::replace(text, settings::format_document(desired)))
     }
 
     pub(super) async fn record_document(&self, kind: DocumentKind) -> Result<(), StepFailure> {

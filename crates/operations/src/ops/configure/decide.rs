@@ -1,6 +1,8 @@
 //! Decides from the state of the cluster which nodes change, and in which order. No I/O.
 
-use super::{COMMAND, ConfigureContext, ConfigureFindings, ConfigureOptions, select_updates};
+use super::{
+    COMMAND, ComponentGroup, ConfigureContext, ConfigureFindings, ConfigureOptions, select_updates,
+};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{PlanPart, RunContext, StepFailure};
 use crate::facts::configuration::{self, pod, rules};
@@ -48,7 +50,8 @@ pub(super) fn decide(
         drift,
     };
     let control_plane = context.order_control_plane(nodes, state);
-    let kubelet_waves = context.order_kubelets(nodes, state);
+    let kubelet_waves =
+        state.compute_once(&["kubelet_waves"], || context.order_kubelets(nodes, state));
     PlanChecks::default()
         .and(&control_plane)
         .and(&kubelet_waves)
@@ -93,12 +96,10 @@ fn compare_settings(
     state: &ClusterState,
 ) -> PlanResult<SettingsDrift> {
     let mut hosts = options.select_hosts(spec);
-    collect_all(
-        hosts
-            .iter()
-            .map(|host| Ok(node::refuse_contested(site, nodes, host)?)),
-    )?;
-    hosts.retain(|host| node::find(site, nodes, host).is_some());
+    let has_node = |host: &str| state.find_node(site, nodes, host).is_some();
+    let unmatched = hosts.iter().filter(|host| !has_node(host));
+    collect_all(unmatched.map(|host| Ok(node::refuse_contested(site, nodes, host)?)))?;
+    hosts.retain(|host| has_node(host));
 
     let scope = DriftScope {
         hosts: &hosts,
@@ -192,7 +193,8 @@ impl ConfigureContext {
         state: &ClusterState,
     ) -> PlanResult<Vec<RollingTarget>> {
         let all = self.drift.nodes.iter();
-        let changed = all.filter(|settings| !select_updates(settings, false).is_empty());
+        let changed = all
+            .filter(|settings| !select_updates(settings, ComponentGroup::ControlPlane).is_empty());
         let mut targets = collect_all(changed.map(|NodeSettings { host, .. }| {
             let is_healthy = is_control_plane_healthy(state.host(host))?;
             let node = node::require_node(&self.cx.site, nodes, host)?;
@@ -210,8 +212,8 @@ impl ConfigureContext {
         nodes: &[Node],
         state: &ClusterState,
     ) -> PlanResult<Option<RollingTarget>> {
-        let node = node::require_node(&self.cx.site, nodes, &settings.host)?;
-        let updates = select_updates(settings, true);
+        let node = state.require_node(&self.cx.site, nodes, &settings.host)?;
+        let updates = select_updates(settings, ComponentGroup::Kubelet);
         let is_begun = is_left_cordoned(node, state)?;
         if !is_begun && updates.is_empty() {
             return Ok(None);

@@ -61,8 +61,17 @@ pub(crate) struct ConfigureFindings {
     kubelet_waves: Vec<Vec<RollingTarget>>,
 }
 
-/// Returns the node's updates of the kubelet if `is_kubelet`, else those of all other components.
-fn select_updates(node: &NodeSettings, is_kubelet: bool) -> Vec<ComponentUpdate> {
+/// The components of a node that get their new settings together.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ComponentGroup {
+    /// All components other than the kubelet.
+    ControlPlane,
+    Kubelet,
+}
+
+/// Returns the node's updates of the components in `group`.
+fn select_updates(node: &NodeSettings, group: ComponentGroup) -> Vec<ComponentUpdate> {
+    let is_kubelet = group == ComponentGroup::Kubelet;
     node.updates
         .iter()
         .filter(|update| (update.kind == ComponentKind::Kubelet) == is_kubelet)
@@ -79,19 +88,18 @@ impl ConfigureOptions {
 }
 
 impl ConfigureFindings {
-    fn plan_waves(&self, is_kubelet: bool, waves: Vec<Vec<RollingTarget>>) -> PlanPart {
+    fn plan_waves(&self, group: ComponentGroup, waves: Vec<Vec<RollingTarget>>) -> PlanPart {
         let ConfigureContext {
             cx, options, drift, ..
         } = &*self.context;
         let updates: BTreeMap<_, _> = drift
             .nodes
             .iter()
-            .map(|node| (node.host.clone(), select_updates(node, is_kubelet)))
+            .map(|node| (node.host.clone(), select_updates(node, group)))
             .collect();
-        let (suffix, subject) = if is_kubelet {
-            ("-kubelet", "kubelet")
-        } else {
-            ("", "control plane")
+        let (suffix, subject) = match group {
+            ComponentGroup::ControlPlane => ("", "control plane"),
+            ComponentGroup::Kubelet => ("-kubelet", "kubelet"),
         };
         let rollout = prepare_rollout(cx, COMMAND, suffix, options, updates.clone());
 
@@ -117,10 +125,9 @@ impl ConfigureFindings {
             steps::wave::step(&rollout, wave, title, &what)
         };
 
-        let kind = if is_kubelet {
-            DocumentKind::Kubelet
-        } else {
-            DocumentKind::Cluster
+        let kind = match group {
+            ComponentGroup::ControlPlane => DocumentKind::Cluster,
+            ComponentGroup::Kubelet => DocumentKind::Kubelet,
         };
         PlanPart::from_steps(options.join_waves(waves).into_iter().map(step))
             .ends_with(config_maps::step(&self.context, kind))
@@ -153,14 +160,14 @@ impl Operation for ConfigureOptions {
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let mut parts = [
             facts.plan_waves(
-                false,
+                ComponentGroup::ControlPlane,
                 facts
                     .control_plane
                     .iter()
                     .map(|target| vec![target.clone()])
                     .collect(),
             ),
-            facts.plan_waves(true, facts.kubelet_waves.clone()),
+            facts.plan_waves(ComponentGroup::Kubelet, facts.kubelet_waves.clone()),
         ];
 
         // The kubelets go first if they get serving certificates: an API server with

@@ -93,7 +93,7 @@ fn ask_about_losses(
 ) -> PlanResult<DrainSettings> {
     let nodes = state.nodes()?;
     let hosts = options.hosts.iter();
-    let selected = hosts.filter_map(|host| node::find(&cx.site, nodes, host));
+    let selected = hosts.filter_map(|host| state.find_node(&cx.site, nodes, host));
     let selected: Vec<&str> = selected.map(node::name).collect();
 
     // Only a node that has updates is drained, so it is too early to refuse.
@@ -124,7 +124,7 @@ fn select_hosts<'a>(
     let mut checks = PlanChecks::default();
     let mut hosts = Vec::new();
     for host in selected {
-        let has_node = node::find(site, nodes, host).is_some();
+        let has_node = state.find_node(site, nodes, host).is_some();
         if !has_node {
             checks = checks.and(&node::refuse_contested(site, nodes, host));
         }
@@ -149,9 +149,11 @@ fn find_updates(
 ) -> PlanResult<SystemChange> {
     let hosts = select_hosts(site, &options.rolling.hosts, state)?;
     // These faults show at once, so they must not wait for the search on the other hosts.
-    options.rolling.check_hosts(site, &hosts, |host| {
-        packages::restartable_services(site, host)?;
-        state.host(host).require_reachable()
+    state.compute_once(&["patch_host_checks"], || {
+        options.rolling.check_hosts(site, &hosts, |host| {
+            packages::restartable_services(site, host)?;
+            state.host(host).require_reachable()
+        })
     })?;
 
     let selection = options.to_selection();
@@ -202,7 +204,7 @@ fn list_targets(
     let nodes = state.nodes()?;
     let control_plane_hosts = groups::control_plane_hosts(site);
     let targets = change.hosts.iter().map(|(host, system)| {
-        let node = node::find(site, nodes, host);
+        let node = state.find_node(site, nodes, host);
         if change.is_done(host, system) && !node.is_some_and(maintenance_cordon::is_held) {
             return Ok(None);
         }
@@ -253,7 +255,9 @@ impl ClusterPatch<'_> {
         let reboots = self.check_reboots();
         let pods = self.check_pods();
         let server_notes = self.check_servers(&servers);
-        let worker_waves = self.split_workers(&workers, &servers);
+        let worker_waves = self
+            .state
+            .compute_once(&["patch_waves"], || self.split_workers(&workers, &servers));
         PlanChecks::default()
             .and(&hooks)
             .and(&others)

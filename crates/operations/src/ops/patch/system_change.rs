@@ -10,7 +10,9 @@ use crate::engine::{RunContext, StepFailure};
 use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::system_packages::{HostPackages, SystemState};
-use crate::steps::rolling::{ChangeResult, NodeChange, RollingContext, RollingTarget};
+use crate::steps::rolling::{
+    ChangeResult, NodeAvailability, NodeChange, RollingContext, RollingTarget,
+};
 use jiff::Timestamp;
 use kopsrun_cluster::ObservedMember;
 use kopsrun_cluster::common_cause::shorten_list;
@@ -136,7 +138,7 @@ impl SystemChange {
             if is_member
                 && !host_members::find_member(
                     &rollout.cx.site,
-                    &status::etcd(&rollout.cx.site).await?.view,
+                    &status::read_view_anew(&rollout.cx.site).await?,
                     host,
                 )
                 .is_some_and(ObservedMember::healthy)
@@ -148,7 +150,7 @@ impl SystemChange {
             let node = rollout.cx.kube().await?.node(&target.name).await?;
             let seen = node
                 .as_ref()
-                .and_then(|node| system_info(node).take_for_own_node());
+                .and_then(|node| system_info(node).use_for_this_node_only());
             if seen.is_none_or(|seen| seen.boot_id == boot_id) {
                 Ok(())
             } else {
@@ -312,14 +314,14 @@ impl NodeChange for SystemChange {
         &self,
         rollout: &RollingContext,
         host: &str,
-        serves: bool,
+        availability: NodeAvailability,
     ) -> Result<(), StepFailure> {
         self.record(&rollout.cx.run, host, |done| {
             let since = done
                 .out_of_service_since
                 .take()
                 .unwrap_or_else(Timestamp::now);
-            if serves {
+            if availability == NodeAvailability::InService {
                 done.out_of_service_seconds += Timestamp::now().duration_since(since).as_secs();
             } else {
                 done.out_of_service_since = Some(since);

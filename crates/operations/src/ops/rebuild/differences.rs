@@ -57,7 +57,9 @@ pub(super) fn compare_manifests(
         let file = path.clone();
         let key = ["manifest_content", &name];
         let content = state.read_input(&key, move |_| Ok(std::fs::read(file).ok()))?;
-        let differs = content.as_ref().is_some_and(|now| !recorded.contains(&now));
+        let differs = content
+            .as_ref()
+            .is_some_and(|current| !recorded.contains(&current));
         Ok(differs.then(|| {
             format!("{name} has changed since the backup: add-ons come back as they were then")
         }))

@@ -145,7 +145,12 @@ pub(super) fn find_earlier_set(
     let earlier = state.read_input(&["earlier_rescue"], |reader| {
         find_earlier_rescue(reader.require_run()?)
     })?;
-    let wanted = |made: &&RescuedSet| options.from.as_ref().is_none_or(|from| *from == made.host);
+    let wanted = |rescued_set: &&RescuedSet| {
+        options
+            .from
+            .as_ref()
+            .is_none_or(|from| *from == rescued_set.host)
+    };
     let Some(rescued) = earlier.as_ref().filter(wanted) else {
         return Ok(None);
     };
@@ -228,10 +233,10 @@ impl RecoverEtcdStep {
 
     fn check(&self) -> std::future::Ready<Result<StepCheck, StepFailure>> {
         // A resumed run may have created a set from other data before.
-        let made = read_intent::<RescuedSet>(&self.cx.site, self.cx.run.id(), RESCUED);
-        std::future::ready(made.map(|made| match made {
-            Some(made) if made == self.to_rescued_set(made.set.clone()) => {
-                StepCheck::Done(format!("{} is VERIFIED", made.set))
+        let rescued_set = read_intent::<RescuedSet>(&self.cx.site, self.cx.run.id(), RESCUED);
+        std::future::ready(rescued_set.map(|rescued_set| match rescued_set {
+            Some(rescued_set) if rescued_set == self.to_rescued_set(rescued_set.set.clone()) => {
+                StepCheck::Done(format!("{} is VERIFIED", rescued_set.set))
             }
             _ => StepCheck::Needed,
         }))

@@ -198,7 +198,7 @@ impl RecoverOptions {
                 ..ReplaceOptions::default()
             }),
         };
-        Ok(show_whole(&request, false).run(cx).await?.0)
+        Ok(show_whole(&request).run(cx).await?.0)
     }
 
     /// Creates a backup set from the survivor's data, unless an earlier attempt did, and restores
@@ -218,7 +218,7 @@ impl RecoverOptions {
         let set = if let Some(set) = earlier {
             set
         } else {
-            let (report, id) = show_whole(&rescue.clone().into(), false).run(cx).await?;
+            let (report, id) = show_whole(&rescue.clone().into()).run(cx).await?;
             if report.end != RunEnd::Done || cx.mode.plan_only {
                 return Ok(report);
             }
@@ -226,7 +226,11 @@ impl RecoverOptions {
         };
 
         let restore = rescue.restore_options(set.clone()).into();
-        let (mut report, _) = show_whole(&restore, is_new).run(cx).await?;
+        let child = ChildRun {
+            is_confirmed: is_new,
+            ..show_whole(&restore)
+        };
+        let (mut report, _) = child.run(cx).await?;
         if is_new && report.end == RunEnd::Refused {
             // The refusal may name an option that only `restore etcd` has.
             report = report.hint(suggest_command("the surviving member is stopped, and its data is backed up; to restore it with other options", "kopsrun restore etcd").value(&set));
@@ -315,10 +319,10 @@ impl RecoverOptions {
 }
 
 /// Describes a child run that is shown like a command of its own, not as a step of this run.
-pub(super) fn show_whole(request: &OperationRequest, is_confirmed: bool) -> ChildRun<'_> {
+pub(super) fn show_whole(request: &OperationRequest) -> ChildRun<'_> {
     ChildRun {
         request,
-        is_confirmed,
+        is_confirmed: false,
         is_step: false,
         intent: None,
     }

@@ -57,7 +57,7 @@ impl RecoverOptions {
                 is_cluster_down: true,
             }
             .into();
-            let (report, _) = show_whole(&request, false).run(cx).await?;
+            let (report, _) = show_whole(&request).run(cx).await?;
             if report.end != RunEnd::Done {
                 return Err(report.into());
             }
@@ -87,7 +87,7 @@ impl RecoverOptions {
             if let Some(found) = node::find(&cx.site, &nodes, &host)
                 && !fence::has_running_sshd(&cx.site, &host).await
             {
-                set_out_of_service(&kube, node::name(found), true).await?;
+                set_out_of_service(&kube, node::name(found)).await?;
                 cx.inform(
                     None,
                     format!(

@@ -302,8 +302,8 @@ impl DisasterFacts<'_> {
 
         // Once the restored cluster has served, its data is newer than the set.
         let has_served = self.known.is_some_and(|seen| seen.had_cluster_id(id));
-        let goes_on = serving.map_or(has_begun && !has_served, |now| {
-            now == (id, intent.members.len())
+        let goes_on = serving.map_or(has_begun && !has_served, |current| {
+            current == (id, intent.members.len())
         });
         Ok(goes_on.then(|| RecoveryAction::Restore(intent.set.clone())))
     }

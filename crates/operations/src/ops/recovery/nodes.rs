@@ -33,7 +33,7 @@ impl DisasterFacts<'_> {
         let workers = groups::workers(self.site);
         let mut known = Vec::new();
         for host in &hosts {
-            match node::find(self.site, nodes, host) {
+            match self.state.find_node(self.site, nodes, host) {
                 Some(found) => known.push((host, found)),
                 None if workers.contains(host) => plan.problems.push(
                     suggest_command(

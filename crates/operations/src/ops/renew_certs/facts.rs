@@ -320,7 +320,7 @@ fn needs_renewal(
 ) -> bool {
     let LeafCertificate { place, issued, .. } = leaf;
     let options = &intent.options;
-    let made = issued.not_before == intent.begin;
+    let is_from_this_run = issued.not_before == intent.begin;
     let limit = options.within.map(|days| now + hours(days));
     let is_named = options.names_path(&place.path);
     let is_of_kubelet =
@@ -330,7 +330,8 @@ fn needs_renewal(
         authority.map_or_else(|| leaf.certificate_use(), SigningAuthority::certificate_use);
 
     options.only.is_none_or(|only| only == used_for)
-        && (made || !renews_itself && limit.is_none_or(|limit| issued.not_after <= limit))
+        && (is_from_this_run
+            || !renews_itself && limit.is_none_or(|limit| issued.not_after <= limit))
 }
 
 /// Builds one target for each group that has a due file, sorted by use and subject.

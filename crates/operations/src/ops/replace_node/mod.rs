@@ -81,7 +81,7 @@ impl ReplaceOptions {
         if old != new {
             effects.retired_hosts.push(old.to_owned());
             if is_control_plane_host(site, old) {
-                effects.new_planes.push(new.to_owned());
+                effects.new_control_plane_hosts.push(new.to_owned());
             }
         }
         effects

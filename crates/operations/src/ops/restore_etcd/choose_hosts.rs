@@ -5,7 +5,7 @@ use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::control_plane;
 use crate::facts::copy_binary::EtcdPrograms;
-use crate::facts::etcd::member_host::RestoreHost;
+use crate::facts::etcd::member_host::{RestoreHost, SettingsSource};
 use crate::facts::etcd::{events, separate_control_planes, stored_data};
 use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
@@ -188,7 +188,7 @@ fn find_member_host(
     if let Some(set) = set
         && let Some(service) = state.archived_etcd_service(set, name)?
     {
-        return host.member_host_as(service.clone(), true);
+        return host.member_host_as(service.clone(), SettingsSource::BackupSet);
     }
 
     let set = set.map_or("a backup of the surviving member", |set| {

@@ -51,8 +51,8 @@ pub fn plan(
         .as_ref()
         .filter(|intent| same_intent(intent, facts));
     let serves = |intent: &&RestoreIntent| {
-        let now = facts.quorum.as_ref();
-        now.is_some_and(|now| now.cluster_id == intent.cluster_id())
+        let current = facts.quorum.as_ref();
+        current.is_some_and(|current| current.cluster_id == intent.cluster_id())
     };
     if let Some(intent) = ours.filter(serves) {
         return Ok(resume_plan(facts, intent));
@@ -282,10 +282,10 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
     }
 }
 
-/// Checks that `size` bytes of data from the etcd version `of` can be restored on these machines.
+/// Checks that `size` bytes of data from the etcd version `data_version` can be restored on these machines.
 pub(super) fn machines(
     machines: &[RestoreMachine],
-    of: Option<ReleaseVersion>,
+    data_version: Option<ReleaseVersion>,
     size: u64,
 ) -> Result<(), StepFailure> {
     for machine in machines {
@@ -299,7 +299,7 @@ pub(super) fn machines(
             ))
             .hint("give a directory on the controller with these binaries: --programs DIR"));
         }
-        check_version(machine, of)?;
+        check_version(machine, data_version)?;
 
         // Space is needed for both the snapshot and the database that is made from it.
         let needed = size * 2 + (64 << 20);
@@ -314,20 +314,23 @@ pub(super) fn machines(
     Ok(())
 }
 
-fn check_version(machine: &RestoreMachine, of: Option<ReleaseVersion>) -> Result<(), StepFailure> {
-    let Some((version, of)) = machine
+fn check_version(
+    machine: &RestoreMachine,
+    data_version: Option<ReleaseVersion>,
+) -> Result<(), StepFailure> {
+    let Some((version, data_version)) = machine
         .version
-        .zip(of)
-        .filter(|(own, of)| !own.can_start_from(*of))
+        .zip(data_version)
+        .filter(|(own, data_version)| !own.can_start_from(*data_version))
     else {
         return Ok(());
     };
     let host = &machine.place.host;
     Err(StepFailure::new(format!(
-        "{host} has etcd {version}, which can't start from data written by etcd {of}"
+        "{host} has etcd {version}, which can't start from data written by etcd {data_version}"
     ))
-    .hint(format!("to install etcd {of} with the restore, unpack that release on the controller and add: --programs DIR"))
-    .hint(suggest_command(format!("for a static pod or Docker, set the image of etcd {of} and its flags by hand; the set has the old files"), "kopsrun backup fetch SET --to DIR"))
+    .hint(format!("to install etcd {data_version} with the restore, unpack that release on the controller and add: --programs DIR"))
+    .hint(suggest_command(format!("for a static pod or Docker, set the image of etcd {data_version} and its flags by hand; the set has the old files"), "kopsrun backup fetch SET --to DIR"))
     .hint(suggest_command("or choose a newer backup set", "kopsrun backup list")))
 }
 

@@ -43,7 +43,7 @@ fn choose_volume_action(
         || claim
             .live
             .as_ref()
-            .is_some_and(|now| now["metadata"]["uid"] == holder["uid"])
+            .is_some_and(|current| current["metadata"]["uid"] == holder["uid"])
     {
         let is_recycled =
             holder.is_null() && live["spec"]["persistentVolumeReclaimPolicy"] == "Recycle";

@@ -75,7 +75,8 @@ fn build_context(
     let is_cluster_down = keys.has_expired && serving.clone().attempt()?.is_err();
     let mut nodes = BTreeMap::new();
     if !is_cluster_down {
-        nodes = node::map_all_hosts(site, serving?)?;
+        let all = serving?;
+        nodes = state.compute_once(&["nodes_by_host"], || node::map_all_hosts(site, all))?;
     }
 
     Ok(RotateContext {

@@ -152,7 +152,7 @@ pub(super) async fn write_private(
 ) -> Result<(), StepFailure> {
     remote.make_directories(&[DIRECTORY], "700").await?;
     remote
-        .write(path, content.as_bytes(), ["0600", "0", "0"], false)
+        .write(path, content.as_bytes(), ["0600", "0", "0"])
         .await?;
     Ok(())
 }

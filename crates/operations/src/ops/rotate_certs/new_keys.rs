@@ -277,7 +277,7 @@ async fn write_history(
             );
             let text = history.into_iter().collect::<Vec<_>>().join("\n") + "\n";
             remote
-                .write(&path, text.as_bytes(), ["0644", "0", "0"], false)
+                .write(&path, text.as_bytes(), ["0644", "0", "0"])
                 .await?;
         }
     }

@@ -111,7 +111,7 @@ async fn list_late_namespaces(
     };
     let mut late = BTreeMap::new();
     kube.for_each_object(ROOT_MAPS, |map| {
-        let map = map.take_to_hold_up();
+        let map = map.use_to_refuse_or_wait();
         if parse_sections(to_text(&map["data"]["ca.crt"]).as_bytes())
             .iter()
             .any(is_outdated)
@@ -139,9 +139,8 @@ async fn prove_ports(context: &AfterPhase) -> Result<String, StepFailure> {
 impl RotateContext {
     async fn wait_for_cluster(&self) -> Result<String, StepFailure> {
         let probe = async || {
-            let view = status::etcd(&self.cx.site)
+            let view = status::read_view_anew(&self.cx.site)
                 .await
-                .map(|etcd| etcd.view)
                 .map_err(|why| why.message);
             Ok(view.and_then(|view| {
                 view.members

@@ -10,6 +10,7 @@ use crate::facts::etcd::status;
 use crate::facts::node;
 use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanResult, StateReader};
+use crate::steps::change_settings;
 use kopsrun_cluster::EtcdCluster;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,12 @@ pub(super) async fn lock_cluster(
 ) -> Result<(), OperationStop> {
     let site = &cx.site;
     check_site(site)?;
+
+    // A killed `apply` may have left unconfirmed files, which a rotation would take over and keep.
+    let nodes: Vec<_> = groups::control_planes_and_workers(site)
+        .into_iter()
+        .collect();
+    change_settings::wait_for_reverts(cx, &nodes).await?;
 
     let servers = groups::servers(site);
     let mut reader = StateReader::new(cx);

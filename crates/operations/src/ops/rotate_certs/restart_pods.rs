@@ -24,7 +24,7 @@ async fn list_older_pods(
     let mut pods = kube
         .pods_on(&target.name, &rollout.options.drain.selector)
         .await?
-        .take_for_own_object();
+        .use_for_this_object_only();
     pods.retain(|pod| is_older_pod(pod, change));
     Ok(pods)
 }

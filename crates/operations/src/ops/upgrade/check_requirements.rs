@@ -7,7 +7,6 @@ use crate::engine::{StepFailure, variables};
 use crate::facts::configuration::documents::DocumentKind;
 use crate::facts::kubelet_setup::KubeletSetup;
 use crate::facts::machine::check_node_layout;
-use crate::facts::node;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use crate::steps::machine_rules::{self, KubeletMachine};
 use crate::steps::provisioner::NodeProvisioner;
@@ -61,8 +60,8 @@ fn describe_machine(
         .finish()?;
 
     let setup = setup?;
-    let node = node::find(site, state.nodes()?, host.name);
-    let info = node.and_then(|node| system_info(node).take_for_own_node());
+    let node = state.find_node(site, state.nodes()?, host.name);
+    let info = node.and_then(|node| system_info(node).use_for_this_node_only());
     let runtime = info.map(|info| info.container_runtime_version.as_str());
     let containerd = runtime.and_then(|runtime| runtime.strip_prefix("containerd://"));
     let by_kubeadm = target.provisioner == NodeProvisioner::Kubeadm;

@@ -66,7 +66,7 @@ fn describe_nodes(
     let mut hosts_by_node = BTreeMap::new();
     for host in site.inventory.hosts() {
         let host = host.to_string();
-        if let Some(node) = node::find(site, nodes, &host) {
+        if let Some(node) = state.find_node(site, nodes, &host) {
             hosts_by_node.entry(node::name(node)).or_insert(host);
         }
     }

@@ -23,11 +23,11 @@ use std::sync::Arc;
 /// Returns everything that the steps of the upgrade need, or the reasons to refuse it.
 pub(super) fn decide(
     cx: &RunContext,
-    typed: &UpgradeOptions,
+    cli_options: &UpgradeOptions,
     state: &ClusterState,
 ) -> PlanResult<UpgradeFindings> {
-    let mut facts = collect_facts::describe_cluster(&cx.site, typed, state)?;
-    let mut options = package_sources::complete_versions(&cx.site, &facts, typed, state)?;
+    let mut facts = collect_facts::describe_cluster(&cx.site, cli_options, state)?;
+    let mut options = package_sources::complete_versions(&cx.site, &facts, cli_options, state)?;
     let to = route::parse_version(&options.to)?;
 
     // An interrupted run may have upgraded etcd already. Then etcd is not checked again: the node
@@ -36,7 +36,7 @@ pub(super) fn decide(
     let etcd = upgrade_etcd::decide_newest(cx, &options.etcd_options(), reached, state)?;
     facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
 
-    let plan = plan(&facts, to, &options)?;
+    let plan = state.compute_once(&["upgrade_plan"], || plan(&facts, to, &options))?;
     let drained: Vec<&str> = plan.nodes().iter().map(|node| node.name.as_str()).collect();
     if drained.is_empty() {
         return Err(end_without_nodes(to, etcd));
@@ -51,12 +51,18 @@ pub(super) fn decide(
             despite_others,
         ))
         .finish()?;
-    options.rolling.drain = typed.rolling.drain.ask_about_losses(cx, &drained, state)?;
+    options.rolling.drain = cli_options
+        .rolling
+        .drain
+        .ask_about_losses(cx, &drained, state)?;
 
+    let targets = state.compute_once(&["upgrade_targets"], || {
+        collect_facts::find_targets(&cx.site, &plan, &options.rolling, state)
+    })?;
     let upgrade = ClusterUpgrade {
         cx,
         state,
-        targets: collect_facts::find_targets(&cx.site, &plan, &options.rolling, state)?,
+        targets,
         options,
         facts,
         plan,
@@ -177,8 +183,11 @@ impl ClusterUpgrade<'_> {
         if self.options.back {
             return Ok(VersionSupply::default());
         }
-        let change = KubernetesChange::new(one, &self.targets, false);
-        change.find_supply(self.cx, one.version == self.to, self.state)
+        let key = ["upgrade_supply", &one.version.to_string()];
+        self.state.compute_once(&key, || {
+            let change = KubernetesChange::new(one, &self.targets, false);
+            change.find_supply(self.cx, one.version == self.to, self.state)
+        })
     }
 
     fn check_machines(&self) -> PlanResult<Vec<String>> {
@@ -186,7 +195,9 @@ impl ClusterUpgrade<'_> {
             return Ok(Vec::new());
         }
         let route: Vec<_> = self.plan.versions.iter().map(|one| one.version).collect();
-        check_requirements::check(&self.cx.site, &self.targets, &route, self.state)
+        self.state.compute_once(&["upgrade_requirements"], || {
+            check_requirements::check(&self.cx.site, &self.targets, &route, self.state)
+        })
     }
 
     fn check_edits(&self) -> PlanResult<KubeadmOutlook> {

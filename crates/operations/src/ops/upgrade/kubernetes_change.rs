@@ -6,7 +6,7 @@ use super::provisioner::{SoftwareTarget, UpgradePart, kubespray_rollback_refusal
 use super::{follow_step, package_sources, programs, route};
 use crate::engine::groups;
 use crate::engine::{RunContext, SharedStep, StepFailure};
-use crate::facts::node::{self, api};
+use crate::facts::node::api;
 use crate::facts::urls::hide_login;
 use crate::hint::{OperatorHint, suggest_command};
 use crate::state::{ClusterState, PlanResult, collect_all};
@@ -43,7 +43,7 @@ pub(super) struct KubernetesChange {
 }
 
 /// The places from which the nodes get one version.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct VersionSupply {
     bundles: BundleSupply,
     /// By host, the repository whose directory for the version is added to its sources.
@@ -175,7 +175,8 @@ impl KubernetesChange {
             let selected: BTreeSet<_> = hosts.iter().collect();
             let mut others = groups::control_planes_and_workers(&cx.site);
             others.retain(|host| {
-                !selected.contains(host) && node::find(&cx.site, nodes, host).is_some_and(is_ready)
+                !selected.contains(host)
+                    && state.find_node(&cx.site, nodes, host).is_some_and(is_ready)
             });
             hosts.extend(others);
         }

@@ -229,19 +229,19 @@ fn find_newest(
 pub(super) fn complete_versions(
     site: &ClusterSite,
     facts: &UpgradeFacts,
-    typed: &UpgradeOptions,
+    cli_options: &UpgradeOptions,
     state: &ClusterState,
 ) -> PlanResult<UpgradeOptions> {
     /// Limits the number of intermediate versions, because a host may report any version.
     const MAX_STOPS: usize = 20;
 
-    let mut options = typed.clone();
+    let mut options = cli_options.clone();
     if options.back {
         return Ok(options);
     }
-    if let Some(minor) = parse_minor(&typed.to) {
+    if let Some(minor) = parse_minor(&cli_options.to) {
         let newest = find_newest(site, facts, minor, state)?.ok_or_else(|| {
-            StepFailure::new(format!("the newest patch release of {} is unknown: no package source of the nodes lists one", typed.to))
+            StepFailure::new(format!("the newest patch release of {} is unknown: no package source of the nodes lists one", cli_options.to))
                 .hint(suggest_options("give the full version, such as", "--to").value(&format!("v{}.{}.1", minor.major, minor.minor)))
                 .hint("or name the mirror of pkgs.k8s.io in the inventory, if its URL begins with http://: `kube_package_repository`")
         })?;
@@ -257,7 +257,7 @@ pub(super) fn complete_versions(
     let first = servers
         .min()
         .map_or(to.minor, |oldest| oldest.minor.saturating_add(1));
-    let named: Vec<u32> = typed
+    let named: Vec<u32> = cli_options
         .via
         .iter()
         .filter_map(|text| Some(ReleaseVersion::parse(text)?.minor))

@@ -4,7 +4,6 @@ use super::kubernetes_change::KubernetesChange;
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
-use crate::facts::node;
 use crate::state::{ClusterState, PlanResult};
 use crate::steps::kubespray::KubesprayCheckout;
 use crate::steps::provisioner::NodeProvisioner;
@@ -114,8 +113,8 @@ fn check_binaries(
             .into());
     }
 
-    let node = node::find(site, state.nodes()?, host);
-    let info = node.and_then(|node| system_info(node).take_for_own_node());
+    let node = state.find_node(site, state.nodes()?, host);
+    let info = node.and_then(|node| system_info(node).use_for_this_node_only());
     let own = info.map_or("unknown", |info| &info.architecture);
     if let Some(made_for) = programs.architecture.filter(|other| *other != own) {
         return Err(StepFailure::new(format!(

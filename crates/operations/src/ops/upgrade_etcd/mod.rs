@@ -75,7 +75,7 @@ impl UpgradedMember {
         self.host.version >= Some(version)
             && self
                 .running
-                .is_none_or(|now| self.host.service.pod && now < version)
+                .is_none_or(|running| self.host.service.pod && running < version)
     }
 }
 

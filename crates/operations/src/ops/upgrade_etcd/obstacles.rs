@@ -39,7 +39,7 @@ pub(super) fn check_hosts(
     let mut remarks = UpgradeRemarks::default();
     for member in members {
         if goal.minor >= 6
-            && member.running.is_some_and(|now| now.minor < 6)
+            && member.running.is_some_and(|running| running.minor < 6)
             && !member.is_restarting_with(route[0])
         {
             check_data_format(member, &mut remarks, state)?;
@@ -111,9 +111,9 @@ fn check_installation(
 
     let mut untranslated = String::new();
     match settings::translate(text?, goal.minor) {
-        Ok((text, made)) => {
+        Ok((text, changes)) => {
             untranslated = text;
-            remarks.changes.extend(made);
+            remarks.changes.extend(changes);
         }
         Err(why) => remarks.problems.push(format!(
             "{name}: {why}: move the clients to the v3 API, then remove the setting from {file}"

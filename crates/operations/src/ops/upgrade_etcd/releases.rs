@@ -37,7 +37,7 @@ pub(super) fn route(
     let mut missing = Vec::new();
     for minor in from.minor..=goal.minor {
         let is_last = minor == goal.minor;
-        let patch = match LEAVES.iter().find(|(of, _)| *of == minor) {
+        let patch = match LEAVES.iter().find(|(known_minor, _)| *known_minor == minor) {
             _ if is_last => goal.patch,
             Some((_, patch)) => *patch,
             None => {

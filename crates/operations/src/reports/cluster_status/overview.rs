@@ -156,12 +156,12 @@ fn describe_kubernetes(site: &ClusterSite, state: &ClusterState) -> PlanResult<K
 
     let roles = InventoryRoles::new(site);
     let describe_node = |node: &Node| {
-        let address = node::addresses(node).take_to_show().next();
+        let address = node::addresses(node).use_for_display().next();
         NodeLine {
             name: node::name(node).to_owned(),
             ready: ready(node).to_owned(),
             roles: roles.list_roles(node),
-            version: kubelet_version(node).take_to_show().to_owned(),
+            version: kubelet_version(node).use_for_display().to_owned(),
             address: address.unwrap_or_default().to_owned(),
             cordoned: cordoned_by(node),
             taints: taints(node),
@@ -203,7 +203,7 @@ impl<'a> InventoryRoles<'a> {
             let mut hosts = hosts.iter();
             hosts.any(|host| node::find(self.site, only, host).is_some())
         };
-        let keys = labels(node).take_to_show().keys();
+        let keys = labels(node).use_for_display().keys();
         let mut roles: Vec<&str> = keys
             .filter_map(|key| key.strip_prefix("node-role.kubernetes.io/"))
             .collect();

@@ -4,7 +4,7 @@ use super::FindingSeverity::{Bad, Warning};
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::engine::groups;
 use crate::facts::machine::check_start_at_boot;
-use crate::facts::{control_plane, controllers, node};
+use crate::facts::{control_plane, controllers};
 use crate::state::{ClusterHost, PlanOutcome, PlanResult, collect_all};
 use crate::steps::supervise;
 use kopsrun_cluster::kube::Node;
@@ -18,7 +18,7 @@ impl ClusterCheckup<'_> {
     pub(super) fn check_components(&self, nodes: &[Node]) -> PlanResult<Vec<DoctorFinding>> {
         let control_plane_hosts = groups::control_plane_hosts(self.site);
         let checks = self.hosts.with_root.iter().map(|host| {
-            let node = node::find(self.site, nodes, host);
+            let node = self.state.find_node(self.site, nodes, host);
             let is_control_plane = control_plane_hosts.contains(host);
             self.check_host(self.state.host(host), node, is_control_plane)
         });

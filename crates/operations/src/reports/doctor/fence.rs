@@ -14,17 +14,23 @@ impl ClusterCheckup<'_> {
     /// Checks all fence devices. `nodes` is empty if Kubernetes is down.
     pub(super) fn check_fence_devices(&self, nodes: &[Node]) -> PlanResult<Vec<DoctorFinding>> {
         let site = self.site;
-        let mut hosts = site.inventory.hosts();
-        hosts.retain(|host| fence::has_device(site, host));
+        let hosts = self.state.compute_once(&["hosts_with_fence"], || {
+            let mut hosts = site.inventory.hosts();
+            hosts.retain(|host| fence::has_device(site, host));
+            hosts
+        });
         let mut findings = collect_all(hosts.iter().map(|host| {
-            let node = node::find(site, nodes, host);
+            let node = self.state.find_node(site, nodes, host);
             Ok(match self.state.host(host).fence_device(node).attempt()? {
                 Ok(device) => check_device(host, device, self.hosts.has_root(host)),
                 Err(why) => FindingCheck::Fence.fail_host(host, why),
             })
         }))?;
 
-        for sharing in fence::list_shared_devices(site) {
+        let shared = self
+            .state
+            .compute_once(&["shared_fences"], || fence::list_shared_devices(site));
+        for sharing in shared {
             let failure = fence::describe_shared_device(&sharing);
             findings.push(FindingCheck::Fence.fail_cluster(failure));
         }

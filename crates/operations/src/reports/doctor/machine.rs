@@ -141,10 +141,10 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
 /// Finds machines that share a machine ID or a hostname.
 pub(super) fn compare_machines(machines: &[(&str, &MachineReadings)]) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
-    let same = |of: fn(&MachineReadings) -> &str| {
+    let same = |read_value: fn(&MachineReadings) -> &str| {
         let mut hosts: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (host, machine) in machines {
-            hosts.entry(of(machine)).or_default().push(host);
+            hosts.entry(read_value(machine)).or_default().push(host);
         }
         let shared = hosts
             .into_iter()

@@ -32,7 +32,7 @@ impl ClusterCheckup<'_> {
                 findings.push(FindingCheck::Workloads.on_cluster(Warning, message));
             }
         }
-        findings.extend(check_inventory(self.site, nodes));
+        findings.extend(check_inventory(self.site, nodes, state));
         Ok(findings)
     }
 }
@@ -130,11 +130,15 @@ fn check_volumes(nodes: &[Node], state: &ClusterState) -> PlanResult<Vec<DoctorF
     Ok(findings)
 }
 
-fn check_inventory(site: &ClusterSite, nodes: &[Node]) -> Option<DoctorFinding> {
+fn check_inventory(
+    site: &ClusterSite,
+    nodes: &[Node],
+    state: &ClusterState,
+) -> Option<DoctorFinding> {
     let hosts = site.inventory.hosts();
     let listed: BTreeSet<_> = hosts
         .iter()
-        .filter_map(|host| node::find(site, nodes, host))
+        .filter_map(|host| state.find_node(site, nodes, host))
         .map(node::name)
         .collect();
     let names = nodes.iter().map(node::name);

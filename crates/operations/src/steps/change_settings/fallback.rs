@@ -131,7 +131,7 @@ impl<'a> PendingChange<'a> {
                 let [mode, owner, group] = &file.rights;
                 let staged = format!("{DIR}/{number}.new");
                 self.remote
-                    .write(&staged, content.expose(), [mode, owner, group], false)
+                    .write(&staged, content.expose(), [mode, owner, group])
                     .await?;
             }
             lines.push(format!("{number} {}", file.path));

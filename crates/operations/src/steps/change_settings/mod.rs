@@ -164,7 +164,7 @@ async fn touch_manifest(remote: &RemoteHost, path: &str) -> Result<FileUpdate, S
     let files = host_files::files(remote, &[path]).await?;
     let before = files.get(path).map_or(&[][..], |file| file.bytes.expose());
     let pod = settings::require_document(before, &format!("{}: {path}", remote.name))?;
-    let mut text = settings::format_document(&pod::with_new_revision(pod, before), false);
+    let mut text = settings::format_document(&pod::with_new_revision(pod, before));
     if has_stamp(before) {
         text = add_stamp(&text);
     }

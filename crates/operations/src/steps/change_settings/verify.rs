@@ -150,10 +150,9 @@ impl<'a> ComponentWatch<'a> {
                 api::readiness_of(&kube).await?;
             }
             ComponentKind::Etcd => {
-                let view = status::etcd(&cx.site)
+                let view = status::read_view_anew(&cx.site)
                     .await
-                    .map_err(|why| why.message)?
-                    .view;
+                    .map_err(|why| why.message)?;
                 if !host_members::find_member(&cx.site, &view, &remote.name)
                     .is_some_and(ObservedMember::healthy)
                 {

@@ -223,7 +223,7 @@ impl CreateContext {
         let path = format!("{DIR}/{name}");
         let rights = ["0600", "root", "root"];
         let remote = self.connect_node(node).await?;
-        remote.write(&path, text.as_bytes(), rights, false).await?;
+        remote.write(&path, text.as_bytes(), rights).await?;
         Ok(path)
     }
 

@@ -97,7 +97,7 @@ pub(crate) async fn write_files(
         (MANIFEST, format_manifest(image)),
     ] {
         let rights = ["0644", "root", "root"];
-        remote.write(path, text.as_bytes(), rights, false).await?;
+        remote.write(path, text.as_bytes(), rights).await?;
     }
     Ok(())
 }

@@ -323,7 +323,6 @@ impl MachinePreparation {
                 PREPARED,
                 format!("{hash}\n").as_bytes(),
                 ["0644", "root", "root"],
-                false,
             )
             .await?;
         Ok(())

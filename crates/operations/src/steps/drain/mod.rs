@@ -128,7 +128,7 @@ impl DrainSettings {
 
     pub async fn survey(&self, kube: &KubeClient, node: &str) -> Result<PodSurvey, KubeError> {
         let (pods, version) = kube.pods_with_version(node, &self.selector).await?;
-        let pods = pods.take_for_own_object();
+        let pods = pods.use_for_this_object_only();
         let node = if pods.iter().any(|pod| self.may_return(pod)) {
             kube.node(node).await?
         } else {
@@ -146,6 +146,7 @@ impl DrainSettings {
         let mut survey = PodSurvey::default();
         for pod in pods {
             match classify_pod(&pod, self.allowed_losses()) {
+                // This pod came despite the cordon, and so would each of its successors.
                 PodAction::Evict if has_returned(&pod, node) => survey.stay += 1,
                 PodAction::Evict => survey.evict.push(pod),
                 PodAction::Stay => survey.stay += 1,
@@ -215,8 +216,8 @@ pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), StepFail
 impl PodSurvey {
     /// Returns the pods that leave the node, including those that still lack the operator's consent.
     pub(crate) fn list_leaving(&self) -> Vec<Pod> {
-        let unasked = self.refuse.iter().map(|(_, pod)| pod);
-        self.evict.iter().chain(unasked).cloned().collect()
+        let without_consent = self.refuse.iter().map(|(_, pod)| pod);
+        self.evict.iter().chain(without_consent).cloned().collect()
     }
 
     pub(crate) fn list_losses(&self) -> Vec<(PodLoss, String)> {
@@ -234,9 +235,10 @@ impl PodSurvey {
     /// Returns notes for the plan on how even successful evictions affect applications.
     pub(crate) fn describe_side_effects(&self, volumes: &ClaimedVolumes) -> Vec<String> {
         let running: Vec<_> = self.evict.iter().filter(|pod| !has_finished(pod)).collect();
-        let mut data = volumes.list_unpinned(&running);
-        data.retain(|(_, volume)| !volume.workloads.is_empty());
-        let data = list_some(data.iter().map(|(_, volume)| &volume.description));
+        // These local volumes don't keep their pods on the node, so the pods move without the data.
+        let mut unpinned = volumes.list_unpinned(&running);
+        unpinned.retain(|(_, volume)| !volume.workloads.is_empty());
+        let data = list_some(unpinned.iter().map(|(_, volume)| &volume.description));
 
         let jobs = running
             .iter()
@@ -255,8 +257,7 @@ impl PodSurvey {
         &'a self,
         budgets: &'a [DisruptionBudget],
     ) -> impl Iterator<Item = String> + 'a {
-        let full = budgets.iter().filter(|b| b.status.disruptions_allowed < 1);
-        let shared = self.evict.iter().filter_map(|pod| {
+        let overlap_notes = self.evict.iter().filter_map(|pod| {
             let guards = budgets.iter().filter(|budget| budget.guards(pod));
             let names: Vec<_> = guards.map(|budget| budget.name()).collect();
             (names.len() > 1).then(|| {
@@ -267,9 +268,10 @@ impl PodSurvey {
                 )
             })
         });
-        let shared: BTreeSet<_> = shared.collect();
+        let overlap_notes: BTreeSet<_> = overlap_notes.collect();
 
-        let full = full.filter_map(|budget| {
+        let exhausted = budgets.iter().filter(|b| b.status.disruptions_allowed < 1);
+        let exhausted_notes = exhausted.filter_map(|budget| {
             let pod = self.evict.iter().find(|pod| budget.guards(pod))?;
             Some(format!(
                 "PodDisruptionBudget {} of {} allows no eviction now: {} of {} pods are healthy, {} required",
@@ -281,7 +283,7 @@ impl PodSurvey {
             ))
         });
 
-        shorten_list(shared.into_iter().chain(full).collect())
+        shorten_list(overlap_notes.into_iter().chain(exhausted_notes).collect())
     }
 }
 
@@ -304,8 +306,7 @@ pub async fn drain(
 ) -> Result<(), StepFailure> {
     let mut wait = control.begin("the drain");
     let limit = Duration::from_secs(settings.timeout);
-    // By pod UID: the time of the last request, and why it was refused (`None` if it was granted).
-    let mut eviction_requests: BTreeMap<String, (Instant, Option<String>)> = BTreeMap::new();
+    let mut attempts_by_uid: BTreeMap<String, EvictionAttempt> = BTreeMap::new();
     let mut silence = ApiSilence::default();
 
     loop {
@@ -327,47 +328,37 @@ pub async fn drain(
             let budgets = kube
                 .budgets()
                 .await
-                .map(WrittenBy::take_to_show)
+                .map(WrittenBy::use_for_display)
                 .unwrap_or_default();
             let left: Vec<_> = left
                 .into_iter()
                 .map(|pod| {
-                    (
-                        pod,
-                        eviction_requests
-                            .get(&uid(pod))
-                            .and_then(|(_, why)| why.as_deref()),
-                    )
+                    let attempt = attempts_by_uid.get(&uid(pod));
+                    (pod, attempt.and_then(|attempt| attempt.refusal.as_deref()))
                 })
                 .collect();
             return Err(explain_timeout::failure(node, &left, &budgets, limit));
         }
 
         for pod in left.iter().filter(|pod| !is_terminating(pod)) {
-            let due = |(last, why): &(Instant, Option<String>)| {
-                // A granted eviction shows at once. If this one doesn't, the request was lost.
-                last.elapsed()
-                    > if why.is_some() {
-                        EVICTION_PAUSE
-                    } else {
-                        EVICTION_PAUSE * 2
-                    }
-            };
             let key = uid(pod);
-            if eviction_requests.get(&key).is_none_or(due) {
+            let last_attempt = attempts_by_uid.get(&key);
+            if last_attempt.is_none_or(EvictionAttempt::is_retry_due) {
                 let evicted = kube.evict(pod, settings.grace).await;
-                let why = match silence.tolerate_outage(evicted).await? {
+                let refusal = match silence.tolerate_outage(evicted).await? {
                     Some(EvictionResult::Yes) => None,
                     Some(EvictionResult::NotNow(why)) => Some(why),
                     None => break,
                 };
-                eviction_requests.insert(key, (Instant::now(), why));
+                let at = Instant::now();
+                attempts_by_uid.insert(key, EvictionAttempt { at, refusal });
             }
         }
 
-        let blocked = left
-            .iter()
-            .find_map(|pod| Some((*pod, eviction_requests.get(&uid(pod))?.1.as_deref()?)));
+        let blocked = left.iter().find_map(|pod| {
+            let attempt = attempts_by_uid.get(&uid(pod))?;
+            Some((*pod, attempt.refusal.as_deref()?))
+        });
         let (pod, why) = blocked.unwrap_or((left[0], "it has not ended yet"));
         let reason = format!(
             "pods left on {node}: {}; {}: {why:.200}",
@@ -385,7 +376,26 @@ pub async fn drain(
         };
         let longest = longest.min(limit.saturating_sub(wait.duration()));
         let change = tokio::time::timeout(longest, kube.watch_pods(&survey.version));
+        // The timeout is no error: the pods are listed again in any case.
         control.unless_stopped(Box::pin(change)).await?.ok();
+    }
+}
+
+/// The last request to evict a pod.
+struct EvictionAttempt {
+    at: Instant,
+    /// The reason why the eviction was refused, or `None` if it was granted.
+    refusal: Option<String>,
+}
+
+impl EvictionAttempt {
+    fn is_retry_due(&self) -> bool {
+        let pause = match self.refusal {
+            Some(_) => EVICTION_PAUSE,
+            // A granted eviction shows at once. If this one doesn't, the request was lost.
+            None => EVICTION_PAUSE * 2,
+        };
+        self.at.elapsed() > pause
     }
 }
 

@@ -23,6 +23,22 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The time that a power device may take to report a state that it has accepted.
 const SWITCH_LIMIT: Duration = Duration::from_secs(60);
 
+/// The state into which a machine is switched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PowerTarget {
+    On,
+    Off,
+}
+
+/// The state of etcd's quorum, as far as the caller of a fencing knows it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QuorumStatus {
+    /// The cluster is taken to work, so the fencing must not cost it its quorum.
+    Intact,
+    /// The caller has found that etcd has no quorum, so there is none to protect.
+    Lost,
+}
+
 /// One host that is to be fenced.
 pub(crate) struct HostFence {
     cx: RunContext,
@@ -31,8 +47,7 @@ pub(crate) struct HostFence {
     node: Option<Node>,
     /// The device's report from the time when the plan was made.
     device: DeviceReading,
-    /// True if the caller has found that etcd has no quorum, so there is none to protect.
-    is_cluster_down: bool,
+    quorum: QuorumStatus,
 }
 
 /// Refuses if the inventory gives the host's fence device to another host too.
@@ -94,14 +109,14 @@ impl HostFence {
         host: &str,
         node: Option<&Node>,
         device: DeviceReading,
-        is_cluster_down: bool,
+        quorum: QuorumStatus,
     ) -> Arc<Self> {
         Arc::new(Self {
             cx: cx.clone(),
             host: host.to_owned(),
             node: node.cloned(),
             device,
-            is_cluster_down,
+            quorum,
         })
     }
 
@@ -136,7 +151,7 @@ impl HostFence {
                 "{host} is still Ready: its pods end without a shutdown, and unwritten data is lost"
             ));
         }
-        if self.is_cluster_down {
+        if self.quorum == QuorumStatus::Lost {
             notes.push(format!("{host} may have the newest etcd data: writes that only unreachable hosts have will be lost"));
         }
         notes
@@ -166,8 +181,9 @@ impl HostFence {
 pub(crate) async fn switch_power(
     cx: &RunContext,
     power: &HostPower,
-    is_on: bool,
+    target: PowerTarget,
 ) -> Result<bool, StepFailure> {
+    let is_on = target == PowerTarget::On;
     let wanted = if is_on {
         PowerState::Running
     } else {

@@ -1,7 +1,7 @@
 //! Powers a machine off, and checks that it has really stopped. The device's report is not enough:
 //! with a wrong address or outlet it is about another machine.
 
-use super::{HostFence, PAUSE, check_live_quorum, switch_power};
+use super::{HostFence, PAUSE, PowerTarget, QuorumStatus, check_live_quorum, switch_power};
 use crate::engine::StepFailure;
 use crate::facts::fence::HostPower;
 use crate::facts::settings::to_text;
@@ -39,7 +39,7 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
             "{host} has become Ready since the plan, so it is not powered off"
         )));
     }
-    if !fence.is_cluster_down {
+    if fence.quorum == QuorumStatus::Intact {
         check_live_quorum(&fence.cx, host).await?;
     }
 
@@ -51,7 +51,7 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
         Vec::new()
     };
 
-    let has_switched = switch_power(&fence.cx, power, false).await?;
+    let has_switched = switch_power(&fence.cx, power, PowerTarget::Off).await?;
     let doubt = if fence.answers_ssh().await {
         Some(format!("{host} still answers over SSH"))
     } else {
@@ -65,7 +65,8 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
         "`fence` of {host} probably leads to another machine: correct it in the inventory"
     ));
     if has_switched {
-        failure = failure.hint(match switch_power(&fence.cx, power, true).await {
+        let undone = switch_power(&fence.cx, power, PowerTarget::On).await;
+        failure = failure.hint(match undone {
             Ok(_) => "that machine was powered on again".to_owned(),
             Err(why) => format!("that machine is STILL OFF: {why}"),
         });
@@ -101,7 +102,7 @@ impl HostFence {
                 );
             };
             let kube = self.cx.kube().await?;
-            kube.for_each_object(LEASES, |lease| note(lease.take_to_hold_up()))
+            kube.for_each_object(LEASES, |lease| note(lease.use_to_refuse_or_wait()))
                 .await?;
         }
         Ok(all)

@@ -28,12 +28,8 @@ pub(super) fn step(node: &str) -> StepDefinition<FencedNode> {
         .sentence("set the out-of-service taint, delete the pods that don't tolerate it, and wait for volumes to detach")
 }
 
-/// Sets the out-of-service taint on the node, or removes it if `is_out` is false.
-pub(crate) async fn set_out_of_service(
-    kube: &KubeClient,
-    node: &str,
-    is_out: bool,
-) -> Result<(), StepFailure> {
+/// Sets the out-of-service taint on the node.
+pub(crate) async fn set_out_of_service(kube: &KubeClient, node: &str) -> Result<(), StepFailure> {
     let taint = NodeTaint {
         key: OUT_OF_SERVICE.to_owned(),
         value: VALUE.to_owned(),
@@ -41,10 +37,20 @@ pub(crate) async fn set_out_of_service(
     };
     let change = |now: &[NodeTaint]| {
         let mut all = now.to_vec();
-        all.retain(|other| other.key != OUT_OF_SERVICE || is_out && *other == taint);
-        if is_out && !now.contains(&taint) {
+        all.retain(|other| other.key != OUT_OF_SERVICE || *other == taint);
+        if !now.contains(&taint) {
             all.push(taint.clone());
         }
+        Ok(all)
+    };
+    retaint(kube, node, change).await.map(drop)
+}
+
+/// Removes every out-of-service taint from the node.
+pub(crate) async fn clear_out_of_service(kube: &KubeClient, node: &str) -> Result<(), StepFailure> {
+    let change = |now: &[NodeTaint]| {
+        let mut all = now.to_vec();
+        all.retain(|taint| taint.key != OUT_OF_SERVICE);
         Ok(all)
     };
     retaint(kube, node, change).await.map(drop)
@@ -69,8 +75,8 @@ fn tolerates_taint(pod: &Pod) -> bool {
 
 async fn run(FencedNode { cx, name }: &FencedNode) -> Result<String, StepFailure> {
     let kube = cx.kube().await?;
-    let pods = kube.pods_on(name, "").await?.take_for_own_object();
-    set_out_of_service(kube, name, true).await?;
+    let pods = kube.pods_on(name, "").await?.use_for_this_object_only();
+    set_out_of_service(kube, name).await?;
 
     let movable = pods.iter().filter(|pod| !is_bound_to_node(pod));
     let (staying, leaving): (Vec<&Pod>, Vec<&Pod>) =
@@ -105,7 +111,7 @@ async fn run(FencedNode { cx, name }: &FencedNode) -> Result<String, StepFailure
     }
 
     // Don't wait for finalizers: anybody who may create a pod could otherwise delay the fencing.
-    let mut held = kube.pods_on(name, "").await?.take_for_own_object();
+    let mut held = kube.pods_on(name, "").await?.use_for_this_object_only();
     held.retain(|pod| {
         leaving
             .iter()

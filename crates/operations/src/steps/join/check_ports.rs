@@ -71,10 +71,10 @@ impl JoinContext {
         ports: &[u16],
         state: &ClusterState,
     ) -> PlanResult<Vec<NeededConnection>> {
-        let node = node::find(&self.cx.site, state.nodes()?, host).filter(|node| is_ready(node));
-        let address = node.and_then(|node| {
+        let node = state.find_node(&self.cx.site, state.nodes()?, host);
+        let address = node.filter(|node| is_ready(node)).and_then(|node| {
             node::internal_addresses(node)
-                .take_from_administrator()
+                .trust_as_admin_written()
                 .next()
         });
         let Some(address) = address else {

@@ -31,7 +31,7 @@ impl JoinContext {
             return Ok(Vec::new());
         };
 
-        let info = system_info(template).take_to_hold_up();
+        let info = system_info(template).use_to_refuse_or_wait();
         let copied = info.and_then(|info| {
             ReleaseVersion::parse(
                 info.container_runtime_version

@@ -139,10 +139,11 @@ impl<'a> CandidateSearch<'_, 'a> {
         // With so few nodes, each one counts for the comparison.
         let waits_if_slow = candidates.len() <= MAX_COMPARED_NODES;
         let site = self.site;
+        let state = self.state;
         let nodes = self.nodes;
         let mut rest = candidates
             .iter()
-            .filter_map(|host| Some((host, node::find(site, nodes, host)?)));
+            .filter_map(|host| Some((host, state.find_node(site, nodes, host)?)));
         let mut answering = VecDeque::new();
         let mut failures = 0usize;
         let mut unfit = 0;

@@ -64,7 +64,7 @@ impl InheritedMarks {
                 .retain(|taint| taint.to_string().replace("=:", ":") != *isolation);
         }
 
-        let mut annotations = annotations(node).take_for_own_node().clone();
+        let mut annotations = annotations(node).use_for_this_node_only().clone();
         annotations.retain(|key, _| !OF_THE_OBJECT.iter().any(|prefix| key.starts_with(prefix)));
         let is_merged =
             |key: &&String| find_writer(node, "annotations", key) == FieldWriter::Merged;
@@ -72,7 +72,7 @@ impl InheritedMarks {
         annotations.retain(|key, value| {
             find_writer(node, "annotations", key) == FieldWriter::Person
                 && !node::internal_addresses(node)
-                    .take_for_own_node()
+                    .use_for_this_node_only()
                     .any(|address| value.split('/').next() == Some(address))
         });
 

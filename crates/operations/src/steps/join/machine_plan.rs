@@ -354,11 +354,11 @@ impl JoinContext {
                 (&names, witness)
             };
 
-            let mut made = rewrite_file(text, names, witness);
-            if let Some((line, what)) = made.leftovers.first() {
+            let mut rewritten_file = rewrite_file(text, names, witness);
+            if let Some((line, what)) = rewritten_file.leftovers.first() {
                 let own = state.host(host).text_of_file(path)?;
                 let source = &names.from.name;
-                made.text = own.filter(|own| made.is_corrected_by(own, text)).map(|own| rewrite_file(own, names, witness).text).ok_or_else(|| {
+                rewritten_file.text = own.filter(|own| rewritten_file.is_corrected_by(own, text)).map(|own| rewrite_file(own, names, witness).text).ok_or_else(|| {
                     StepFailure::new(format!("{path}, line {line}, has the {what} of {source}, and kopsrun doesn't know the value for the new machine"))
                         .hint(format!("copy the file to {host} yourself, correct that line there, then run this command again"))
                 })?;
@@ -366,10 +366,10 @@ impl JoinContext {
             }
 
             if !saved.files.contains_key(path) {
-                made.text = without_machine_labels(&made.text);
+                rewritten_file.text = without_machine_labels(&rewritten_file.text);
             }
             *content = Secret::new(
-                self.adapt_text(new_node, path, made.text, state)?
+                self.adapt_text(new_node, path, rewritten_file.text, state)?
                     .into_bytes(),
             );
         }

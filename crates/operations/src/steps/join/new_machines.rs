@@ -95,7 +95,7 @@ impl NewMachines<'_> {
             _ => None,
         };
 
-        let namesake = node::find(self.site, nodes, host.name);
+        let namesake = self.state.find_node(self.site, nodes, host.name);
         let facts = MachineFacts {
             name: new_node.identity.name.clone(),
             inspection: inspection.clone(),
@@ -139,10 +139,10 @@ impl NewMachines<'_> {
 fn refuse_other_node(new_node: &NewNode, nodes: &[Node]) -> Result<(), StepFailure> {
     let own = &new_node.identity;
     let is_this_machine = |other: &&Node| {
-        machine_id(other).take_to_confirm() == Some(&new_node.inspection.id)
+        machine_id(other).use_with_cross_check() == Some(&new_node.inspection.id)
             && node::name(other) != own.name
             && node::internal_addresses(other)
-                .take_to_hold_up()
+                .use_to_refuse_or_wait()
                 .any(|address| address == own.address)
     };
     let Some(other) = nodes.iter().find(is_this_machine).map(node::name) else {

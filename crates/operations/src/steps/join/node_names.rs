@@ -45,7 +45,7 @@ pub(super) fn of_new_machine(
             })?;
     }
 
-    let name = match node::find(site, all, host) {
+    let name = match state.find_node(site, all, host) {
         Some(node) => node::name(node).to_owned(),
         // The peer's Node is named after its hostname, not its inventory name. Follow that rule.
         None if peer.identity.name != peer.host

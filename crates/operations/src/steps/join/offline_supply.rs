@@ -116,7 +116,7 @@ impl JoinContext {
     ) -> Result<(), StepFailure> {
         let nodes = self.cx.kube().await?.nodes().await?;
         let template = node::require_node(&self.cx.site, &nodes, &self.peer.host)?;
-        let info = system_info(template).take_to_confirm();
+        let info = system_info(template).use_with_cross_check();
         let peers = PeerImages {
             cx: &self.cx,
             nodes: &nodes,
@@ -134,7 +134,7 @@ impl JoinContext {
     async fn list_system_images(&self, template: &str) -> Result<BTreeSet<ImageName>, StepFailure> {
         let has_same_role = self.peer.has_same_role;
         let kube = self.cx.kube().await?;
-        let mut pods = kube.pods_on(template, "").await?.take_for_own_object();
+        let mut pods = kube.pods_on(template, "").await?.use_for_this_object_only();
         pods.retain(|pod| {
             let mut owners = pod.metadata.owner_references.iter().flatten();
             owners.any(|owner| owner.kind == "DaemonSet" || owner.kind == "Node" && has_same_role)

@@ -81,7 +81,7 @@ pub(crate) fn state_before_replacement(
         inherited,
         addresses: now
             .into_iter()
-            .flat_map(|object| node::internal_addresses(object).take_to_confirm())
+            .flat_map(|object| node::internal_addresses(object).use_with_cross_check())
             .map(str::to_owned)
             .collect(),
         since: state.now(),

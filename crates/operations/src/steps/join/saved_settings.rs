@@ -233,13 +233,13 @@ impl KubeletVersions {
         let mut changed = merged.as_object().cloned().unwrap_or_default();
         changed.retain(|key, value| self.current.get(key) != Some(value));
         if !changed.is_empty() {
-            text += &settings::format_document(&Json::Object(changed), false);
+            text += &settings::format_document(&Json::Object(changed));
         }
         // Editing by lines fails if the file is JSON, or YAML without one key per line.
         if settings::parse_document(text.as_bytes()).as_ref() == Some(merged) {
             text
         } else {
-            settings::format_document(merged, false)
+            settings::format_document(merged)
         }
     }
 }

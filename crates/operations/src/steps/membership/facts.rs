@@ -99,6 +99,7 @@ pub struct MembershipIntent {
     pub target: String,
     /// The hexadecimal id of the member to remove, or `None` if it was already gone.
     pub old: Option<String>,
+    /// The order in which the run removes the old member and adds the new one.
     pub branch: MembershipOrder,
 }
 

@@ -20,7 +20,7 @@ pub fn environment(
     initial_cluster: &str,
 ) -> IndexMap<String, String> {
     let pairs = host_pairs(template_member, target, address_pairs);
-    let mut made: IndexMap<String, String> = template_member
+    let mut variables: IndexMap<String, String> = template_member
         .values
         .iter()
         .map(|(name, value)| {
@@ -43,18 +43,20 @@ pub fn environment(
         .collect();
 
     // Set these even if the template member relies on their defaults.
-    made.insert("ETCD_NAME".into(), target.member.clone());
-    made.insert("ETCD_INITIAL_CLUSTER".into(), initial_cluster.to_owned());
-    made.insert("ETCD_INITIAL_CLUSTER_STATE".into(), "existing".into());
-    made.insert(
+    variables.insert("ETCD_NAME".into(), target.member.clone());
+    variables.insert("ETCD_INITIAL_CLUSTER".into(), initial_cluster.to_owned());
+    variables.insert("ETCD_INITIAL_CLUSTER_STATE".into(), "existing".into());
+    variables.insert(
         "ETCD_INITIAL_ADVERTISE_PEER_URLS".into(),
         target.peer_url.clone(),
     );
-    let advertised = made.entry("ETCD_ADVERTISE_CLIENT_URLS".into()).or_default();
+    let advertised = variables
+        .entry("ETCD_ADVERTISE_CLIENT_URLS".into())
+        .or_default();
     if !advertised.split(',').any(|url| url == target.client_url) {
         advertised.clone_from(&target.client_url);
     }
-    made
+    variables
 }
 
 /// Pairs each name or address of the template member's host with that of `target`: first those in
@@ -179,7 +181,7 @@ mod tests {
             ),
         };
 
-        let made = environment(
+        let variables = environment(
             &template_member,
             "node1",
             &[],
@@ -187,23 +189,29 @@ mod tests {
             "etcd1=https://10.0.0.1:2380,etcd3=https://10.0.0.3:2380",
         );
 
-        assert_eq!(made["ETCD_NAME"], "etcd3");
-        assert_eq!(made["ETCD_HEARTBEAT_INTERVAL"], "250");
+        assert_eq!(variables["ETCD_NAME"], "etcd3");
+        assert_eq!(variables["ETCD_HEARTBEAT_INTERVAL"], "250");
         assert_eq!(
-            made["ETCD_LISTEN_CLIENT_URLS"],
+            variables["ETCD_LISTEN_CLIENT_URLS"],
             "https://10.0.0.3:2379,https://127.0.0.1:2379"
         );
         assert_eq!(
-            made["ETCD_INITIAL_ADVERTISE_PEER_URLS"],
+            variables["ETCD_INITIAL_ADVERTISE_PEER_URLS"],
             "https://10.0.0.3:2380"
         );
-        assert_eq!(made["ETCD_INITIAL_CLUSTER_STATE"], "existing");
-        assert_eq!(made["ETCD_CERT_FILE"], "/etc/ssl/etcd/ssl/member-node3.pem");
+        assert_eq!(variables["ETCD_INITIAL_CLUSTER_STATE"], "existing");
         assert_eq!(
-            made["ETCD_PEER_KEY_FILE"],
+            variables["ETCD_CERT_FILE"],
+            "/etc/ssl/etcd/ssl/member-node3.pem"
+        );
+        assert_eq!(
+            variables["ETCD_PEER_KEY_FILE"],
             "/etc/ssl/etcd/ssl/member-node3-key.pem"
         );
-        assert_eq!(made["ETCD_TRUSTED_CA_FILE"], "/etc/ssl/etcd/ssl/ca.pem");
+        assert_eq!(
+            variables["ETCD_TRUSTED_CA_FILE"],
+            "/etc/ssl/etcd/ssl/ca.pem"
+        );
     }
 
     #[test]

@@ -30,7 +30,7 @@ impl TemplateMember {
         target: &MemberHost,
         initial_cluster: &str,
     ) -> IndexMap<String, String> {
-        let mut made = member_settings::environment(
+        let mut variables = member_settings::environment(
             &self.settings,
             &self.host,
             &self.address_pairs,
@@ -38,9 +38,9 @@ impl TemplateMember {
             initial_cluster,
         );
         for name in self.service.instance.one_start_settings() {
-            made.shift_remove(&format!("ETCD_{name}"));
+            variables.shift_remove(&format!("ETCD_{name}"));
         }
-        made
+        variables
     }
 }
 

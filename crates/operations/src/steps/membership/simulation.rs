@@ -478,7 +478,7 @@ impl SimulatedOperator {
 
         let planned: Vec<PlannedStep> = steps
             .iter()
-            .map(|step| engine::planned_step(step.as_ref(), false))
+            .map(|step| engine::planned_step(step.as_ref()))
             .collect();
         let shown = record.emit_synced(RunEvent::Plan {
             title: String::new(),

@@ -146,8 +146,8 @@ impl Reconfigure<'_> {
     /// host has: an interrupted run may have left it down, so that the gate has not recorded it.
     async fn wait_for_member(&self, id: Option<u64>) -> Result<(), StepFailure> {
         let probe = async || {
-            let view = match status::etcd(&self.cx.site).await {
-                Ok(now) => now.view,
+            let view = match status::read_view_anew(&self.cx.site).await {
+                Ok(view) => view,
                 Err(why) => return Ok(Err(why.message)),
             };
             let is_back = match id {

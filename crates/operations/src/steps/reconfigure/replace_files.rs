@@ -213,7 +213,7 @@ impl FileReplacement<'_> {
             if let Some(content) = &file.after {
                 let [mode, owner, group] = &file.rights;
                 self.remote
-                    .write(&staged, content.expose(), [mode, owner, group], false)
+                    .write(&staged, content.expose(), [mode, owner, group])
                     .await?;
             }
             Ok::<_, StepFailure>([

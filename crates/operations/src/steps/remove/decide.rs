@@ -14,7 +14,7 @@ use crate::facts::{concurrent_maintenance, control_plane, node, urls};
 use crate::hint::suggest_options;
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
 use crate::steps::drain::{self, DrainSettings, PodSurvey};
-use crate::steps::fence::{self, HostFence};
+use crate::steps::fence::{self, HostFence, QuorumStatus};
 use crate::steps::maintenance_cordon;
 use crate::steps::route::{self, RouteFindings};
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
@@ -192,16 +192,16 @@ impl NodeRemoval<'_> {
     /// Completes the facts, and applies the rules of [`plan::check_rules`] to them.
     fn check_rules(&self) -> PlanResult<RemoveFacts> {
         let facts = self.describe_pods();
-        let other_planes = self.count_other_api_servers();
+        let other_api_servers = self.count_other_api_servers();
         let tools = self.state.maintenance_tools();
         PlanChecks::default()
             .and(&facts)
-            .and(&other_planes)
+            .and(&other_api_servers)
             .and(&tools)
             .finish()?;
 
         let facts = RemoveFacts {
-            other_planes: other_planes?,
+            other_api_servers: other_api_servers?,
             others_at_work: concurrent_maintenance::list_maintenance(
                 tools?,
                 self.nodes,
@@ -217,14 +217,17 @@ impl NodeRemoval<'_> {
     fn describe_pods(&self) -> PlanResult<RemoveFacts> {
         let survey = self.survey_pods()?;
         let machine = self.has_machine().then_some(self.host);
-        let at_stake = NodeLosses::from_state(
-            self.options,
-            &self.identity.node,
-            machine,
-            self.nodes,
-            &survey,
-            self.state,
-        );
+        let key = ["node_losses", &format!("{:?}", self.options)];
+        let at_stake = self.state.compute_once(&key, || {
+            NodeLosses::from_state(
+                self.options,
+                &self.identity.node,
+                machine,
+                self.nodes,
+                &survey,
+                self.state,
+            )
+        });
         let budgets = if survey.evict.is_empty() {
             Ok(&[][..])
         } else {
@@ -251,7 +254,7 @@ impl NodeRemoval<'_> {
 
     /// Returns 0 without asking them, unless a control-plane node leaves without a replacement.
     fn count_other_api_servers(&self) -> PlanResult<usize> {
-        if !self.is_removal() || !self.identity.plane || self.options.replaced {
+        if !self.is_removal() || !self.identity.is_control_plane || self.options.replaced {
             return Ok(0);
         }
 
@@ -313,7 +316,7 @@ impl NodeRemoval<'_> {
             host,
             self.node,
             device?.clone(),
-            false,
+            QuorumStatus::Intact,
         )))
     }
 
@@ -357,7 +360,11 @@ impl NodeRemoval<'_> {
     }
 
     fn check_components(&self, instances: &EtcdInstances) -> PlanResult<()> {
-        let layout = check_node_layout(self.host.name, &instances.machine, self.identity.plane);
+        let layout = check_node_layout(
+            self.host.name,
+            &instances.machine,
+            self.identity.is_control_plane,
+        );
         let mut member_obstacles = Vec::new();
         if self.identity.member
             && let Some(member) = &instances.member
@@ -380,12 +387,13 @@ impl NodeRemoval<'_> {
         if !identity.member
             && let Some(member) = &instances.member
             && member.state.process.is_some()
-            && (identity.plane || self.is_used_by_api_server(&member.settings.client_urls())?)
+            && (identity.is_control_plane
+                || self.is_used_by_api_server(&member.settings.client_urls())?)
         {
             return Err(refuse_unlisted_member(&identity.node).into());
         }
 
-        if !identity.plane && control_plane::api_address(&instances.machine).is_some() {
+        if !identity.is_control_plane && control_plane::api_address(&instances.machine).is_some() {
             return Err(StepFailure::new(format!(
                 "{} runs an API server, but is not in the inventory group '{}'",
                 identity.node,
@@ -458,7 +466,7 @@ impl NodeRemoval<'_> {
             node: identity.node.clone(),
             has_machine: self.has_machine(),
             is_retired: self.is_removal() && !losses::comes_back(options),
-            is_server: identity.plane || identity.member,
+            is_server: identity.is_control_plane || identity.member,
             own_units,
             member_id: member.map(|member| member.id),
             mark: maintenance_cordon::mark(&self.cx.run),

@@ -32,7 +32,7 @@ impl RemoveFindings {
             node: facts.node.clone(),
             has_machine: false,
             is_retired: false,
-            is_server: facts.plane,
+            is_server: facts.is_control_plane,
             own_units: Vec::new(),
             member_id: facts.membership.is_some().then_some(3),
             mark: String::new(),

@@ -86,7 +86,7 @@ pub(super) fn identify_node(
         node: node.map_or(host.name, node::name).to_owned(),
         there: node.is_some(),
         ready: readiness.to_owned(),
-        plane: site.roles()(host.name).control_plane,
+        is_control_plane: site.roles()(host.name).control_plane,
         member: groups::is_member(site, host.name),
         in_inventory,
         cordoned: node.and_then(cordoned_by),
@@ -145,7 +145,7 @@ fn identify_machine(
 }
 
 fn list_internal_addresses(node: &Node) -> Vec<String> {
-    let addresses = node::internal_addresses(node).take_to_hold_up();
+    let addresses = node::internal_addresses(node).use_to_refuse_or_wait();
     addresses.map(str::to_owned).collect()
 }
 
@@ -167,11 +167,12 @@ fn refuse_machine_in_use(
 
     let id = host.machine_id()?;
     let mut unlisted = node::list_unlisted(site, nodes).into_iter();
-    let Some(node) = unlisted.find(|node| machine_id(node).take_to_hold_up() == Some(id)) else {
+    let Some(node) = unlisted.find(|node| machine_id(node).use_to_refuse_or_wait() == Some(id))
+    else {
         return Ok(());
     };
 
-    let address = node::addresses(node).take_to_hold_up().next();
+    let address = node::addresses(node).use_to_refuse_or_wait().next();
     Err(StepFailure::new(format!(
         "the machine of {} runs the node {}, but the inventory doesn't link the two",
         host.name,

@@ -37,13 +37,13 @@ pub struct RemoveFacts {
     /// The status of the Ready condition: `True`, `False`, or `Unknown` (no kubelet reports).
     pub ready: String,
     /// True if the inventory lists the host as a control-plane node.
-    pub plane: bool,
+    pub is_control_plane: bool,
     /// True if the inventory lists the host as an etcd member.
     pub member: bool,
     /// Notes on the removal of the node's etcd member, or `None` if this plan removes no member.
     pub membership: Option<Vec<String>>,
     /// The number of other control-plane nodes whose API server is ready.
-    pub other_planes: usize,
+    pub other_api_servers: usize,
     pub in_inventory: bool,
     /// The reason why the machine is unreachable, if it is.
     pub unreachable: Option<StepFailure>,
@@ -81,7 +81,9 @@ impl RemoveFacts {
     /// Returns true if clients must stop using the host's address. A replacement moves the clients
     /// by itself.
     pub(super) fn takes_address_away(&self, options: &RemoveOptions) -> bool {
-        (self.plane || self.member) && options.goal == RemoveGoal::Remove && !options.replaced
+        (self.is_control_plane || self.member)
+            && options.goal == RemoveGoal::Remove
+            && !options.replaced
     }
 
     /// Returns true if no kubelet reports for the node. A kubelet that reports NotReady is still
@@ -232,7 +234,7 @@ fn require_other_api_server(
     options: &RemoveOptions,
 ) -> Result<(), StepFailure> {
     let node = &facts.node;
-    if facts.plane && facts.other_planes == 0 && !options.replaced {
+    if facts.is_control_plane && facts.other_api_servers == 0 && !options.replaced {
         return Err(StepFailure::new(format!(
             "{node} can't be removed: no other control-plane node has a ready API server"
         ))

@@ -132,13 +132,13 @@ fn others_at_work_are_not_disturbed() {
 
 #[test]
 fn control_planes_and_full_clusters_are_refused() {
-    let plane = RemoveFacts {
-        plane: true,
+    let control_plane_node = RemoveFacts {
+        is_control_plane: true,
         ..worker()
     };
-    assert!(refused(&plane, &remove()).contains("control-plane node"));
+    assert!(refused(&control_plane_node, &remove()).contains("control-plane node"));
     // A control-plane node may be drained: its control-plane components stay.
-    assert!(plan(&plane, &RemoveOptions::default()).is_ok());
+    assert!(plan(&control_plane_node, &RemoveOptions::default()).is_ok());
 
     let mut alone = worker();
     alone.at_stake.stranded.push(StrandedPod {

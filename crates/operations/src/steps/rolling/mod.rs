@@ -141,6 +141,13 @@ pub(crate) fn names(targets: &[RollingTarget]) -> Vec<&str> {
 
 pub(crate) type ChangeResult<'a, T> = LocalBoxFuture<'a, Result<T, StepFailure>>;
 
+/// Says whether a machine does its work, or is taken out of service for a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NodeAvailability {
+    InService,
+    OutOfService,
+}
+
 /// The change that is applied to the machines. Each method may be called more than once.
 pub(crate) trait NodeChange: Send + Sync {
     /// Puts everything that the change needs on all machines. Changes nothing that is running.
@@ -169,7 +176,7 @@ pub(crate) trait NodeChange: Send + Sync {
         &self,
         _rollout: &RollingContext,
         _host: &str,
-        _serves: bool,
+        _availability: NodeAvailability,
     ) -> Result<(), StepFailure> {
         Ok(())
     }

@@ -255,10 +255,13 @@ impl RollingContext {
     /// Returns false if the kubelet would reject the test pod because the node is full or under
     /// pressure. The drain will cure both.
     async fn has_room(&self, node: &Node) -> Result<bool, StepFailure> {
-        let allocatable = kopsrun_cluster::kube::allocatable(node).take_for_own_node();
+        let allocatable = kopsrun_cluster::kube::allocatable(node).use_for_this_node_only();
         let most = allocatable.and_then(|all| all.get("pods")?.0.parse::<usize>().ok());
         let kube = self.cx.kube().await?;
-        let pods = kube.pods_on(node::name(node), "").await?.take_to_confirm();
+        let pods = kube
+            .pods_on(node::name(node), "")
+            .await?
+            .use_with_cross_check();
 
         let running = pods.iter().filter(|pod| !has_finished(pod)).count();
         Ok(most.is_none_or(|most| running < most)

@@ -61,9 +61,9 @@ struct ServerLine<'a> {
     /// The index of the address in `words`.
     at: usize,
     port: &'a str,
-    /// The index of the address in `plane.addresses`.
+    /// The index of the address in `backend.addresses`.
     kind: usize,
-    plane: &'a BackendHost,
+    backend: &'a BackendHost,
 }
 
 /// Returns the path at which a new configuration stays until the load balancer has reloaded it.
@@ -95,16 +95,19 @@ impl<'a> ServerLine<'a> {
                 return None;
             }
 
-            let (plane, kind) = known.iter().find_map(|plane| {
-                let kind = plane.addresses.iter().position(|other| other == address)?;
-                Some((plane, kind))
+            let (backend, kind) = known.iter().find_map(|backend| {
+                let kind = backend
+                    .addresses
+                    .iter()
+                    .position(|other| other == address)?;
+                Some((backend, kind))
             })?;
             Some(Self {
                 words: words.clone(),
                 at,
                 port,
                 kind,
-                plane,
+                backend,
             })
         })
     }
@@ -112,15 +115,15 @@ impl<'a> ServerLine<'a> {
     /// Returns this line for another control-plane node, with the same kind of address if it has
     /// one. Returns `None` if it has no IP address: a load balancer doesn't start if it can't
     /// resolve a name, so names are never used.
-    fn line_for_node(&self, plane: &BackendHost) -> Option<String> {
-        let same_kind = plane.addresses.get(self.kind);
-        let mut addresses = same_kind.into_iter().chain(&plane.addresses);
+    fn line_for_node(&self, backend: &BackendHost) -> Option<String> {
+        let same_kind = backend.addresses.get(self.kind);
+        let mut addresses = same_kind.into_iter().chain(&backend.addresses);
         let address = addresses.find(|address| address.parse::<IpAddr>().is_ok())?;
         let place = format!("{}:{}", url_host(address), self.port);
         let mut words = self.words.clone();
         words[self.at] = &place;
         if self.at == 2 {
-            words[1] = &plane.name;
+            words[1] = &backend.name;
         }
         Some(words.join(" "))
     }
@@ -150,34 +153,34 @@ fn rewrite_upstreams(
     // Prefer a current host as the model: the line of one that is gone may say `backup` or `down`.
     let named = servers
         .iter()
-        .rfind(|(_, server)| !server.plane.name.is_empty());
+        .rfind(|(_, server)| !server.backend.name.is_empty());
     let (&last, model) = named.or(servers.last_key_value())?;
-    let stays = |server: &ServerLine<'_>| wanted.contains(&server.plane.name);
-    let is_there = |plane: &BackendHost| servers.values().any(|server| server.plane == plane);
+    let stays = |server: &ServerLine<'_>| wanted.contains(&server.backend.name);
+    let is_there = |backend: &BackendHost| servers.values().any(|server| server.backend == backend);
     let new: Vec<String> = known
         .iter()
-        .filter(|plane| wanted.contains(&plane.name) && !is_there(plane))
-        .filter_map(|plane| model.line_for_node(plane))
+        .filter(|backend| wanted.contains(&backend.name) && !is_there(backend))
+        .filter_map(|backend| model.line_for_node(backend))
         .collect();
 
-    let mut made = String::new();
+    let mut new_text = String::new();
     for (index, line) in lines.iter().enumerate() {
         if servers.get(&index).is_none_or(stays) {
-            made.push_str(line);
+            new_text.push_str(line);
         }
         if index == last {
             let indent = &line[..line.len() - line.trim_start().len()];
             for line in &new {
-                if !made.is_empty() && !made.ends_with('\n') {
-                    made.push('\n');
+                if !new_text.is_empty() && !new_text.ends_with('\n') {
+                    new_text.push('\n');
                 }
-                made.extend([indent, line.as_str(), "\n"]);
+                new_text.extend([indent, line.as_str(), "\n"]);
             }
         }
     }
 
     let has_server = !new.is_empty() || servers.values().any(stays);
-    (made != text && has_server).then_some(made)
+    (new_text != text && has_server).then_some(new_text)
 }
 
 impl UpdateBalancers {
@@ -248,7 +251,7 @@ impl UpdateBalancers {
         hosts.extend(groups::workers(&self.cx.site));
         hosts.retain(|host| Some(host) != self.without.as_ref());
 
-        let look = hosts.iter().map(async |host| {
+        let reads = hosts.iter().map(async |host| {
             let remote = self.cx.site.host(host).await?;
             let route = NodeRoute::read(&remote).await?;
             let pending: Vec<_> = FILES.iter().copied().map(pending_path).collect();
@@ -264,8 +267,8 @@ impl UpdateBalancers {
         let mut routes = Vec::new();
         let mut files = Vec::new();
         let mut warnings = Vec::new();
-        for (host, looked) in hosts.iter().zip(join_all(look).await) {
-            match looked {
+        for (host, reading) in hosts.iter().zip(join_all(reads).await) {
+            match reading {
                 Ok((route, files_of_host)) => {
                     routes.push(route);
                     files.push(files_of_host);
@@ -365,9 +368,7 @@ impl OutdatedFile {
         let remote = cx.site.host(&self.route.host).await?;
         let new = pending_path(&self.path);
         let [mode, owner, group] = &self.file.rights();
-        remote
-            .write(&new, text, [mode, owner, group], false)
-            .await?;
+        remote.write(&new, text, [mode, owner, group]).await?;
 
         let files = vars([
             ("route_balancer_file", json!(self.path)),
@@ -402,7 +403,7 @@ mod tests {
     use super::*;
 
     fn control_plane_hosts(all: &[u8]) -> Vec<BackendHost> {
-        let plane = |n: &u8| BackendHost {
+        let backend = |n: &u8| BackendHost {
             name: format!("cp{n}"),
             addresses: vec![
                 String::new(),
@@ -413,7 +414,7 @@ mod tests {
                 format!("cp{n}"),
             ],
         };
-        all.iter().map(plane).collect()
+        all.iter().map(backend).collect()
     }
 
     fn names(all: &[u8]) -> BTreeSet<String> {

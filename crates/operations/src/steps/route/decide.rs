@@ -27,7 +27,7 @@ pub(crate) fn decide(
     let site = &cx.site;
     let peers = PeerChange::new(cx, leaving, coming);
     let changes_peers = peers.is_needed(state);
-    let routes = list_routes(site, leaving.map(|plane| plane.host), state);
+    let routes = list_routes(site, leaving.map(|leaving_node| leaving_node.host), state);
     PlanChecks::default()
         .and(&routes)
         .and(&changes_peers)
@@ -45,13 +45,13 @@ pub(crate) fn decide(
         }),
         ..RouteFindings::default()
     };
-    let Some(plane) = leaving else {
+    let Some(leaving_node) = leaving else {
         return Ok(findings);
     };
 
-    let leaving = state.host(plane.host);
-    let change = choose_endpoint(site, plane, state)?;
-    if let Some(why) = find_cut_off_node(site, plane, &routes, change.is_some(), state)? {
+    let leaving = state.host(leaving_node.host);
+    let change = choose_endpoint(site, leaving_node, state)?;
+    if let Some(why) = find_cut_off_node(site, leaving_node, &routes, change.is_some(), state)? {
         // If its API server is already down, the clients have nothing left to lose.
         if leaving.is_api_server_ready()? {
             return Err(why.into());
@@ -79,7 +79,7 @@ pub(crate) fn decide(
         })
     });
     // With former addresses, the host's name leads to the new machine, so there is nothing to stop.
-    if plane.former.is_empty() {
+    if leaving_node.former.is_empty() {
         findings.virtual_address = virtual_address::plan_handover(cx, leaving, routes)?;
     }
     Ok(findings)
@@ -133,10 +133,12 @@ fn advise_on_balancers(
     leaving: Option<LeavingControlPlane<'_>>,
     successor: Option<&str>,
 ) -> Vec<String> {
-    let old = leaving.map(|plane| plane.names(site)).unwrap_or_default();
-    let gone = leaving.and_then(|plane| {
-        let former = plane.former.first().cloned();
-        former.or_else(|| node::address(site, plane.host))
+    let old = leaving
+        .map(|leaving_node| leaving_node.names(site))
+        .unwrap_or_default();
+    let gone = leaving.and_then(|leaving_node| {
+        let former = leaving_node.former.first().cloned();
+        former.or_else(|| node::address(site, leaving_node.host))
     });
 
     let mut notes = Vec::new();
@@ -189,13 +191,13 @@ fn foreign_balancers(
 /// Returns a refusal if a node would, or might, be left without an API server.
 fn find_cut_off_node(
     site: &ClusterSite,
-    plane: LeavingControlPlane<'_>,
+    leaving_node: LeavingControlPlane<'_>,
     routes: &[NodeRoute],
     can_move: bool,
     state: &ClusterState,
 ) -> PlanResult<Option<StepFailure>> {
-    let leaving = plane.host;
-    let old = plane.names(site);
+    let leaving = leaving_node.host;
+    let old = leaving_node.names(site);
     if node::address(site, leaving).is_none() && routes.iter().any(|route| route.is_external(site))
     {
         return Ok(Some(
@@ -242,7 +244,7 @@ fn find_cut_off_node(
         .map(|route| route.host.as_str())
         .chain([leaving]);
     let read: BTreeSet<&str> = hosts
-        .filter_map(|host| node::find(site, nodes, host))
+        .filter_map(|host| state.find_node(site, nodes, host))
         .map(node::name)
         .collect();
 

@@ -13,7 +13,7 @@ impl RouteFindings {
     /// virtual IP.
     pub(crate) fn for_test(cluster: &TestCluster, leaving: &str) -> Self {
         let cx = &cluster.cx;
-        let plane = LeavingControlPlane::with_all_addresses(leaving);
+        let leaving_node = LeavingControlPlane::with_all_addresses(leaving);
         Self {
             notes: Vec::new(),
             virtual_address: Some(Arc::new(AddressHandOver {
@@ -26,11 +26,11 @@ impl RouteFindings {
                 leaving: leaving.to_owned(),
                 successor: None,
                 change: EndpointChange {
-                    old: plane.names(&cx.site),
+                    old: leaving_node.names(&cx.site),
                     new: "10.0.0.1".to_owned(),
                 },
             })),
-            keepalived: Some(Arc::new(PeerChange::new(cx, Some(plane), None))),
+            keepalived: Some(Arc::new(PeerChange::new(cx, Some(leaving_node), None))),
             ..Self::default()
         }
     }

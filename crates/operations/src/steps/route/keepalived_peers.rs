@@ -28,7 +28,9 @@ pub(super) struct PeerChange {
     leaving: Option<String>,
     /// True if the name in `leaving` still leads to the old machine, not to its successor.
     is_old_machine: bool,
+    /// The names and addresses of the leaving machine.
     old: BTreeSet<String>,
+    /// The address of the node that joins, or `None` if a node only leaves.
     successor: Option<String>,
 }
 
@@ -62,14 +64,16 @@ async fn run(change: &PeerChange) -> Result<(), StepFailure> {
 
     for (remote, update) in change.outdated_files().await {
         let replacement = FileReplacement {
+            // The peers are updated even if the cluster is unhealthy.
             course: RestartCourse::Repair,
             ..FileReplacement::new(&change.cx, &remote, RestartMark::KeepalivedPeers)
         };
         // keepalived is reloaded, because a restart would move the virtual IP.
         let step_file = change.cx.step_file(STEP_FILE);
         let reload = step_file.run(&remote.name, "keepalived", vars([]));
+        let components_to_restart = BTreeSet::new();
         replacement
-            .run_with_finish(&[update], BTreeSet::new(), reload)
+            .run_with_finish(&[update], components_to_restart, reload)
             .await?;
     }
     Ok(())
@@ -83,10 +87,11 @@ impl PeerChange {
     ) -> Self {
         Self {
             cx: cx.clone(),
-            leaving: leaving.map(|plane| plane.host.to_owned()),
-            is_old_machine: leaving.is_some_and(|plane| plane.former.is_empty()),
+            leaving: leaving.map(|leaving_node| leaving_node.host.to_owned()),
+            // A host has former addresses only if its name leads to a new address now.
+            is_old_machine: leaving.is_some_and(|leaving_node| leaving_node.former.is_empty()),
             old: leaving
-                .map(|plane| plane.names(&cx.site))
+                .map(|leaving_node| leaving_node.names(&cx.site))
                 .unwrap_or_default(),
             successor: coming.and_then(|host| node::address(&cx.site, host)),
         }
@@ -132,10 +137,10 @@ impl PeerChange {
     /// Returns an update for each host whose configuration is outdated, or is not loaded yet.
     async fn outdated_files(&self) -> Vec<(RemoteHost, FileUpdate)> {
         let hosts = self.list_staying_hosts();
-        let mark = RestartMark::KeepalivedPeers.path();
-        let look = hosts.iter().map(|host| async move {
+        let reload_mark = RestartMark::KeepalivedPeers.path();
+        let updates = hosts.iter().map(|host| async move {
             let remote = self.cx.site.host(host).await.ok()?;
-            let mut files = host_files::files(&remote, &[KEEPALIVED_CONFIG, mark])
+            let mut files = host_files::files(&remote, &[KEEPALIVED_CONFIG, reload_mark])
                 .await
                 .ok()?;
             let file = files.remove(KEEPALIVED_CONFIG)?;
@@ -143,9 +148,9 @@ impl PeerChange {
 
             let text = self.rewrite_config(host, before);
             let update = FileUpdate::new(KEEPALIVED_CONFIG, Some(&file), Some(text.as_bytes()));
-            (text != before || files.contains_key(mark)).then_some((remote, update))
+            (text != before || files.contains_key(reload_mark)).then_some((remote, update))
         });
-        join_all(look).await.into_iter().flatten().collect()
+        join_all(updates).await.into_iter().flatten().collect()
     }
 }
 
@@ -153,32 +158,32 @@ impl PeerChange {
 /// advertisements would take the virtual IP although another node holds it.
 pub(crate) fn add_peer(text: &str, address: &str) -> String {
     let mut parts = text.split("unicast_peer");
-    let mut made = parts.next().unwrap_or_default().to_owned();
+    let mut new_text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let block = &part[..part.find('}').unwrap_or_default()];
-        let is_comment = made
+        let is_comment = new_text
             .rsplit('\n')
             .next()
             .is_some_and(|line| line.contains(['#', '!']));
-        made.push_str("unicast_peer");
+        new_text.push_str("unicast_peer");
         if is_comment
             || !block.contains('{')
             || block.split_whitespace().any(|peer| peer == address)
         {
-            made.push_str(part);
+            new_text.push_str(part);
         } else {
             let (peers, rest) = part.split_at(block.trim_end().len());
-            made.extend([peers, "\n        ", address, rest]);
+            new_text.extend([peers, "\n        ", address, rest]);
         }
     }
-    made
+    new_text
 }
 
 /// Replaces the `old` peers by `successor`, or removes them. The last peer of a block is not
 /// removed: without a peer, keepalived would switch to multicast or refuse to start.
 pub(crate) fn rewrite_peers(text: &str, old: &BTreeSet<String>, successor: Option<&str>) -> String {
     let mut parts = text.split("unicast_peer");
-    let mut made = parts.next().unwrap_or_default().to_owned();
+    let mut new_text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let (block, rest) = part.split_at(part.find('}').unwrap_or_default());
         let peers: Vec<&str> = block
@@ -187,21 +192,21 @@ pub(crate) fn rewrite_peers(text: &str, old: &BTreeSet<String>, successor: Optio
             .collect();
         let stays = |peer: &&str| peer.parse::<std::net::IpAddr>().is_ok() && !old.contains(*peer);
 
-        made.push_str("unicast_peer");
+        new_text.push_str("unicast_peer");
         for line in block.split_inclusive('\n') {
             let peer = line
                 .split_whitespace()
                 .next()
                 .filter(|peer| old.contains(*peer));
             match (peer, successor.filter(|new| !peers.contains(new))) {
-                (Some(peer), Some(new)) => made.push_str(&line.replacen(peer, new, 1)),
+                (Some(peer), Some(new)) => new_text.push_str(&line.replacen(peer, new, 1)),
                 (Some(_), None) if peers.iter().any(stays) => {}
-                _ => made.push_str(line),
+                _ => new_text.push_str(line),
             }
         }
-        made.push_str(rest);
+        new_text.push_str(rest);
     }
-    made
+    new_text
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ fn describe_setting(kind: DocumentKind, setting: &SettingDifference) -> String {
                 .collect();
             values.join(" and ")
         }
-        other => settings::format_document(&json!([other]), true)
+        other => settings::format_one_line(&json!([other]))
             .trim_end()
             .trim_start_matches('[')
             .trim_end_matches(']')
@@ -128,7 +128,9 @@ impl SettingsDrift {
         state: &ClusterState,
     ) -> PlanResult<Self> {
         let hosts = scope.hosts;
-        inventory_names::check_variable_names(site, hosts)?;
+        state.compute_once(&["variable_names"], || {
+            inventory_names::check_variable_names(site, hosts)
+        })?;
 
         let configured = state.setting_documents();
         let applied = state.applied_settings();
@@ -209,7 +211,11 @@ impl SettingsDrift {
             desired: &self.desired,
             discards_edits: scope.discards_edits,
         };
-        let compare = |host: &String| NodeSettings::decide(&all, state.host(host));
+        let compare = |host: &String| {
+            state.compute_once(&["node_settings", host], || {
+                NodeSettings::decide(&all, state.host(host))
+            })
+        };
         let nodes = collect_all(scope.hosts.iter().map(compare))?;
 
         // A node's patches may give its kubelet a document of its own.
@@ -280,7 +286,11 @@ impl SettingsDrift {
             self.reported.push((CLUSTER.to_owned(), text.to_owned()));
         }
 
-        let compare = |host: &String| foreign::compare_host(site, declared, state.host(host));
+        let compare = |host: &String| {
+            state.compute_once(&["foreign_settings", host], || {
+                foreign::compare_host(site, declared, state.host(host))
+            })
+        };
         for (host, texts) in hosts.iter().zip(collect_all(hosts.iter().map(compare))?) {
             self.reported
                 .extend(texts.into_iter().map(|text| (host.clone(), text)));

@@ -34,7 +34,7 @@ pub(super) struct ClusterSettings<'a> {
 }
 
 /// The result of comparing one node with the inventory.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct NodeSettings {
     pub(crate) host: String,
     /// The updates, in the order in which the components restart.
@@ -379,7 +379,7 @@ impl NodeSettings {
                 self.refusals
                     .extend(unmounted.iter().map(|why| format!("{program}: {why}")));
             }
-            let text = add_stamp(&settings::format_document(&document, false));
+            let text = add_stamp(&settings::format_document(&document));
             files.extend(update(&path, Some(text.as_bytes())));
             self.has_edit_in_the_way |= !edits.is_empty();
         }
@@ -475,7 +475,7 @@ impl NodeSettings {
         new["spec"]["containers"][0]["command"] = json!(words);
         let declared_names: Vec<_> = declared.iter().map(|flag| &*flag.0).collect();
         new["metadata"]["annotations"][ETCD_FLAGS] = json!(declared_names.join(","));
-        let text = settings::format_document(&new, false);
+        let text = settings::format_document(&new);
 
         self.differences
             .extend(changes.iter().map(SettingChange::describe));

@@ -107,13 +107,13 @@ pub async fn verify_set(
         ),
     }
 
-    let of = ReleaseVersion::parse(&snapshot_manifest.etcd_version).ok_or_else(|| {
+    let data_version = ReleaseVersion::parse(&snapshot_manifest.etcd_version).ok_or_else(|| {
         StepFailure::new(format!(
             "the backup set has an invalid etcd version: '{}'",
             snapshot_manifest.etcd_version
         ))
     })?;
-    let place = place(site, of, wanted, None, sink).await?;
+    let place = place(site, data_version, wanted, None, sink).await?;
     let version = place.version();
     note(
         sink,
@@ -123,7 +123,7 @@ pub async fn verify_set(
 
     match serve(site, set, snapshot_manifest, place, wanted, depth, sink).await {
         Ok((seconds, hash_compared, api_server)) => {
-            let mark = DrillVerification {
+            let verification = DrillVerification {
                 at: Timestamp::now(),
                 manifest_sha256: set.manifest_sha256()?,
                 etcd_version: version.to_string(),
@@ -136,9 +136,9 @@ pub async fn verify_set(
                 // the same.
                 recovery: set.read_verification().and_then(|earlier| earlier.recovery),
             };
-            set.set_mark(&mark)?;
+            set.set_mark(&verification)?;
             backup_locations::sync_verification(&site.places(), set, sink).await;
-            Ok(mark)
+            Ok(verification)
         }
         Err(why) if matches!(depth, DrillDepth::ApiServer(stop) if stop.is_cancelled()) => Err(why),
         Err(why) => {

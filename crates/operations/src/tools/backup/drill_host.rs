@@ -13,13 +13,13 @@ use kopsrun_cluster::etcd::temporary_etcd::{
 use kopsrun_journal::{EventSink, MessageLevel};
 use std::path::Path;
 
-/// Finds an etcd for data of the version `of`: one of the same minor version, or else of the next.
+/// Finds an etcd for data of the version `data_version`: one of the same minor version, or else of the next.
 ///
 /// The configured directory is searched first, then `PATH`, then the nodes, each with its own
 /// programs. With `node`, which has the data already, no other node is tried.
 pub(crate) async fn place(
     site: &ClusterSite,
-    of: ReleaseVersion,
+    data_version: ReleaseVersion,
     wanted: &DrillPrograms,
     node: Option<&RemoteHost>,
     sink: &dyn EventSink,
@@ -31,14 +31,16 @@ pub(crate) async fn place(
         }
     }
 
-    let exact = |version: ReleaseVersion| (version.major, version.minor) == (of.major, of.minor);
+    let exact = |version: ReleaseVersion| {
+        (version.major, version.minor) == (data_version.major, data_version.minor)
+    };
     if let Some(programs) = found.iter().find(|p| exact(p.version)) {
         return Ok(TemporaryEtcdHost::Here(programs.clone()));
     }
     if wanted.configured.is_none()
         && let Some(node) = on_node(
             site,
-            of,
+            data_version,
             wanted.release,
             wanted.image.as_deref(),
             node,
@@ -48,7 +50,10 @@ pub(crate) async fn place(
     {
         return Ok(TemporaryEtcdHost::Node(node));
     }
-    if let Some(programs) = found.iter().find(|p| p.version.can_start_from(of)) {
+    if let Some(programs) = found
+        .iter()
+        .find(|p| p.version.can_start_from(data_version))
+    {
         return Ok(TemporaryEtcdHost::Here(programs.clone()));
     }
 
@@ -59,10 +64,10 @@ pub(crate) async fn place(
     Err(StepFailure::new(match incompatible.as_slice() {
         [] => format!(
             "no etcd {}.{} was found with etcdutl in the same directory (before 3.6, etcdctl also works)",
-            of.major, of.minor
+            data_version.major, data_version.minor
         ),
         versions => format!(
-            "the data is from etcd {of}, and only incompatible etcd versions were found: {}",
+            "the data is from etcd {data_version}, and only incompatible etcd versions were found: {}",
             versions.join(", ")
         ),
     })
@@ -135,11 +140,11 @@ pub(crate) fn create_work_directory(
     Ok(directory)
 }
 
-/// Prepares an etcd on the first node that has one for data of the version `of`. With `release`,
+/// Prepares an etcd on the first node that has one for data of the version `data_version`. With `release`,
 /// only that etcd version is accepted. Returns `None` if no node has one.
 pub(super) async fn on_node(
     site: &ClusterSite,
-    of: ReleaseVersion,
+    data_version: ReleaseVersion,
     release: Option<ReleaseVersion>,
     image: Option<&str>,
     node: Option<&RemoteHost>,
@@ -150,7 +155,7 @@ pub(super) async fn on_node(
         None => status::remotes(site).await,
     };
     let releases = release.map_or_else(
-        || of.fitting_releases().into(),
+        || data_version.fitting_releases().into(),
         |only| vec![only.to_string()],
     );
     let tries: Vec<_> = releases
@@ -160,7 +165,7 @@ pub(super) async fn on_node(
 
     for (remote, release) in tries {
         match NodeEtcd::prepare(remote, release, image).await {
-            Ok(Some(node)) if node.version.can_start_from(of) => return Some(node),
+            Ok(Some(node)) if node.version.can_start_from(data_version) => return Some(node),
             Ok(Some(node)) => node.stop().await,
             Ok(None) => {}
             Err(error) => note(

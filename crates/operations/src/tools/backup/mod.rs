@@ -19,7 +19,7 @@ pub use drill_api_server::trial_start;
 
 use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
-use crate::facts::certs::etcd_files;
+use crate::facts::certs::etcd_files::{self, EtcdFileScope};
 use crate::facts::cluster_identity;
 use crate::hint::list_texts;
 use futures::future::join_all;
@@ -101,7 +101,8 @@ async fn read_sources(
     let connected = join_all(hosts.iter().map(|host| site.host(host))).await;
     let remotes: Vec<_> = connected.iter().flatten().collect();
     let added = record::collect_files(site, &remotes, is_serving, sink).await;
-    let etcd_files = etcd_files::list_for_backup(site, &remotes, true).await;
+    let scope = EtcdFileScope::CertificatesAndConfiguration;
+    let etcd_files = etcd_files::list_for_backup(site, &remotes, scope).await;
 
     let connected = connected.into_iter().map(|result| {
         result.map_err(|why| {

@@ -127,8 +127,11 @@ pub(crate) async fn collect_files(
         }
     }
 
-    let planes = groups::control_plane_hosts(site);
-    if !planes.iter().any(|plane| files.contains_key(plane)) {
+    let control_plane_hosts = groups::control_plane_hosts(site);
+    if !control_plane_hosts
+        .iter()
+        .any(|host| files.contains_key(host))
+    {
         return files;
     }
 
@@ -152,8 +155,8 @@ pub(crate) async fn collect_files(
         }
     }
 
-    for plane in planes {
-        if let Some(host_files) = files.get_mut(&plane) {
+    for host in control_plane_hosts {
+        if let Some(host_files) = files.get_mut(&host) {
             host_files.extend(shared.iter().cloned());
         }
     }
@@ -201,7 +204,7 @@ pub(crate) async fn read_images(
         images.extend(settings::items(&pod["status"]["containerStatuses"]).filter_map(digest));
     };
     kube.for_each_object("/api/v1/namespaces/kube-system/pods", |pod| {
-        add(pod.take_from_administrator());
+        add(pod.trust_as_admin_written());
     })
     .await?;
     Ok(images)

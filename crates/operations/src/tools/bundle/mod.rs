@@ -82,7 +82,7 @@ pub async fn create_bundle(
     let name = format!(".kopsrun-bundle-{}", std::process::id());
     let collected = directory.entry(name);
 
-    let made = async {
+    let creation = async {
         // The nodes' proxy doesn't apply to a controller that the inventory doesn't list.
         let proxy = if site.inventory.has_host(&options.host) {
             proxy::for_packages(site, &options.host)?
@@ -99,9 +99,9 @@ pub async fn create_bundle(
         let manifest = manifest.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))?;
         write_archive(manifest, &collected, &directory)
     };
-    let made = made.await;
+    let creation = creation.await;
     fs::remove_dir_all(&collected).ok();
-    made
+    creation
 }
 
 fn emit_note(sink: &dyn EventSink, level: MessageLevel, text: String) {

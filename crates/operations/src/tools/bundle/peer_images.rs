@@ -136,7 +136,7 @@ impl PeerImages<'_> {
     async fn read_peers(&self, new_host: &str) -> Vec<ImagePeer> {
         let is_usable = |host: &String| {
             let node = node::find(&self.cx.site, self.nodes, host).filter(|node| is_ready(node));
-            let info = node.and_then(|node| system_info(node).take_for_own_node());
+            let info = node.and_then(|node| system_info(node).use_for_this_node_only());
             host != new_host && info.is_some_and(|info| info.architecture == self.architecture)
         };
         let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
@@ -222,8 +222,8 @@ fn choose_source<'a>(offers: &[(bool, Option<&'a str>)]) -> Result<(usize, &'a s
         holders().filter(|(_, other)| other == digest).count() >= workers.min(2)
     };
 
-    let of_plane = holders().find(|(index, _)| offers[*index].0);
-    of_plane
+    let on_control_plane = holders().find(|(index, _)| offers[*index].0);
+    on_control_plane
         .or_else(|| holders().find(is_confirmed))
         .ok_or(match holders().next() {
             Some(_) => {

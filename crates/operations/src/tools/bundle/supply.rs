@@ -154,9 +154,7 @@ impl HostBundle {
         );
         let path = format!("{dir}/install");
         let rights = ["0755", "root", "root"];
-        remote
-            .write(&path, script.as_bytes(), rights, false)
-            .await?;
+        remote.write(&path, script.as_bytes(), rights).await?;
         Ok(())
     }
 

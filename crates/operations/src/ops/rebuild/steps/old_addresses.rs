@@ -36,7 +36,7 @@ pub(super) async fn warn_of_old_addresses(
         ("DaemonSet", "/apis/apps/v1/daemonsets", "spec"),
         ("Deployment", "/apis/apps/v1/deployments", "spec"),
     ] {
-        let objects = json!(kube.objects(path).await?.take_to_show());
+        let objects = json!(kube.objects(path).await?.use_for_display());
         for object in items(&objects)
             .filter(|object| names_any(&object[part].to_string().replace("\\n", " "), &gone))
         {

@@ -92,7 +92,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
             stale.push(pod);
         }
     };
-    kube.for_each_pod(None, |pod| keep_stale(pod.take_for_own_object()))
+    kube.for_each_pod(None, |pod| keep_stale(pod.use_for_this_object_only()))
         .await?;
     for pod in &stale {
         kube.force_delete_pod(pod).await?;
@@ -102,7 +102,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
     for attachment in kube
         .objects(attachments)
         .await?
-        .take_from_administrator()
+        .trust_as_admin_written()
         .unwrap_or_default()
     {
         rebuild_context
@@ -168,7 +168,7 @@ async fn reset_nodes(
                 .await?;
         }
 
-        if let Some(id) = kube::provider_id(&node).take_to_show() {
+        if let Some(id) = kube::provider_id(&node).use_for_display() {
             rebuild_context.cx.warn(None, format!(
                 "{name} keeps the provider id {id}: if that was the old machine, delete the node and restart its kubelet"
             ));

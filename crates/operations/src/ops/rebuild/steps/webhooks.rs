@@ -35,7 +35,7 @@ async fn list_configurations(kube: &KubeClient) -> Result<Vec<(String, Json)>, S
         for object in kube
             .objects(&path)
             .await?
-            .take_from_administrator()
+            .trust_as_admin_written()
             .unwrap_or_default()
         {
             all.push((
@@ -76,7 +76,7 @@ async fn add_conditions(rebuild_context: &RebuildContext) -> Result<(), StepFail
 
     let mut of_network = BTreeSet::new();
     kube.for_each_pod(None, |pod| {
-        of_network.extend(find_network_namespace(pod.take_to_confirm()));
+        of_network.extend(find_network_namespace(pod.use_with_cross_check()));
     })
     .await?;
     let webhooks = all

@@ -164,7 +164,7 @@ async fn install(
     run_tag(renewal, &remote.name, "save", &[&place.path]).await?;
     let [mode, owner, group] = &place.rights;
     remote
-        .write(&place.path, text.expose(), [mode, owner, group], false)
+        .write(&place.path, text.expose(), [mode, owner, group])
         .await?;
     Ok(())
 }

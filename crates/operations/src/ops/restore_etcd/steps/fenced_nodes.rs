@@ -51,7 +51,7 @@ async fn run(TaintContext { cx, names }: &TaintContext) -> Result<String, StepFa
     let kube = node::open(&cx.site).await?;
     for name in names {
         if kube.node(name).await?.is_some() {
-            set_out_of_service(&kube, name, true).await?;
+            set_out_of_service(&kube, name).await?;
         }
     }
     Ok(list_some(names))

@@ -50,15 +50,17 @@ pub(in crate::ops::restore_etcd) fn find_additions(
         return Ok((Vec::new(), notes));
     }
 
-    let of_set = state.archived_encryption(set).attempt();
+    let archived_file = state.archived_encryption(set).attempt();
     let Ok(used) = state.snapshot_keys(set).attempt()? else {
         return Ok((Vec::new(), notes));
     };
-    let of_set = of_set?.unwrap_or(None).filter(|file| !file.has_kms());
+    let archived_file = archived_file?
+        .unwrap_or(None)
+        .filter(|file| !file.has_kms());
     let installed = nodes
         .iter()
         .flat_map(|node| node.file.iter().chain(&node.retired));
-    let known = of_set
+    let known = archived_file
         .into_iter()
         .chain(installed.map(|file| &file.content))
         .flat_map(EncryptionFile::keys);
@@ -109,32 +111,25 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence("add the older keys after the current ones, for reading only")
 }
 
-/// Writes the encryption configurations, or only compares them if `is_check` is set. Returns true
-/// if any file differed.
-async fn write_files(restore: &RestoreContext, is_check: bool) -> Result<bool, StepFailure> {
-    let mut is_changed = false;
-    for KeyAddition {
-        host,
-        path,
-        rights: [mode, owner, group],
-        content,
-    } in &restore.keys
-    {
-        let remote = restore.cx.site.host(host).await?;
-        is_changed |= remote
-            .write(path, &content.to_bytes(), [mode, owner, group], is_check)
+async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+    let mut differs = false;
+    for addition in &restore.keys {
+        let remote = restore.cx.site.host(&addition.host).await?;
+        let content = addition.content.to_bytes();
+        let rights = addition.rights.each_ref().map(String::as_str);
+        differs |= remote
+            .would_change_file(&addition.path, &content, rights)
             .await?;
     }
-    Ok(is_changed)
-}
-
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
-    Ok(StepCheck::done_if(
-        !write_files(restore, true).await?,
-        "all have them",
-    ))
+    Ok(StepCheck::done_if(!differs, "all have them"))
 }
 
 async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
-    write_files(restore, false).await.map(drop)
+    for addition in &restore.keys {
+        let remote = restore.cx.site.host(&addition.host).await?;
+        let content = addition.content.to_bytes();
+        let rights = addition.rights.each_ref().map(String::as_str);
+        remote.write(&addition.path, &content, rights).await?;
+    }
+    Ok(())
 }

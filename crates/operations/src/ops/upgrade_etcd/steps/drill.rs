@@ -19,18 +19,18 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// the last member has that version.
 const AGREEMENT_LIMIT: Duration = Duration::from_secs(60);
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
-    let version = of.version;
+pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
+    let version = release_step.version;
     StepDefinition::once(&format!("drill-{version}"), run)
         .title(format!("Test etcd {version} with a new backup"))
         .sentence(format!(
             "check for v2 data, repair the stored member list, take a backup, and run a restore drill with etcd {version}"
         ))
-        .bind_context(of)
+        .bind_context(release_step)
 }
 
-async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
-    let etcd_upgrade = &of.etcd_upgrade;
+async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
+    let etcd_upgrade = &release_step.etcd_upgrade;
     let site = &etcd_upgrade.cx.site;
 
     let etcd = etcd_upgrade.cx.etcd().await?;
@@ -41,8 +41,8 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
         .filter_map(super::running_version)
         .min()
         .unwrap_or_default();
-    if oldest.minor < of.version.minor && of.version.minor >= 6 {
-        if of.version.minor == 6 {
+    if oldest.minor < release_step.version.minor && release_step.version.minor >= 6 {
+        if release_step.version.minor == 6 {
             // 3.5.32 repairs the entry of a promoted learner only when that member starts, and only
             // on the members that have 3.5.32 by then.
             for seen in &view.members {
@@ -58,12 +58,12 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
                     "the stored member list",
                     PAUSE,
                     AGREEMENT_LIMIT,
-                    || check_stored(of, member),
+                    || check_stored(release_step, member),
                     StepFailure::new,
                 )
                 .await?;
-            if of.version.minor == 6 {
-                check_v2_data(of, &member.host).await?;
+            if release_step.version.minor == 6 {
+                check_v2_data(release_step, &member.host).await?;
             }
         }
     }
@@ -80,10 +80,12 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
     let set = backup::create(site, &create, &etcd_upgrade.cx).await?;
 
     let programs = drill::DrillPrograms {
-        image: etcd_upgrade.releases[&of.version].image.clone(),
-        configured: etcd_upgrade.releases[&of.version].programs.clone(),
+        image: etcd_upgrade.releases[&release_step.version].image.clone(),
+        configured: etcd_upgrade.releases[&release_step.version]
+            .programs
+            .clone(),
         path: Vec::new(),
-        release: Some(of.version),
+        release: Some(release_step.version),
     };
     let proof = drill::drill(site, &set, &programs, &etcd_upgrade.cx).await?;
     Ok(format!(
@@ -95,11 +97,11 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
 /// Checks the member list and the cluster version in a member's database, because etcd uses that
 /// list from 3.6 on. The inner error is a condition that may clear with time.
 async fn check_stored(
-    of: &ReleaseStep,
+    release_step: &ReleaseStep,
     member: &UpgradedMember,
 ) -> Result<Result<(), String>, StepFailure> {
     let host = &member.host.name;
-    let cx = &of.etcd_upgrade.cx;
+    let cx = &release_step.etcd_upgrade.cx;
     let stored = stored_members::read(&cx.site, cx.etcd().await?, member.id, host).await?;
     if !stored.differences.is_empty() {
         let differences = stored.differences.join(", ");
@@ -108,21 +110,21 @@ async fn check_stored(
         )));
     }
     let is_agreed = ReleaseVersion::parse(&stored.version)
-        .is_some_and(|agreed| of.version.can_start_from(agreed));
+        .is_some_and(|agreed| release_step.version.can_start_from(agreed));
     Ok(is_agreed
         .then_some(())
         .ok_or_else(|| format!("the cluster version is still {} on {host}", stored.version)))
 }
 
 /// Checks again for v2 data, because the host may by now have an `etcdutl` that can tell.
-async fn check_v2_data(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
+async fn check_v2_data(release_step: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
     let name = &host.name;
-    match v2_data::find(&of.connect_host(host).await?, host).await? {
+    match v2_data::find(&release_step.connect_host(host).await?, host).await? {
         V2Data::Absent => {}
         V2Data::Present => {
             return Err(StepFailure::new(format!("{name} has v2 data")).hint(v2_data::ADVICE));
         }
-        V2Data::InLog => of.etcd_upgrade.cx.warn(
+        V2Data::InLog => release_step.etcd_upgrade.cx.warn(
             Some(name),
             "the etcd log has v2 writes, and the host has no etcdutl that can check them"
                 .to_owned(),

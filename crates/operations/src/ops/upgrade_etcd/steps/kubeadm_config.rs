@@ -11,25 +11,32 @@ use kopsrun_cluster::kube::ConfigMap;
 use kopsrun_cluster::kube::KubeClient;
 use std::sync::Arc;
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
+pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
     StepDefinition::new("kubeadm-config", check, run)
         .title("Set the etcd version in kubeadm-config")
         .sentence(
             "set etcd.local.imageTag in the ConfigMap kubeadm-config, so that kubeadm uses this version from now on",
         )
-        .bind_context(of)
+        .bind_context(release_step)
 }
 
 /// Returns the ConfigMap with the new image, or `None` if there is nothing to change.
-async fn changed_map(of: &ReleaseStep) -> Result<Option<(KubeClient, ConfigMap)>, StepFailure> {
-    let Some(kube) = node::open_if_there(&of.etcd_upgrade.cx.site).await? else {
+async fn changed_map(
+    release_step: &ReleaseStep,
+) -> Result<Option<(KubeClient, ConfigMap)>, StepFailure> {
+    let Some(kube) = node::open_if_there(&release_step.etcd_upgrade.cx.site).await? else {
         return Ok(None);
     };
     let map = kube.config_map("kube-system", "kubeadm-config").await?;
     Ok(map.and_then(|mut map| {
         let text = map.data.as_mut()?.get_mut("ClusterConfiguration")?;
-        *text = with_image(text, of.etcd_upgrade.releases[&of.version].image.as_ref()?)
-            .filter(|new| new != text)?;
+        *text = with_image(
+            text,
+            release_step.etcd_upgrade.releases[&release_step.version]
+                .image
+                .as_ref()?,
+        )
+        .filter(|new| new != text)?;
         Some((kube, map))
     }))
 }
@@ -60,15 +67,15 @@ fn with_image(text: &str, image: &str) -> Option<String> {
     ))
 }
 
-async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
+async fn check(release_step: &ReleaseStep) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::done_if(
-        changed_map(of).await?.is_none(),
+        changed_map(release_step).await?.is_none(),
         "no other etcd version is configured",
     ))
 }
 
-async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
-    if let Some((kube, map)) = changed_map(of).await? {
+async fn run(release_step: &ReleaseStep) -> Result<(), StepFailure> {
+    if let Some((kube, map)) = changed_map(release_step).await? {
         kube.replace_config_map(&map).await?;
     }
     Ok(())

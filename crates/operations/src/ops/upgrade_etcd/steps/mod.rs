@@ -129,7 +129,7 @@ impl ReleaseStep {
             Ok(self
                 .running_version()
                 .await
-                .filter(|now| is_wanted(*now))
+                .filter(|running| is_wanted(*running))
                 .map(drop)
                 .ok_or_else(String::new))
         };

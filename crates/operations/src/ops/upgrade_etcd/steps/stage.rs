@@ -9,40 +9,41 @@ use futures::future::try_join_all;
 use kopsrun_safe_types::foreign::JoinName;
 use std::sync::Arc;
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
-    let version = of.version;
+pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
+    let version = release_step.version;
     StepDefinition::once(&format!("stage-{version}"), run)
         .title(format!("Copy etcd {version} to the hosts"))
         .sentence(format!(
             "copy the binaries or pull the image of etcd {version} on all hosts; the running etcd is not changed yet"
         ))
-        .bind_context(of)
+        .bind_context(release_step)
 }
 
-async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
+async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
     try_join_all(
-        of.etcd_upgrade
+        release_step
+            .etcd_upgrade
             .members
             .iter()
-            .map(|member| stage_release(of, &member.host)),
+            .map(|member| stage_release(release_step, &member.host)),
     )
     .await?;
     Ok("available on all hosts".to_owned())
 }
 
-async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
-    let kept = of.releases_directory();
-    let release = &of.etcd_upgrade.releases[&of.version];
-    let remote = of.connect_host(host).await?;
-    let version = of.version.to_string();
-    let dir = format!("{kept}/{}", of.version);
+async fn stage_release(release_step: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
+    let releases_directory = release_step.releases_directory();
+    let release = &release_step.etcd_upgrade.releases[&release_step.version];
+    let remote = release_step.connect_host(host).await?;
+    let version = release_step.version.to_string();
+    let dir = format!("{releases_directory}/{}", release_step.version);
 
     if release.image.is_some() && host.service.pod {
-        of.run_tag(host, "pull", &version).await?;
+        release_step.run_tag(host, "pull", &version).await?;
     } else if let Some((new, old)) = release.image.as_ref().zip(host.service.image()) {
         // The script that calls Docker takes the place of the binary, so that it is installed,
         // saved and rolled back like one.
-        of.run_tag(host, "unpack", &version).await?;
+        release_step.run_tag(host, "unpack", &version).await?;
         let script = host
             .service
             .instance
@@ -61,7 +62,6 @@ async fn stage_release(of: &ReleaseStep, host: &RestoreHost) -> Result<(), StepF
                 &format!("{dir}/etcd"),
                 script.as_bytes(),
                 ["0755", "0", "0"],
-                false,
             )
             .await?;
     } else if let Some(programs) = &release.programs {

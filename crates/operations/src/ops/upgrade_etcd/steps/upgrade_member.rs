@@ -11,25 +11,29 @@ use crate::facts::node::api;
 use crate::ops::upgrade_etcd::settings;
 use std::sync::Arc;
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
-    let host = &of.member().host.name;
-    let version = of.version;
+pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
+    let host = &release_step.member().host.name;
+    let version = release_step.version;
     StepDefinition::new(&format!("{host}-{version}"), check, run)
         .title(format!("Upgrade etcd on {host} to {version}"))
         .sentence(format!(
             "restart etcd on {host} with {version}, wait until it is healthy, and compare hashes"
         ))
         .undo(undo)
-        .undo_only_if(|of| of.failure.get().is_some())
-        .bind_context(of)
+        .undo_only_if(|release_step| release_step.failure.get().is_some())
+        .bind_context(release_step)
 }
 
-async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
-    if of.running_version().await >= Some(of.version)
-        && (!of.member().serves_api
-            || api::answers(&of.etcd_upgrade.cx.site, &of.member().host.name).await)
+async fn check(release_step: &ReleaseStep) -> Result<StepCheck, StepFailure> {
+    if release_step.running_version().await >= Some(release_step.version)
+        && (!release_step.member().serves_api
+            || api::answers(
+                &release_step.etcd_upgrade.cx.site,
+                &release_step.member().host.name,
+            )
+            .await)
     {
-        Ok(verify::check_equal_data(of)
+        Ok(verify::check_equal_data(release_step)
             .await
             .map_or_else(StepCheck::Blocked, StepCheck::Done))
     } else {
@@ -37,35 +41,43 @@ async fn check(of: &ReleaseStep) -> Result<StepCheck, StepFailure> {
     }
 }
 
-async fn run(of: &ReleaseStep) -> Result<(), StepFailure> {
+async fn run(release_step: &ReleaseStep) -> Result<(), StepFailure> {
     let change = async {
         // A resumed run must not skip the data check that stopped the earlier run.
-        let running = of.running_version().await;
-        if running
-            .is_some_and(|now| now >= of.version || !of.member().is_restarting_with(of.version))
-        {
-            verify::check_equal_data(of).await?;
+        let running = release_step.running_version().await;
+        if running.is_some_and(|running| {
+            running >= release_step.version
+                || !release_step
+                    .member()
+                    .is_restarting_with(release_step.version)
+        }) {
+            verify::check_equal_data(release_step).await?;
         }
 
-        let before = format!("before-{}", of.version);
-        of.run_tag(&of.member().host, "save", &before).await?;
-        restart_with_release(of).await.inspect_err(|why| {
-            of.failure.get_or_init(|| why.message.clone());
-        })?;
+        let saved_directory = format!("before-{}", release_step.version);
+        release_step
+            .run_tag(&release_step.member().host, "save", &saved_directory)
+            .await?;
+        restart_with_release(release_step)
+            .await
+            .inspect_err(|why| {
+                release_step.failure.get_or_init(|| why.message.clone());
+            })?;
+        // The member has restarted already, so no component is left to restart.
         Ok(Vec::new())
     };
-    of.reconfigure().run(change).await
+    release_step.reconfigure().run(change).await
 }
 
-async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
-    let host = &of.member().host;
-    let version = of.version;
-    let remote = of.connect_host(host).await?;
+async fn restart_with_release(release_step: &ReleaseStep) -> Result<(), StepFailure> {
+    let host = &release_step.member().host;
+    let version = release_step.version;
+    let remote = release_step.connect_host(host).await?;
     let (text, [mode, owner, group]) = read_settings_file(&remote, &host.settings.file).await?;
     let (mut text, _) = settings::translate(&text, version.minor).map_err(StepFailure::new)?;
     if let (Some(old), Some(new)) = (
         settings::image_of(&text),
-        &of.etcd_upgrade.releases[&version].image,
+        &release_step.etcd_upgrade.releases[&version].image,
     ) {
         text = text.replace(old, new);
     }
@@ -75,21 +87,20 @@ async fn restart_with_release(of: &ReleaseStep) -> Result<(), StepFailure> {
             &host.settings.file,
             text.as_bytes(),
             [&mode, &owner, &group],
-            false,
         )
         .await?;
-    of.install(&version.to_string()).await?;
-    of.wait_for(|now| now >= version).await
+    release_step.install(&version.to_string()).await?;
+    release_step.wait_for(|running| running >= version).await
 }
 
-async fn undo(of: &ReleaseStep) -> Result<String, StepFailure> {
-    if of.running_version().await >= Some(of.version) {
+async fn undo(release_step: &ReleaseStep) -> Result<String, StepFailure> {
+    if release_step.running_version().await >= Some(release_step.version) {
         return Ok("the member is now healthy and stays upgraded".to_owned());
     }
-    if go_back::restore(of).await.is_err() {
+    if go_back::restore(release_step).await.is_err() {
         // The member may have been the last one, and only slow. Then the cluster already has the
         // new version, and the old program can't start.
-        restart_with_release(of).await?;
+        restart_with_release(release_step).await?;
         return Ok(
             "the old version no longer starts; the member is healthy with the new one".to_owned(),
         );

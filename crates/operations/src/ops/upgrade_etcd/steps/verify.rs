@@ -8,32 +8,33 @@ use crate::ops::upgrade_etcd::running_version;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) fn step(of: &Arc<ReleaseStep>) -> SharedStep {
+pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
     StepDefinition::once("verify", run)
         .title("Verify the etcd cluster")
         .sentence(
             "check that all members are healthy, with the same version and equal data; then delete the saved binaries",
         )
-        .bind_context(of)
+        .bind_context(release_step)
 }
 
-async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
-    let etcd = of.etcd_upgrade.cx.etcd().await?;
+async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
+    let etcd = release_step.etcd_upgrade.cx.etcd().await?;
     let probe = || async {
         let view = etcd.cluster_view().await?;
         let other = view
             .members
             .iter()
-            .find(|seen| running_version(seen) != Some(of.version));
+            .find(|seen| running_version(seen) != Some(release_step.version));
         Ok(other.map_or(Ok(()), |seen| {
             Err(format!(
                 "the member {} isn't healthy with etcd {}",
                 seen.member.label(),
-                of.version
+                release_step.version
             ))
         }))
     };
-    of.etcd_upgrade
+    release_step
+        .etcd_upgrade
         .cx
         .wait()
         .until(
@@ -44,19 +45,23 @@ async fn run(of: &ReleaseStep) -> Result<String, StepFailure> {
             StepFailure::new,
         )
         .await?;
-    let proof = check_equal_data(of).await?;
+    let proof = check_equal_data(release_step).await?;
 
-    let cx = &of.etcd_upgrade.cx;
-    crate::facts::cluster_identity::note_etcd_version(&cx.site, of.version, cx);
-    let kept = of.releases_directory();
-    for member in &of.etcd_upgrade.members {
-        of.connect_host(&member.host).await?.remove(kept).await?;
+    let cx = &release_step.etcd_upgrade.cx;
+    crate::facts::cluster_identity::note_etcd_version(&cx.site, release_step.version, cx);
+    let releases_directory = release_step.releases_directory();
+    for member in &release_step.etcd_upgrade.members {
+        release_step
+            .connect_host(&member.host)
+            .await?
+            .remove(releases_directory)
+            .await?;
     }
     Ok(proof)
 }
 
-pub(super) async fn check_equal_data(of: &ReleaseStep) -> Result<String, StepFailure> {
-    let etcd = of.etcd_upgrade.cx.etcd().await?;
+pub(super) async fn check_equal_data(release_step: &ReleaseStep) -> Result<String, StepFailure> {
+    let etcd = release_step.etcd_upgrade.cx.etcd().await?;
     match etcd.compare_hashes(&etcd.members().await?).await? {
         (revision, true) => Ok(format!("equal data at revision {revision}")),
         (revision, false) => Err(StepFailure::new(format!(

@@ -73,7 +73,7 @@ async fn list_missing<'a>(
         let content = file.content.expose();
         existing
             .get(file.path.as_str())
-            .is_none_or(|now| !content.is_empty() && now.bytes.expose() != content)
+            .is_none_or(|current| !content.is_empty() && current.bytes.expose() != content)
     };
     Ok(creation.seed_files.iter().filter(is_missing).collect())
 }
@@ -100,7 +100,7 @@ async fn write_seed_files(creation: &CreateContext) -> Result<(), StepFailure> {
             remote.make_directories(directory.as_slice(), "755").await?;
             let mode = format!("{:04o}", file.mode & 0o777);
             remote
-                .write(path, file.content.expose(), [&mode, "root", "root"], false)
+                .write(path, file.content.expose(), [&mode, "root", "root"])
                 .await?;
         }
         Ok(())

@@ -191,7 +191,7 @@ impl NodeJoins<'_> {
                     "0600"
                 };
                 remote
-                    .write(path, file.bytes.expose(), [mode, "root", "root"], false)
+                    .write(path, file.bytes.expose(), [mode, "root", "root"])
                     .await?;
             }
         }

@@ -42,9 +42,7 @@ async fn write_file(remote: &RemoteHost, path: &str, content: &[u8]) -> Result<(
         .map(|parts| parts.0)
         .filter(|dir| !dir.is_empty());
     remote.make_directories(directory.as_slice(), "755").await?;
-    remote
-        .write(path, content, ["0600", "0", "0"], false)
-        .await?;
+    remote.write(path, content, ["0600", "0", "0"]).await?;
     Ok(())
 }
 

@@ -159,7 +159,7 @@ impl JoinContext {
     async fn prepare_system(&self, new_node: &NewNode) -> Result<(), StepFailure> {
         let system = &self.peer.system;
         let packages = &new_node.plan.packages;
-        let shares = &new_node.plan.files;
+        let node_files = &new_node.plan.files;
         let remote = &self.connect(new_node).await?;
 
         // Keep the file on a registered node, where it means that the join is unfinished.
@@ -171,7 +171,7 @@ impl JoinContext {
         self.place_files(new_node, &packages.sources).await?;
 
         let owners = |index: usize| {
-            let rights = shares.iter().flat_map(|share| match share {
+            let rights = node_files.iter().flat_map(|node_file| match node_file {
                 NodeFile::File { rights, .. } => vec![rights],
                 NodeFile::Sibling(s) => vec![&s.rights, &s.key_rights],
             });

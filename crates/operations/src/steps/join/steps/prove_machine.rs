@@ -75,7 +75,7 @@ impl JoinContext {
             ("node_kubelet_command", json!(command)),
         ];
         let Err(why) = self.run_part(new_node, "try-kubelet", variables).await else {
-            remote.write(PROVEN, b"", ["0644", "0", "0"], false).await?;
+            remote.write(PROVEN, b"", ["0644", "0", "0"]).await?;
             return Ok(());
         };
 

@@ -223,12 +223,7 @@ impl JoinContext {
             .await?;
         let signed = self.cx.kube().await?.sign_kubelet(name, &request).await?;
         remote
-            .write(
-                &format!("{dir}/kopsrun.crt"),
-                signed.as_bytes(),
-                PRIVATE,
-                false,
-            )
+            .write(&format!("{dir}/kopsrun.crt"), signed.as_bytes(), PRIVATE)
             .await?;
         self.run_part(
             new_node,
@@ -244,7 +239,7 @@ impl JoinContext {
             .await?
             .kubeconfig("kubelet", &credentials);
         remote
-            .write(&self.peer.kubeconfig_path, text.as_bytes(), PRIVATE, false)
+            .write(&self.peer.kubeconfig_path, text.as_bytes(), PRIVATE)
             .await?;
         Ok(())
     }
@@ -283,10 +278,10 @@ impl JoinContext {
 
         let remote = &self.connect(new_node).await?;
         remote
-            .write(JOIN_ACCESS, access.as_bytes(), PRIVATE, false)
+            .write(JOIN_ACCESS, access.as_bytes(), PRIVATE)
             .await?;
         remote
-            .write(JOIN, configuration.as_bytes(), PRIVATE, false)
+            .write(JOIN, configuration.as_bytes(), PRIVATE)
             .await?;
         self.run_part(
             new_node,

@@ -5,7 +5,9 @@ use crate::engine::hooks::{HookMoment, HookVariables};
 use crate::engine::step::StepDefinition;
 use crate::engine::{MAX_CHECKS, PAUSE, SharedStep, StepCheck, StepFailure};
 use crate::facts::node::api;
-use crate::steps::rolling::{RollingContext, RollingTarget, names, sliding_window};
+use crate::steps::rolling::{
+    NodeAvailability, RollingContext, RollingTarget, names, sliding_window,
+};
 use crate::steps::{drain, maintenance_cordon, readiness, supervise};
 use crate::wording::list_some;
 use kopsrun_journal::EventSink;
@@ -173,7 +175,9 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
                     let kube = rollout.cx.kube().await?;
                     released.push(maintenance_cordon::release(kube, &target.name).await?);
                 }
-                rollout.change.note_service(rollout, &target.host, true)?;
+                rollout
+                    .change
+                    .note_service(rollout, &target.host, NodeAvailability::InService)?;
             }
             Some(NodeProgress::Changed(why)) => {
                 stuck.push(target.host.as_str());
@@ -308,7 +312,9 @@ impl NodeWave {
                 .insert(host.clone(), NodeProgress::Held);
         }
         self.hook(HookMoment::Before, target).await?;
-        rollout.change.note_service(rollout, host, false)?;
+        rollout
+            .change
+            .note_service(rollout, host, NodeAvailability::OutOfService)?;
 
         let mut ready = target.ready.clone();
         if target.is_node {
@@ -336,7 +342,9 @@ impl NodeWave {
         if target.is_node {
             maintenance_cordon::release(kube, name).await?;
         }
-        rollout.change.note_service(rollout, host, true)?;
+        rollout
+            .change
+            .note_service(rollout, host, NodeAvailability::InService)?;
 
         if rollout.options.soak.is_zero() {
             return Ok(());
@@ -350,7 +358,9 @@ impl NodeWave {
         let fit = self.wait_until_fit(target, &ready).await;
         if fit.is_err() && target.is_node {
             rollout.cordon(name).await?;
-            rollout.change.note_service(rollout, host, false)?;
+            rollout
+                .change
+                .note_service(rollout, host, NodeAvailability::OutOfService)?;
         }
         fit
     }

@@ -77,7 +77,7 @@ impl EtcdDirectory {
             Self::Controller(path) => Ok(host::files::put(&path.entry(name), content, 0o600)?),
             Self::Node(remote, path) => {
                 let path = format!("{path}/{name}");
-                let written = remote.write(&path, content, ["0600", "0", "0"], false);
+                let written = remote.write(&path, content, ["0600", "0", "0"]);
                 written.await.map(drop)
             }
         }

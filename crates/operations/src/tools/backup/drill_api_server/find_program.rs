@@ -1,4 +1,4 @@
-//! Finds a kube-apiserver of the set's version. A node's program is run only on that node.
+//! Finds a kube-apiserver of the backup set's version. A node's program is run only on that node.
 
 use crate::tools::backup::drill::DrillPrograms;
 use futures::future::join_all;
@@ -18,7 +18,7 @@ pub(super) struct ApiServerProgram {
 impl ApiServerProgram {
     pub(super) async fn find_on_controller(
         programs: &DrillPrograms,
-        of_set: Option<ReleaseVersion>,
+        set_version: Option<ReleaseVersion>,
     ) -> Option<Self> {
         let mut found = Vec::new();
         for directory in programs.configured.iter().chain(&programs.path) {
@@ -33,20 +33,20 @@ impl ApiServerProgram {
                 found.push(Self { path, version });
             }
         }
-        choose_program(found, of_set)
+        choose_program(found, set_version)
     }
 
     pub(super) async fn find_on_node(
         remote: &RemoteHost,
-        of_set: Option<ReleaseVersion>,
+        set_version: Option<ReleaseVersion>,
     ) -> Option<Self> {
-        // Try the supervised program first, which may be in a container, then the installed ones.
+        // Prefer the program that the node's static pod or systemd unit starts to the installed ones.
         let machine = MachineModel::read(remote).await.ok()?;
-        let supervised = machine
+        let in_use = machine
             .instances(ComponentKind::ApiServer)
             .filter_map(ComponentState::program_on_host);
         let installed = PROGRAM_DIRECTORIES.map(|directory| format!("{directory}/kube-apiserver"));
-        let queries = supervised.chain(installed).map(async |path| {
+        let queries = in_use.chain(installed).map(async |path| {
             let version = remote.query(&[&path, "--version"]).await.ok()?.output;
             let version = ReleaseVersion::parse(&version)?;
             Some(Self { path, version })
@@ -55,7 +55,7 @@ impl ApiServerProgram {
             .await
             .into_iter()
             .flatten();
-        choose_program(found.collect(), of_set)
+        choose_program(found.collect(), set_version)
     }
 }
 
@@ -63,13 +63,16 @@ impl ApiServerProgram {
 /// names no version, chooses the first program, which is the one in use.
 fn choose_program(
     found: Vec<ApiServerProgram>,
-    of_set: Option<ReleaseVersion>,
+    set_version: Option<ReleaseVersion>,
 ) -> Option<ApiServerProgram> {
     let minor = |version: ReleaseVersion| (version.major, version.minor);
-    found
-        .into_iter()
-        .filter(|program| of_set.is_none_or(|version| minor(version) == minor(program.version)))
-        .min_by_key(|program| Some(program.version) != of_set)
+    let exact = found
+        .iter()
+        .find(|program| Some(program.version) == set_version);
+    let compatible = found
+        .iter()
+        .find(|program| set_version.is_none_or(|version| minor(version) == minor(program.version)));
+    exact.or(compatible).cloned()
 }
 
 #[cfg(test)]
@@ -78,12 +81,12 @@ mod tests {
 
     #[test]
     fn only_the_minor_version_of_the_set_will_do() {
-        let choose = |of_set: &str| {
+        let choose = |set_version: &str| {
             let found = ["1.35.2", "1.34.9", "1.34.3"].map(|version| ApiServerProgram {
                 path: version.to_owned(),
                 version: ReleaseVersion::parse(version).expect("a version"),
             });
-            choose_program(found.into(), ReleaseVersion::parse(of_set)).map(|one| one.path)
+            choose_program(found.into(), ReleaseVersion::parse(set_version)).map(|one| one.path)
         };
         assert_eq!(choose("v1.34.3").as_deref(), Some("1.34.3"));
         assert_eq!(choose("v1.34.1").as_deref(), Some("1.34.9"));

@@ -166,9 +166,9 @@ impl ApiServerDrill<'_> {
             return Ok(None);
         };
 
-        let of = ReleaseVersion::parse(&self.snapshot.etcd_version).unwrap_or_default();
+        let data_version = ReleaseVersion::parse(&self.snapshot.etcd_version).unwrap_or_default();
         let Some(mut etcd) =
-            drill_host::on_node(self.site, of, None, None, Some(remote), self.sink).await
+            drill_host::on_node(self.site, data_version, None, None, Some(remote), self.sink).await
         else {
             return Ok(None);
         };
@@ -285,12 +285,12 @@ pub(crate) async fn read_set_encryption(
     site: &ClusterSite,
     set: &BackupSet,
 ) -> Result<Option<Secret<Vec<u8>>>, StepFailure> {
-    for plane in set
+    for archive in set
         .manifest
         .control_planes(&groups::control_plane_hosts(site))
     {
         let files = set
-            .read_api_server(plane, &site.backup_keys)
+            .read_api_server(archive, &site.backup_keys)
             .await?
             .unwrap_or_default();
         if let Some(file) = files.file_of_flag(encryption::FLAG) {

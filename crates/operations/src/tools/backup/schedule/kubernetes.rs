@@ -43,7 +43,7 @@ pub fn cronjob(job: &ScheduledJob, pod: &PodOptions<'_>) -> Result<String, Strin
     let named = words.filter_map(|word| {
         let path = FILES.iter().find_map(|option| word.strip_prefix(option));
         let of_vault = || Some(word.strip_prefix("--vault-id=")?.split_once('@')?.1);
-        // Our own path, or the operator's.
+        // Our own path or the operator's is trusted, so `join` needs no check for `..`.
         Some(job.directory.join(path.or_else(of_vault)?))
     });
     let variables = list_variable_files(job)

@@ -64,7 +64,7 @@ impl ScheduledJob {
     fn inventories(&self) -> Vec<PathBuf> {
         let words = self.create.iter();
         let named = words.filter_map(|word| word.strip_prefix("--inventory="));
-        // Our own path, or the operator's.
+        // Our own path or the operator's is trusted, so `join` needs no check for `..`.
         let named: Vec<PathBuf> = named.map(|path| self.directory.join(path)).collect();
         if named.is_empty() {
             vec![self.directory.clone()]
@@ -313,24 +313,28 @@ mod tests {
 
     #[test]
     fn a_job_takes_neither_the_name_nor_the_metrics_of_another() {
-        let of = |name: &str, directory: &str, inventory: &str| ScheduledJob {
+        let make_job = |name: &str, directory: &str, inventory: &str| ScheduledJob {
             name: name.to_owned(),
             directory: directory.into(),
             create: vec![format!("--inventory={inventory}")],
             metrics: Some("/metrics".into()),
             ..job()
         };
-        let there = [of("a", "/one", "hosts.yml")];
-        assert!(of("a", "/one", "hosts.yml").check_conflicts(&there).is_ok());
+        let there = [make_job("a", "/one", "hosts.yml")];
         assert!(
-            of("a", "/", "/one/hosts.yml")
+            make_job("a", "/one", "hosts.yml")
                 .check_conflicts(&there)
                 .is_ok()
         );
-        let why = of("a", "/two", "hosts.yml").check_conflicts(&there);
+        assert!(
+            make_job("a", "/", "/one/hosts.yml")
+                .check_conflicts(&there)
+                .is_ok()
+        );
+        let why = make_job("a", "/two", "hosts.yml").check_conflicts(&there);
         let why = why.expect_err("another cluster");
         assert!(why.message.contains("/one/hosts.yml"), "{why}");
-        let why = of("b", "/one", "hosts.yml").check_conflicts(&there);
+        let why = make_job("b", "/one", "hosts.yml").check_conflicts(&there);
         assert!(why.expect_err("one file").message.contains("metrics"));
         assert!(job().check_conflicts(&there).is_ok());
         let settings = ScheduledJob {

@@ -1,6 +1,6 @@
 //! `--deleted`: a new backup set saves etcd's history before it is compacted.
 
-use super::select::{DEFINITIONS, HistorySelector, NAMESPACES, list_containers};
+use super::select::{DEFINITIONS, HistorySelector, NAMESPACES, TypeMatching, list_containers};
 use super::{ObjectSelection, OpenSnapshot};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{StepFailure, groups};
@@ -99,9 +99,10 @@ pub async fn choose_set(
     sink: &dyn EventSink,
 ) -> Result<BackupSet, StepFailure> {
     let resources = list_resources(&node::open(site).await?).await?;
-    let find_keys = |selector: &HistorySelector<'_>, typed: &str| {
+    let namespace = selection.namespace.as_deref();
+    let find_keys = |selector: &HistorySelector<'_>, argument: &str| {
         selector
-            .find_keys(typed, selection.namespace.as_deref(), &resources, true)
+            .find_keys(argument, namespace, &resources, TypeMatching::AnyCustom)
             .into_iter()
             .cloned()
             .collect::<Vec<_>>()
@@ -109,8 +110,8 @@ pub async fn choose_set(
 
     let now = OpenSnapshot::read(site, &newest).await?;
     let selector = now.key_selector();
-    let is_in_history = |typed: &&String| {
-        find_keys(&selector, typed)
+    let is_in_history = |argument: &&String| {
+        find_keys(&selector, argument)
             .iter()
             .any(|key| selector.find_deletion(key).is_some())
     };
@@ -121,8 +122,8 @@ pub async fn choose_set(
 
     if let Some(key) = older
         .iter()
-        .flat_map(|typed| {
-            selector.find_keys(typed, selection.namespace.as_deref(), &resources, false)
+        .flat_map(|argument| {
+            selector.find_keys(argument, namespace, &resources, TypeMatching::Strict)
         })
         .next()
     {
@@ -163,7 +164,10 @@ pub async fn choose_set(
             let set = backup_locations::require_set(&places, name, sink).await?;
             let earlier = OpenSnapshot::read(site, &set).await?;
             let then = earlier.key_selector();
-            let keys: Vec<_> = older.iter().map(|typed| find_keys(&then, typed)).collect();
+            let keys: Vec<_> = older
+                .iter()
+                .map(|argument| find_keys(&then, argument))
+                .collect();
             let is_deleted = keys
                 .iter()
                 .flatten()

@@ -37,6 +37,15 @@ const GENERATED: [&str; 4] = [
     "endpointslices",
 ];
 
+/// Says what the `TYPE` of a `TYPE/NAME` matches if the cluster serves no such resource.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TypeMatching {
+    /// It matches only keys that are stored under exactly this name.
+    Strict,
+    /// It matches any custom resource too, because its definition may have been deleted.
+    AnyCustom,
+}
+
 /// The objects that the operator asked for.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -86,20 +95,20 @@ pub(super) fn list_containers(key: &ObjectKey) -> impl Iterator<Item = ObjectKey
 }
 
 impl HistorySelector<'_> {
-    /// Returns the keys that `typed`, a `TYPE/NAME`, may mean. With `is_open`, an unknown type
-    /// matches any custom resource, because its definition may have been deleted.
+    /// Returns the keys that `argument`, a `TYPE/NAME`, may mean.
     pub(super) fn find_keys(
         &self,
-        typed: &str,
+        argument: &str,
         namespace: Option<&str>,
         resources: &[ServedResource],
-        is_open: bool,
+        matching: TypeMatching,
     ) -> Vec<&ObjectKey> {
-        let (kind, name) = typed.split_once('/').unwrap_or_default();
+        let (kind, name) = argument.split_once('/').unwrap_or_default();
         let meant: Vec<_> = resources
             .iter()
             .filter(|resource| resource.is_called(kind))
             .collect();
+        let is_any_custom = matching == TypeMatching::AnyCustom && meant.is_empty();
         let fits = |key: &&ObjectKey| {
             key.name == name
                 && key
@@ -110,7 +119,7 @@ impl HistorySelector<'_> {
                     || meant
                         .iter()
                         .any(|resource| resource.is_stored_as(&key.resource))
-                    || is_open && meant.is_empty() && key.resource.contains('.'))
+                    || is_any_custom && key.resource.contains('.'))
         };
         let mut keys: Vec<_> = self.history.keys().filter(fits).collect();
 
@@ -193,7 +202,9 @@ impl HistorySelector<'_> {
         }
 
         let namespace = selection.namespace.as_deref();
-        let select = |typed: &String| match self.find_keys(typed, namespace, resources, false)[..] {
+        let find_keys =
+            |argument: &str| self.find_keys(argument, namespace, resources, TypeMatching::Strict);
+        let select = |argument: &String| match find_keys(argument)[..] {
             [key] => {
                 // A set from before the deletion has the object at its end.
                 let revision = self
@@ -210,23 +221,23 @@ impl HistorySelector<'_> {
                 };
                 Ok((key.clone(), revision.ok_or_else(too_late)?))
             }
-            [] => Err(self.describe_missing("the backup set has no", typed)),
+            [] => Err(self.describe_missing("the backup set has no", argument)),
             ref keys => Err(StepFailure::new(format!(
-                "{typed} has several meanings: {}",
+                "{argument} has several meanings: {}",
                 list_some(keys.iter().map(ToString::to_string))
             ))),
         };
         selection.names.iter().map(select).collect()
     }
 
-    pub(super) fn describe_missing(&self, opening: &str, typed: &str) -> StepFailure {
+    pub(super) fn describe_missing(&self, opening: &str, argument: &str) -> StepFailure {
         let namesakes = self.history.keys().filter(|key| {
-            typed
+            argument
                 .split_once('/')
                 .is_some_and(|(_, name)| key.name == name)
         });
         namesakes.take(5).fold(
-            StepFailure::new(format!("{opening} {typed}")),
+            StepFailure::new(format!("{opening} {argument}")),
             |failure, key| failure.hint(format!("did you mean: {key}")),
         )
     }
