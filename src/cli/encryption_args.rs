@@ -6,7 +6,7 @@ use super::operation_args::{OperationArgs, file_failure};
 use super::prompt;
 use crate::backup::{KeyDirectory, PublicKey, SetEncryption, encryption};
 use crate::journal::EventSink;
-use crate::operations::engine::StepFailure;
+use crate::operations::engine::OperationError;
 use crate::operations::tools::backup::safety_set;
 use crate::secret::Secret;
 use clap::Args;
@@ -74,7 +74,7 @@ impl EncryptionArgs {
         if context.interactive && own.active_file().is_none() {
             ask_for_key(&own)?;
         }
-        Ok(match own.read_choice().map_err(StepFailure::from)? {
+        Ok(match own.read_choice().map_err(OperationError::from)? {
             Some(chosen) => KeyChoice::Own(chosen, own),
             None => KeyChoice::New(own),
         })
@@ -123,7 +123,7 @@ impl EncryptionArgs {
 impl KeyChoice {
     /// Returns the encryption to use, and creates the controller's identity if it is new. That is
     /// reported to `sink`, so that the run record has it even if nobody is watching.
-    pub(crate) fn encryption(&self, sink: &dyn EventSink) -> Result<SetEncryption, StepFailure> {
+    pub(crate) fn encryption(&self, sink: &dyn EventSink) -> Result<SetEncryption, OperationError> {
         match self {
             Self::Given(chosen) | Self::Own(chosen, _) => Ok(chosen.clone()),
             Self::New(own) => safety_set::create_identity(own, sink),
@@ -163,7 +163,7 @@ fn ask_for_key(own: &KeyDirectory) -> Result<(), CliFailure> {
             _ => question = "Answer 1, 2 or 3: ",
         }
     };
-    stored.map_err(StepFailure::from)?;
+    stored.map_err(OperationError::from)?;
 
     if let Some(file) = own.active_file() {
         eprintln!(

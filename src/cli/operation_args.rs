@@ -453,7 +453,7 @@ impl RenderedVariables {
         &self,
         host: &str,
         pool: &ConnectionPool,
-    ) -> Result<ConnectionTarget, engine::StepFailure> {
+    ) -> Result<ConnectionTarget, engine::OperationError> {
         let failure = OnceLock::new();
         let variable = |name: &str| {
             let text = self.text(host, name);
@@ -464,18 +464,18 @@ impl RenderedVariables {
         Ok(target?)
     }
 
-    fn text(&self, host: &str, name: &str) -> Result<Option<String>, engine::StepFailure> {
+    fn text(&self, host: &str, name: &str) -> Result<Option<String>, engine::OperationError> {
         Ok(match self.value(host, name)? {
             None if name == "ansible_connection" => self.connection.clone(),
             value => value.map(|value| value.to_text()),
         })
     }
 
-    fn value(&self, host: &str, name: &str) -> Result<Option<Value>, engine::StepFailure> {
+    fn value(&self, host: &str, name: &str) -> Result<Option<Value>, engine::OperationError> {
         let vars = self.inventory.vars(host).map_err(|fault| fault.message);
         vars.and_then(|vars| self.render(vars, name))
             .map_err(|why| {
-                engine::StepFailure::new(format!(
+                engine::OperationError::new(format!(
                     "{host}: the variable {name} can't be rendered: {why}"
                 ))
                 .hint(
@@ -512,7 +512,7 @@ impl RenderedVariables {
         host: &str,
         user: Option<&str>,
         typed: &BecomeSettings,
-    ) -> Result<Option<host::BecomeUser>, engine::StepFailure> {
+    ) -> Result<Option<host::BecomeUser>, engine::OperationError> {
         let login = match self.text(host, "ansible_user")? {
             None => self.text(host, "ansible_ssh_user")?,
             named => named,
@@ -531,7 +531,7 @@ impl RenderedVariables {
         let variable = |name: &str| {
             let is_set = |value: &Value| !matches!(value, Value::None) && !Templar::is_omit(value);
             let value = self.value(host, name)?.filter(is_set);
-            Ok::<_, engine::StepFailure>(value.map(|value| value.to_text()))
+            Ok::<_, engine::OperationError>(value.map(|value| value.to_text()))
         };
         Ok(Some(host::BecomeUser {
             user: "root".to_owned(),
@@ -554,8 +554,8 @@ impl ConfirmPlan for TerminalConfirm {
     }
 }
 
-impl From<engine::StepFailure> for CliFailure {
-    fn from(failure: engine::StepFailure) -> Self {
+impl From<engine::OperationError> for CliFailure {
+    fn from(failure: engine::OperationError) -> Self {
         failure.hints.into_iter().fold(
             CliFailure::new(ExitKind::Refused, failure.message),
             CliFailure::hint,

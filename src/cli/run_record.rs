@@ -6,7 +6,7 @@ use super::live_output;
 use super::runtime;
 use super::shared_args::{OutputFormat, RecordArgs};
 use crate::journal::{EventObserver, RecordedRun, RunEnd, RunError, RunMeta};
-use crate::operations::engine::StepFailure;
+use crate::operations::engine::OperationError;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::hint::suggest_command;
 use crate::output::text::TextRenderer;
@@ -60,15 +60,15 @@ pub(crate) async fn stop_at_signal<T>(
     site: &ClusterSite,
     run: &RecordedRun,
     context: &CommandContext,
-    work: impl Future<Output = Result<T, StepFailure>>,
-) -> Result<T, StepFailure> {
+    work: impl Future<Output = Result<T, OperationError>>,
+) -> Result<T, OperationError> {
     let ended = site.read_until_stopped(run, &context.cancel, work).await;
-    ended.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))
+    ended.unwrap_or_else(|| Err(OperationError::stopped_by_operator()))
 }
 
 /// Returns the outcome and the exit code for a failure of [`stop_at_signal`].
-pub(crate) fn classify_failure(why: &StepFailure) -> (RunEnd, u8) {
-    if *why == StepFailure::stopped_by_operator() {
+pub(crate) fn classify_failure(why: &OperationError) -> (RunEnd, u8) {
+    if *why == OperationError::stopped_by_operator() {
         (RunEnd::Interrupted, ExitKind::Interrupted.code())
     } else {
         (RunEnd::Failed, ExitKind::Failed.code())

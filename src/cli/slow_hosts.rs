@@ -5,7 +5,7 @@ use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use super::shared_args::OutputFormat;
 use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::engine::{StepFailure, until_stopped};
+use crate::operations::engine::{OperationError, until_stopped};
 use crate::output::result_text::escape_control;
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(crate) async fn with_notice<T>(
     ended.ok_or_else(|| {
         CliFailure::new(
             ExitKind::Interrupted,
-            StepFailure::stopped_by_operator().message,
+            OperationError::stopped_by_operator().message,
         )
     })
 }

@@ -1,7 +1,7 @@
 //! `kopsrun util eject`, and the operator's edited copy of the step files. tests/lab has a run with one.
 
 use crate::wrong_inputs::{WrongInput, case};
-use kopsrun::operations::engine::StepFailure;
+use kopsrun::operations::engine::OperationError;
 use kopsrun::operations::engine::step_directory::OwnStepFiles;
 use kopsrun::runner::{PlaySource, PlaybookRequest};
 use sha2::{Digest, Sha256};
@@ -45,7 +45,7 @@ fn eject_older(case: WrongInput, name: &str) -> WrongInput {
 }
 
 /// The plan's notes. The files that would run are in `run/`.
-fn plan(case: &WrongInput) -> Result<String, StepFailure> {
+fn plan(case: &WrongInput) -> Result<String, OperationError> {
     let request = PlaybookRequest::new(PlaySource::Playbooks(Vec::new()), Arc::default());
     let (dir, root) = (case.path().join("steps"), case.path().join("run"));
     let notes = OwnStepFiles::load(&dir, &request, &root)?.notes.join("\n");

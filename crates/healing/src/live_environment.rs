@@ -15,7 +15,7 @@ use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::{KubeClient, Node};
 use kopsrun_cluster::{EtcdCluster, holder};
 use kopsrun_journal::LockHolder;
-use kopsrun_operations::engine::StepFailure;
+use kopsrun_operations::engine::OperationError;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::first_answers::collect_answers;
 use kopsrun_operations::engine::groups::etcd_hosts;
@@ -60,7 +60,7 @@ impl LiveEnvironment {
 
     /// Lists the Nodes. At most once per [`SEARCH_PAUSE`], also searches for the addresses of hosts
     /// that match no Node; the site remembers them.
-    async fn list_nodes(&self, kube: &KubeClient) -> Result<Vec<Node>, StepFailure> {
+    async fn list_nodes(&self, kube: &KubeClient) -> Result<Vec<Node>, OperationError> {
         let searched = || self.searched.lock().unwrap_or_else(PoisonError::into_inner);
         if searched().is_some_and(|at| at.elapsed() < SEARCH_PAUSE) {
             return Ok(kube.nodes().await?);

@@ -12,7 +12,7 @@ use crate::cli::{run_record, set_objects};
 use crate::cluster::ReleaseVersion;
 use crate::journal::{EventSink, RunEnd};
 use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::engine::{StepFailure, WaitControl};
+use crate::operations::engine::{OperationError, WaitControl};
 use crate::operations::hint::suggest_command;
 use crate::operations::tools::backup::drill::{self, DrillDepth};
 use crate::operations::tools::backup::{backup_locations, trial_start};
@@ -166,9 +166,9 @@ async fn measure_recovery(
     set: &BackupSet,
     mut verification: DrillVerification,
     sink: &dyn EventSink,
-) -> Result<DrillVerification, StepFailure> {
+) -> Result<DrillVerification, OperationError> {
     let measured = full.run(sink).await;
-    if measured.as_ref().err() != Some(&StepFailure::stopped_by_operator()) {
+    if measured.as_ref().err() != Some(&OperationError::stopped_by_operator()) {
         verification.recovery = measured.as_ref().ok().copied();
         set.set_mark(&verification)?;
         backup_locations::sync_verification(&site.places(), set, sink).await;

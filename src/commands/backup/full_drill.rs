@@ -11,7 +11,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::commands::util::lab;
 use crate::journal::{EventSink, MessageLevel, RunEvent};
-use crate::operations::engine::StepFailure;
+use crate::operations::engine::OperationError;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::groups;
 use crate::operations::engine::variables;
@@ -98,7 +98,7 @@ impl<'a> FullDrill<'a> {
     }
 
     /// Creates the lab, rebuilds the cluster in it, and removes the lab, also after a failure.
-    pub(super) async fn run(&self, sink: &dyn EventSink) -> Result<RecoveryTime, StepFailure> {
+    pub(super) async fn run(&self, sink: &dyn EventSink) -> Result<RecoveryTime, OperationError> {
         let mut machines = self.lab_command();
         machines.arg("_drill").args(&self.hosts);
         let mut machines = machines.spawn().map_err(lab_failure)?;
@@ -113,13 +113,13 @@ impl<'a> FullDrill<'a> {
             let measured = measured.await;
             emit_line(sink, "removing the lab".to_owned());
             drop(input);
-            measured.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))
+            measured.unwrap_or_else(|| Err(OperationError::stopped_by_operator()))
         };
         let (measured, ()) = tokio::join!(future, relay_lines(machines.stderr.take(), sink));
 
         let ended = machines.wait().await.map_err(lab_failure)?;
         match measured {
-            Ok(_) if !ended.success() => Err(StepFailure::new(
+            Ok(_) if !ended.success() => Err(OperationError::new(
                 "the lab, which has the cluster's keys, was not removed",
             )
             .hint(format!(
@@ -146,7 +146,7 @@ impl<'a> FullDrill<'a> {
         &self,
         machines: Option<ChildStdout>,
         sink: &dyn EventSink,
-    ) -> Result<RecoveryTime, StepFailure> {
+    ) -> Result<RecoveryTime, OperationError> {
         let mut directory = String::new();
         if let Some(output) = machines {
             let mut output = BufReader::new(output);
@@ -158,10 +158,9 @@ impl<'a> FullDrill<'a> {
         let directory = Path::new(directory.trim_end());
         if !directory.is_absolute() {
             return Err(
-                StepFailure::new("the lab's machines could not be created").hint(suggest_command(
-                    "see what the lab needs",
-                    "kopsrun util lab help",
-                )),
+                OperationError::new("the lab's machines could not be created").hint(
+                    suggest_command("see what the lab needs", "kopsrun util lab help"),
+                ),
             );
         }
 
@@ -180,7 +179,7 @@ impl<'a> FullDrill<'a> {
                 nodes: self.hosts.len(),
             })
         } else {
-            Err(StepFailure::new("the rebuild in the lab failed")
+            Err(OperationError::new("the rebuild in the lab failed")
         .hint("its messages are above; the machines and the run that they name are removed")
         .hint("the bundle must be for the set's version and the controller's Debian release, and have the network add-on's images"))
         }
@@ -239,7 +238,7 @@ impl<'a> FullDrill<'a> {
 }
 
 /// Returns the `kube_bundle` of the first control-plane host, or `None` if there is none.
-fn declared_bundle(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
+fn declared_bundle(site: &ClusterSite) -> Result<Option<PathBuf>, OperationError> {
     let Some(host) = groups::control_plane_hosts(site).into_iter().next() else {
         return Ok(None);
     };
@@ -251,8 +250,8 @@ fn lab_name() -> String {
     format!("full-drill-{}", std::process::id())
 }
 
-fn lab_failure(error: impl std::fmt::Display) -> StepFailure {
-    StepFailure::new(format!("the lab can't be used: {error}"))
+fn lab_failure(error: impl std::fmt::Display) -> OperationError {
+    OperationError::new(format!("the lab can't be used: {error}"))
 }
 
 /// Returns the names of the lab's control-plane node and worker node. Names from the set are

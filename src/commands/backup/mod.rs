@@ -172,7 +172,7 @@ async fn finish(
     context: &CommandContext,
     record: &RecordedRun,
     places: &BackupLocations,
-    taken: Result<BackupSet, engine::StepFailure>,
+    taken: Result<BackupSet, engine::OperationError>,
     sentence: impl Fn(&BackupSet) -> String,
 ) -> Result<u8, CliFailure> {
     let mut next: Vec<OperatorHint> = Vec::new();
@@ -254,7 +254,7 @@ async fn finish(
 
 /// Describes the result of the copy to each store. The flag is true if all copies succeeded.
 fn describe_copies(
-    copies: &[(String, Result<CopyOutcome, engine::StepFailure>)],
+    copies: &[(String, Result<CopyOutcome, engine::OperationError>)],
 ) -> (String, bool) {
     let is_everywhere = copies.iter().all(|(_, copied)| copied.is_ok());
     let lines: Vec<String> = copies
@@ -294,7 +294,7 @@ fn set_not_found(name: &str) -> CliFailure {
 
 /// Fails with the errors of the stores that could not be listed, if there are any. Call it after
 /// the results of the other stores are printed.
-fn fail_if_unlisted(listing_errors: Vec<engine::StepFailure>) -> Result<u8, CliFailure> {
+fn fail_if_unlisted(listing_errors: Vec<engine::OperationError>) -> Result<u8, CliFailure> {
     if listing_errors.is_empty() {
         return Ok(0);
     }

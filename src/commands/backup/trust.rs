@@ -145,5 +145,5 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
 }
 
 fn backup_failure(error: BackupError) -> CliFailure {
-    engine::StepFailure::from(error).into()
+    engine::OperationError::from(error).into()
 }

@@ -113,7 +113,7 @@ fn change(
                 .kube
                 .nodes()
                 .await
-                .map_err(crate::operations::engine::StepFailure::from)?;
+                .map_err(crate::operations::engine::OperationError::from)?;
             if !all.iter().any(|known| node::name(known) == node) {
                 let names: Vec<&str> = all.iter().map(node::name).collect();
                 return Err(

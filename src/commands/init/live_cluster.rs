@@ -9,7 +9,7 @@ use crate::cluster::kube::{KubeClient, Node};
 use crate::language::inventory::Inventory;
 use crate::language::inventory::import::{ImportedInventory, ImportedMachine};
 use crate::language::value::Value;
-use crate::operations::engine::StepFailure;
+use crate::operations::engine::OperationError;
 use crate::operations::engine::cluster_site::ClusterSite;
 use crate::operations::engine::groups;
 use crate::operations::facts::node;
@@ -165,7 +165,7 @@ fn temporary_site(
         .site_of(Arc::new(inventory), "init".to_owned(), context)
 }
 
-fn failure(why: StepFailure) -> CliFailure {
+fn failure(why: OperationError) -> CliFailure {
     CliFailure {
         kind: ExitKind::Failed,
         ..why.into()

@@ -2,7 +2,7 @@
 
 use super::ask;
 use crate::connection::LinkError;
-use crate::operations::engine::StepFailure;
+use crate::operations::engine::OperationError;
 use crate::operations::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::operations::hint::list_texts;
 use crate::operations::wording::count_of;
@@ -69,6 +69,6 @@ impl HostLogins {
 
 /// Returns the error's message, followed by its hints.
 pub(super) fn explain(error: &LinkFailure) -> Vec<String> {
-    let StepFailure { message, hints } = error.clone().into();
+    let OperationError { message, hints } = error.clone().into();
     [vec![message], list_texts(&hints)].concat()
 }

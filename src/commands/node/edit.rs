@@ -126,5 +126,5 @@ pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, Cl
 }
 
 fn kube_failure(error: crate::cluster::kube::KubeError) -> CliFailure {
-    crate::operations::engine::StepFailure::from(error).into()
+    crate::operations::engine::OperationError::from(error).into()
 }

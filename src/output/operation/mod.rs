@@ -17,7 +17,7 @@ use super::terminal::{truncate_line, width};
 use crate::journal::{
     EventRecord, MessageLevel, NO_HOSTS, NO_MORE_HOSTS, PlannedStep, RunEvent, StepOutcome,
 };
-use crate::operations::engine::StepFailure;
+use crate::operations::engine::OperationError;
 use crate::operations::wording::format_duration;
 use jiff::Timestamp;
 use screen::LiveScreen;
@@ -155,7 +155,7 @@ impl<W: Write> OperationRenderer<W> {
                 ..
             } => {
                 self.summary.add_failure(message, hints);
-                let word = if message == StepFailure::STOPPED {
+                let word = if message == OperationError::STOPPED {
                     "stopped"
                 } else {
                     "FAILED"

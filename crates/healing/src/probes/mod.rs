@@ -20,7 +20,7 @@ use kopsrun_cluster::pki::{port_certificate, reissue::IssuedCertificate};
 use kopsrun_cluster::{ClusterView, ObservedMember as Member, RemoteHost};
 use kopsrun_health::certificate::{CertificateState, ExpiryLimits};
 use kopsrun_language::inventory::UnknownNamePolicy;
-use kopsrun_operations::engine::StepFailure;
+use kopsrun_operations::engine::OperationError;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
 use kopsrun_operations::engine::groups;
 use kopsrun_operations::engine::groups::etcd_hosts;
@@ -110,7 +110,7 @@ impl NodeProber {
         &self,
         kube: &KubeClient,
         all: &[Node],
-    ) -> Result<Vec<WatchedNode>, StepFailure> {
+    ) -> Result<Vec<WatchedNode>, OperationError> {
         let mut known = BTreeSet::new();
         let mut watched = Vec::new();
         for (index, rule) in self.settings.rules.iter().enumerate() {
@@ -146,12 +146,12 @@ impl NodeProber {
         &self,
         pattern: &str,
         all: &'a [Node],
-    ) -> Result<Vec<HostAndNode<'a>>, StepFailure> {
+    ) -> Result<Vec<HostAndNode<'a>>, OperationError> {
         let selection = self
             .site
             .inventory
             .select(pattern, None, UnknownNamePolicy::Fault);
-        let selection = selection.map_err(|fault| StepFailure::new(fault.message))?;
+        let selection = selection.map_err(|fault| OperationError::new(fault.message))?;
 
         let mut found = Vec::new();
         let mut contested = Vec::new();
@@ -172,7 +172,7 @@ impl NodeProber {
         kube: &KubeClient,
         labels: &str,
         all: &'a [Node],
-    ) -> Result<Vec<HostAndNode<'a>>, StepFailure> {
+    ) -> Result<Vec<HostAndNode<'a>>, OperationError> {
         let names: BTreeSet<String> = kube.nodes_by_selector(labels).await?.into_iter().collect();
         let chosen = all.iter().filter(|node| names.contains(node::name(node)));
         Ok(chosen
@@ -234,7 +234,7 @@ impl NodeProber {
             Some(_) if silent.is_some() => silent.map(Err),
             Some(host) => Some(match timeout(HOST_LIMIT, self.site.host(host)).await {
                 Ok(Ok(remote)) => Ok(remote),
-                Ok(Err(why)) => Err(StepFailure::from(why).message),
+                Ok(Err(why)) => Err(OperationError::from(why).message),
                 Err(_) => Err(format!("no answer within {} s", HOST_LIMIT.as_secs())),
             }),
         };
@@ -345,7 +345,7 @@ impl NodeProber {
         &self,
         watched: &WatchedNode,
         etcd: Option<&'a ClusterView>,
-    ) -> Result<Option<&'a Member>, StepFailure> {
+    ) -> Result<Option<&'a Member>, OperationError> {
         let host = match watched.host.as_deref() {
             Some(host) if self.has_member(watched) => host,
             _ => return Ok(None),
@@ -353,7 +353,7 @@ impl NodeProber {
         if let Some(node) = &watched.node {
             addresses::note_node(&self.site, host, node);
         }
-        let etcd = etcd.ok_or_else(|| StepFailure::new("etcd doesn't answer"))?;
+        let etcd = etcd.ok_or_else(|| OperationError::new("etcd doesn't answer"))?;
         identify_member(&self.site, etcd, host)
     }
 

@@ -19,7 +19,7 @@ use kopsrun_cluster::kube::{Node, NodeCordon, NodeTaint, cordoned_by, is_ready, 
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::NullSink;
 use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::engine::{StepFailure, WaitControl};
+use kopsrun_operations::engine::{OperationError, WaitControl};
 use kopsrun_operations::facts::controllers;
 use kopsrun_operations::facts::etcd::host_members;
 use kopsrun_operations::facts::etcd::status;
@@ -85,7 +85,7 @@ impl Remediator {
                 }
                 HealingAction::Step(step) => match sick_node.rule.steps.get(step) {
                     Some(step) => self.step(sick_node, step).await,
-                    None => Err(StepFailure::new("the rule no longer has this step")),
+                    None => Err(OperationError::new("the rule no longer has this step")),
                 },
             }
         };
@@ -108,7 +108,7 @@ impl Remediator {
     }
 
     /// Returns the failure as one line, in which each command has the daemon's own options.
-    fn describe_failure(&self, why: &StepFailure) -> String {
+    fn describe_failure(&self, why: &OperationError) -> String {
         why.complete_hints(&self.site.hint_completer).to_line()
     }
 
@@ -159,15 +159,15 @@ impl Remediator {
         Some(ActionResult::Deferred(why))
     }
 
-    async fn node(&self, name: &str) -> Result<Node, StepFailure> {
+    async fn node(&self, name: &str) -> Result<Node, OperationError> {
         let node = self.healing_store.kube.node(name).await?;
-        node.ok_or_else(|| StepFailure::new(format!("node {name} no longer exists")))
+        node.ok_or_else(|| OperationError::new(format!("node {name} no longer exists")))
     }
 
     async fn isolate(
         &self,
         sick_node: &RemediationTarget<'_>,
-    ) -> Result<ActionResult, StepFailure> {
+    ) -> Result<ActionResult, OperationError> {
         let Some(isolate) = &sick_node.rule.isolate else {
             return Ok(ActionResult::Done);
         };
@@ -181,7 +181,7 @@ impl Remediator {
     }
 
     /// Applies the cordon and taint that the incident records. Returns the Node as it was before.
-    async fn keep_off(&self, sick_node: &RemediationTarget<'_>) -> Result<Node, StepFailure> {
+    async fn keep_off(&self, sick_node: &RemediationTarget<'_>) -> Result<Node, OperationError> {
         let kube = &self.healing_store.kube;
         let node = self.node(sick_node.name).await?;
         let ours = &sick_node.record.ours;
@@ -206,7 +206,7 @@ impl Remediator {
         &self,
         sick_node: &RemediationTarget<'_>,
         wanted: &HealDrainSettings,
-    ) -> Result<ActionResult, StepFailure> {
+    ) -> Result<ActionResult, OperationError> {
         let kube = &self.healing_store.kube;
         let settings = drain::DrainSettings {
             emptydir: wanted.delete_emptydir_data,
@@ -254,7 +254,7 @@ impl Remediator {
         }
     }
 
-    async fn note_drained(&self, name: &str, drained: bool) -> Result<(), StepFailure> {
+    async fn note_drained(&self, name: &str, drained: bool) -> Result<(), OperationError> {
         let state = if drained {
             "drainActive"
         } else {
@@ -271,7 +271,7 @@ impl Remediator {
     }
 
     /// Removes only healing's own taint and cordon: an operator may have cordoned the node since.
-    async fn undo(&self, name: &str, ours: &AppliedChanges) -> Result<(), StepFailure> {
+    async fn undo(&self, name: &str, ours: &AppliedChanges) -> Result<(), OperationError> {
         let Some(node) = self.healing_store.kube.node(name).await? else {
             return Ok(());
         };
@@ -292,7 +292,7 @@ impl Remediator {
         Ok(())
     }
 
-    async fn untaint(&self, name: &str, ours: &AppliedChanges) -> Result<(), StepFailure> {
+    async fn untaint(&self, name: &str, ours: &AppliedChanges) -> Result<(), OperationError> {
         let Some(taint) = &ours.taint else {
             return Ok(());
         };
@@ -308,7 +308,7 @@ impl Remediator {
         &self,
         sick_node: &RemediationTarget<'_>,
         step: &RemedyStep,
-    ) -> Result<ActionResult, StepFailure> {
+    ) -> Result<ActionResult, OperationError> {
         match &step.remedy {
             RemedyKind::Notify => Ok(ActionResult::Done),
             RemedyKind::RestartService(unit) => self.restart(sick_node, unit).await,
@@ -339,7 +339,7 @@ impl Remediator {
     async fn reprovision(
         &self,
         sick_node: &RemediationTarget<'_>,
-    ) -> Result<ActionResult, StepFailure> {
+    ) -> Result<ActionResult, OperationError> {
         let words = [
             "replace-node",
             host(sick_node)?,
@@ -383,7 +383,7 @@ impl Remediator {
         &self,
         sick_node: &RemediationTarget<'_>,
         power_on: bool,
-    ) -> Result<ActionResult, StepFailure> {
+    ) -> Result<ActionResult, OperationError> {
         let host = host(sick_node)?;
         if let Some(objection) = self.find_objection(sick_node, StepKind::Fence).await {
             return Ok(objection);
@@ -395,12 +395,12 @@ impl Remediator {
         Ok(ActionResult::Done)
     }
 
-    async fn launch(&self, words: Vec<String>) -> Result<ActionResult, StepFailure> {
-        (self.launch)(words).await.map_err(StepFailure::new)?;
+    async fn launch(&self, words: Vec<String>) -> Result<ActionResult, OperationError> {
+        (self.launch)(words).await.map_err(OperationError::new)?;
         Ok(ActionResult::Done)
     }
 
-    async fn enter(&self, sick_node: &RemediationTarget<'_>) -> Result<RemoteHost, StepFailure> {
+    async fn enter(&self, sick_node: &RemediationTarget<'_>) -> Result<RemoteHost, OperationError> {
         Ok(self.site.host(host(sick_node)?).await?)
     }
 
@@ -411,7 +411,7 @@ impl Remediator {
         &self,
         sick_node: &RemediationTarget<'_>,
         unit: &str,
-    ) -> Result<ActionResult, StepFailure> {
+    ) -> Result<ActionResult, OperationError> {
         let remote = self.enter(sick_node).await?;
         let before = match unit.trim_end_matches(".service") {
             "kubelet" => before_kubelet(self.node(sick_node.name).await.ok().as_ref()),
@@ -433,7 +433,7 @@ impl Remediator {
         &self,
         sick_node: &RemediationTarget<'_>,
         cloud: Option<&str>,
-    ) -> Result<ActionResult, StepFailure> {
+    ) -> Result<ActionResult, OperationError> {
         self.move_etcd_leader(sick_node).await;
         let entered = self.enter(sick_node).await;
         if let Some(objection) = self.find_objection(sick_node, StepKind::Reboot).await {
@@ -449,7 +449,7 @@ impl Remediator {
             cloud
                 .reboot(&describe_machine(&node))
                 .await
-                .map_err(|e| StepFailure::new(e.to_string()))?;
+                .map_err(|e| OperationError::new(e.to_string()))?;
             return Ok(ActionResult::Done);
         };
 
@@ -522,9 +522,9 @@ impl Remediator {
         });
     }
 
-    fn cloud(&self, name: &str) -> Result<&Arc<dyn CloudProvider>, StepFailure> {
+    fn cloud(&self, name: &str) -> Result<&Arc<dyn CloudProvider>, OperationError> {
         let cloud = self.clouds.get(name);
-        cloud.ok_or_else(|| StepFailure::new(format!("cloud {name} is not defined in `clouds`")))
+        cloud.ok_or_else(|| OperationError::new(format!("cloud {name} is not defined in `clouds`")))
     }
 }
 
@@ -570,7 +570,7 @@ fn limit(rule: &HealingRule, act: HealingAction) -> Duration {
     BASE_ACTION_LIMIT.saturating_add(extra.try_into().unwrap_or_default())
 }
 
-fn host<'a>(sick_node: &RemediationTarget<'a>) -> Result<&'a str, StepFailure> {
-    let why = || StepFailure::new(format!("{} is not in the inventory", sick_node.name));
+fn host<'a>(sick_node: &RemediationTarget<'a>) -> Result<&'a str, OperationError> {
+    let why = || OperationError::new(format!("{} is not in the inventory", sick_node.name));
     sick_node.host.ok_or_else(why)
 }

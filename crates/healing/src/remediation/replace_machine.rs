@@ -7,7 +7,7 @@ use crate::policy::{ActionResult, FleetState};
 use crate::settings::StepKind;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{is_ready, machine_id};
-use kopsrun_operations::engine::StepFailure;
+use kopsrun_operations::engine::OperationError;
 use serde_json::Value;
 use std::fmt::Display;
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl Remediator {
         sick_node: &RemediationTarget<'_>,
         cloud: &str,
         limit: SignedDuration,
-    ) -> Result<ActionResult, StepFailure> {
+    ) -> Result<ActionResult, OperationError> {
         let cloud = self.cloud(cloud)?;
         let kube = &self.healing_store.kube;
         let fleet_state = retry_until_stored(|| self.healing_store.fleet_state()).await;

@@ -4,7 +4,7 @@
 use crate::engine::host_attempts::{DownHosts, PendingHosts};
 use crate::engine::host_variables::{HostVariables, RenderVariable};
 use crate::engine::playbook_path::StepFiles;
-use crate::engine::{StepFailure, until_stopped};
+use crate::engine::{OperationError, until_stopped};
 use crate::hint::HintCompleter;
 use kopsrun_backup::DecryptionKeys;
 use kopsrun_backup::store::BackupStore;
@@ -27,12 +27,12 @@ use tracing::Instrument;
 const SLOW_HOST_DELAY: std::time::Duration = std::time::Duration::from_millis(1500);
 
 /// Returns the connection settings of a host, given its name.
-pub type HostRoute = dyn Fn(&str) -> Result<ConnectionTarget, StepFailure> + Send + Sync;
+pub type HostRoute = dyn Fn(&str) -> Result<ConnectionTarget, OperationError> + Send + Sync;
 
 /// Returns the privilege escalation settings of a host, given its name, or `None` if the login user
 /// is root.
 pub type BecomeOptions =
-    dyn Fn(&str) -> Result<Option<host::BecomeUser>, StepFailure> + Send + Sync;
+    dyn Fn(&str) -> Result<Option<host::BecomeUser>, OperationError> + Send + Sync;
 
 /// Builds the [`InventoryLookups`] of an inventory.
 pub type MakeLookups = dyn Fn(&Arc<Inventory>) -> InventoryLookups + Send + Sync;
@@ -120,13 +120,13 @@ impl ConfirmPlan for NoConfirmation {
     }
 }
 
-impl From<RemoteHostError> for StepFailure {
+impl From<RemoteHostError> for OperationError {
     fn from(error: RemoteHostError) -> Self {
         Self::new(error.message).hints(error.hints)
     }
 }
 
-impl From<LinkError> for StepFailure {
+impl From<LinkError> for OperationError {
     fn from(error: LinkError) -> Self {
         Self::new(error.to_string()).hints(error.advice())
     }
@@ -145,9 +145,9 @@ impl ClusterSite {
     ///
     /// # Errors
     /// Fails if [`Self::check_addresses`] does.
-    pub fn with_inventory(&self, inventory: Arc<Inventory>) -> Result<Self, StepFailure> {
+    pub fn with_inventory(&self, inventory: Arc<Inventory>) -> Result<Self, OperationError> {
         if self.recording.is_some() {
-            return Err(StepFailure::new(
+            return Err(OperationError::new(
                 "this plan needs more hosts than the report has",
             ));
         }
@@ -346,11 +346,11 @@ impl ClusterSite {
 /// The reason why a host could not be reached.
 #[derive(Debug, Clone)]
 pub enum LinkFailure {
-    Config(StepFailure),
+    Config(OperationError),
     Link(LinkError),
 }
 
-impl From<LinkFailure> for StepFailure {
+impl From<LinkFailure> for OperationError {
     fn from(failure: LinkFailure) -> Self {
         match failure {
             LinkFailure::Config(failure) => failure,

@@ -57,18 +57,18 @@ impl OperationStep for FakeStep {
         self.last
     }
 
-    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
+    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, OperationError>> {
         let check = if self.world().facts.contains(self.id) {
             StepCheck::Done("it is so".into())
         } else if self.fault == InjectedFault::Blocked {
-            StepCheck::Blocked(StepFailure::new("no"))
+            StepCheck::Blocked(OperationError::new("no"))
         } else {
             StepCheck::Needed
         };
         Box::pin(async move { Ok(check) })
     }
 
-    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
+    fn run(&self) -> LocalBoxFuture<'_, Result<(), OperationError>> {
         let mut world = self.world();
         world.ran.push(self.id.to_owned());
         if !matches!(self.fault, InjectedFault::Before | InjectedFault::Lies) {
@@ -76,16 +76,16 @@ impl OperationStep for FakeStep {
         }
         let result = match self.fault {
             InjectedFault::Before | InjectedFault::After => {
-                Err(StepFailure::new("it broke").hint("mend it"))
+                Err(OperationError::new("it broke").hint("mend it"))
             }
             _ => Ok(()),
         };
         Box::pin(async move { result })
     }
 
-    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
+    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, OperationError>>> {
         let result = match self.fault {
-            InjectedFault::Undo => Err(StepFailure::new("it stays")),
+            InjectedFault::Undo => Err(OperationError::new("it stays")),
             _ => {
                 let mut world = self.world();
                 world.ran.push(format!("undo {}", self.id));
@@ -207,10 +207,10 @@ async fn a_failure_counts_although_the_check_passes_afterwards() {
 
 #[tokio::test(start_paused = true)]
 async fn a_step_that_tolerates_a_lost_answer_believes_its_check() {
-    async fn check(step: &SharedStep) -> Result<StepCheck, StepFailure> {
+    async fn check(step: &SharedStep) -> Result<StepCheck, OperationError> {
         step.check().await
     }
-    async fn run(step: &SharedStep) -> Result<(), StepFailure> {
+    async fn run(step: &SharedStep) -> Result<(), OperationError> {
         step.run().await
     }
 

@@ -1,6 +1,6 @@
 //! The roles of hosts, as the groups of the inventory define them.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::hint::{OperatorHint, suggest_options};
 use std::collections::BTreeSet;
@@ -74,10 +74,10 @@ pub(crate) fn is_member(site: &ClusterSite, host: &str) -> bool {
 }
 
 /// Returns the hosts of the etcd group. Fails if there are none.
-pub(crate) fn require_etcd_hosts(site: &ClusterSite) -> Result<Vec<String>, StepFailure> {
+pub(crate) fn require_etcd_hosts(site: &ClusterSite) -> Result<Vec<String>, OperationError> {
     let group = site.inventory.group_hosts(ETCD).unwrap_or_default();
     if group.is_empty() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the inventory has no group '{ETCD}' with hosts in it"
         )));
     }

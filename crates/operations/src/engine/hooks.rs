@@ -2,7 +2,7 @@
 //! notify a load balancer, check an application or install system updates.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanPart, RunContext, StepFailure, tagged_playbook};
+use crate::engine::{OperationError, PlanPart, RunContext, tagged_playbook};
 use kopsrun_journal::RecordedRun;
 use kopsrun_runner::PlaybookRequest;
 use kopsrun_safe_types::foreign::JoinName;
@@ -48,7 +48,12 @@ impl HookFiles {
     }
 
     /// Checks both files, so that a mistake in them shows before anything is changed.
-    pub fn check(&self, cx: &RunContext, operation: &str, host: &str) -> Result<(), StepFailure> {
+    pub fn check(
+        &self,
+        cx: &RunContext,
+        operation: &str,
+        host: &str,
+    ) -> Result<(), OperationError> {
         let variables = HookVariables {
             operation,
             host,
@@ -68,7 +73,7 @@ impl HookFiles {
         moment: HookMoment,
         cx: &RunContext,
         hook_variables: HookVariables<'_>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let Some(request) = self.request(moment, cx, hook_variables)? else {
             return Ok(());
         };
@@ -95,13 +100,13 @@ impl HookFiles {
         moment: HookMoment,
         cx: &RunContext,
         hook_variables: HookVariables<'_>,
-    ) -> Result<Option<PlaybookRequest>, StepFailure> {
+    ) -> Result<Option<PlaybookRequest>, OperationError> {
         let Some(file) = self.file(moment) else {
             return Ok(None);
         };
 
         let playbook = play_of(file, moment, self.machine_is_off, &cx.run).map_err(|error| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "the playbook for the hook can't be written: {error}"
             ))
         })?;
@@ -167,7 +172,7 @@ impl HookStep {
         }
     }
 
-    async fn run_tasks(&self) -> Result<String, StepFailure> {
+    async fn run_tasks(&self) -> Result<String, OperationError> {
         let variables = self.hook_variables();
         self.hooks.run(self.moment, &self.cx, variables).await?;
         Ok("tasks completed".to_owned())

@@ -1,7 +1,7 @@
 //! The addresses of a host, and which of them is used for which purpose. The orders of precedence
 //! are those of kubespray.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::variables::{self, Variable};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -47,8 +47,8 @@ fn list_set<'a>(
 impl HostAddresses {
     pub(super) fn read(
         host: &str,
-        read: impl Fn(Variable<String>) -> Result<Option<String>, StepFailure>,
-    ) -> Result<Self, StepFailure> {
+        read: impl Fn(Variable<String>) -> Result<Option<String>, OperationError>,
+    ) -> Result<Self, OperationError> {
         Ok(Self {
             host: host.to_owned(),
             ip: read(variables::IP)?,

@@ -1,6 +1,6 @@
 //! Files of a host, read in one round trip.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_backup::find_certificates::{self, HostFile};
 use kopsrun_cluster::{RemoteHost, RemoteHostError};
 use kopsrun_safe_types::secret::Secret;
@@ -15,7 +15,7 @@ use tokio::io::AsyncWrite;
 pub(crate) async fn fetch(
     remote: &RemoteHost,
     paths: &[&str],
-) -> Result<Secret<Vec<u8>>, StepFailure> {
+) -> Result<Secret<Vec<u8>>, OperationError> {
     let mut tar = Vec::new();
     let task = remote.task("_archive", json!({ "paths": paths }));
     let outcome = remote
@@ -35,7 +35,7 @@ pub(crate) async fn fetch(
 pub(crate) async fn files(
     remote: &RemoteHost,
     paths: &[&str],
-) -> Result<BTreeMap<String, HostFile>, StepFailure> {
+) -> Result<BTreeMap<String, HostFile>, OperationError> {
     Ok(files_and_links(remote, paths).await?.0)
 }
 
@@ -43,11 +43,11 @@ pub(crate) async fn files(
 pub(crate) async fn files_and_links(
     remote: &RemoteHost,
     paths: &[&str],
-) -> Result<(BTreeMap<String, HostFile>, BTreeMap<String, String>), StepFailure> {
+) -> Result<(BTreeMap<String, HostFile>, BTreeMap<String, String>), OperationError> {
     let tar = fetch(remote, paths).await?;
     let unreadable = |error: io::Error| {
         let host = &remote.name;
-        StepFailure::new(format!("the archive from {host} can't be read: {error}"))
+        OperationError::new(format!("the archive from {host} can't be read: {error}"))
     };
     let files = requested_files(tar.expose(), paths).map_err(unreadable)?;
     Ok((

@@ -3,16 +3,16 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::host_addresses::{HostAddresses, ObservedAddress};
 use crate::engine::variables::{self, Variable, VariableType};
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Returns the rendered value of a variable, given the host's name and the variable's name. Fails
 /// if its template can't be rendered.
-pub type RenderVariable = dyn Fn(&str, &str) -> Result<Option<Json>, StepFailure> + Send + Sync;
+pub type RenderVariable = dyn Fn(&str, &str) -> Result<Option<Json>, OperationError> + Send + Sync;
 
-type AddressesByHost = BTreeMap<String, Result<HostAddresses, StepFailure>>;
+type AddressesByHost = BTreeMap<String, Result<HostAddresses, OperationError>>;
 
 /// The variables of one inventory. Clones share what has been read.
 #[derive(Clone)]
@@ -56,9 +56,9 @@ impl ClusterSite {
         &self,
         host: &str,
         variable: Variable<T>,
-    ) -> Result<Option<T>, StepFailure> {
+    ) -> Result<Option<T>, OperationError> {
         let value = (self.variables.render)(host, variable.name())?;
-        variable.parse(value).map_err(|why| StepFailure {
+        variable.parse(value).map_err(|why| OperationError {
             message: format!("{host}: {}", why.message),
             ..why
         })
@@ -73,7 +73,7 @@ impl ClusterSite {
     }
 
     /// Returns the addresses of a host that the inventory declares.
-    pub(crate) fn declared_addresses(&self, host: &str) -> Result<HostAddresses, StepFailure> {
+    pub(crate) fn declared_addresses(&self, host: &str) -> Result<HostAddresses, OperationError> {
         let mut declared = lock(&self.variables.declared);
         let entry = declared.entry(host.to_owned());
         entry
@@ -107,7 +107,7 @@ impl ClusterSite {
     ///
     /// # Errors
     /// Fails if one of them can't be rendered.
-    pub fn check_addresses(&self) -> Result<(), StepFailure> {
+    pub fn check_addresses(&self) -> Result<(), OperationError> {
         let mut servers = groups::servers(self).into_iter();
         servers.try_for_each(|host| self.declared_addresses(&host).map(drop))
     }

@@ -7,7 +7,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationStop;
-use crate::engine::{RunContext, StepFailure, overtaken, run_identity};
+use crate::engine::{OperationError, RunContext, overtaken, run_identity};
 use crate::hint::suggest_command;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::EtcdCluster;
@@ -81,13 +81,13 @@ pub(crate) fn read_intent<T: DeserializeOwned>(
     site: &ClusterSite,
     run_id: &str,
     file: &str,
-) -> Result<Option<T>, StepFailure> {
+) -> Result<Option<T>, OperationError> {
     let path = site.runs.entry(run_id).entry(file);
     let intent = std::fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
     match intent {
         Ok(intent) => Ok(Some(intent)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(StepFailure::new(format!(
+        Err(error) => Err(OperationError::new(format!(
             "what run {run_id} set out to do can't be read: {}: {error}",
             path.display()
         ))
@@ -105,9 +105,9 @@ impl RunContext {
         &self,
         commands: &[&str],
         since: Timestamp,
-    ) -> Result<Vec<RunSummary>, StepFailure> {
+    ) -> Result<Vec<RunSummary>, OperationError> {
         let mut runs = kopsrun_journal::list_since(&self.site.runs, since)
-            .map_err(|error| StepFailure::new(format!("earlier runs can't be read: {error}")))?;
+            .map_err(|error| OperationError::new(format!("earlier runs can't be read: {error}")))?;
         runs.retain(|other| run_identity::is_try(&other.meta, commands, &self.run));
         runs.reverse();
         Ok(runs)
@@ -124,7 +124,7 @@ impl RunContext {
         commands: &[&str],
         file: &str,
         is_meant: impl Fn(&T) -> bool,
-    ) -> Result<Option<(RunSummary, T)>, StepFailure> {
+    ) -> Result<Option<(RunSummary, T)>, OperationError> {
         for run in self.list_tries(commands, Timestamp::UNIX_EPOCH)? {
             let is_over = run.meta.id != self.run.id() && overtaken::is_over(&self.site, &run);
             match read_intent(&self.site, &run.meta.id, file) {
@@ -151,7 +151,7 @@ impl RunContext {
         file: &str,
         node: &str,
         node_of: impl Fn(&T) -> &str,
-    ) -> Result<Option<T>, StepFailure> {
+    ) -> Result<Option<T>, OperationError> {
         let mut store = self.intents.lock().await;
         let key = intent_key(file, node);
 
@@ -159,7 +159,7 @@ impl RunContext {
             && let Some(value) = etcd.get(&key).await?
         {
             let shared: SharedIntent<T> = serde_json::from_slice(&value).map_err(|error| {
-                StepFailure::new(format!(
+                OperationError::new(format!(
                     "what an earlier run set out to do can't be read: the etcd key {key}: {error}"
                 ))
                 .hint("to plan from the cluster as it is now, delete that key with etcdctl")
@@ -195,7 +195,7 @@ impl RunContext {
         let is_over =
             store.etcd.is_some() && self.site.runs.entry(&run.meta.id).join(SHARED).exists();
         if is_over && run.meta.id == self.run.id() {
-            return Err(StepFailure::new(format!("another run has replaced, added or removed {node} since this one stopped; nothing was changed"))
+            return Err(OperationError::new(format!("another run has replaced, added or removed {node} since this one stopped; nothing was changed"))
                 .hint(suggest_command("see how the cluster is now", "kopsrun status")));
         }
         Ok((!is_over).then_some(intent))
@@ -222,7 +222,7 @@ impl RunContext {
                 let key = intent_key(intent.file, node);
                 etcd.put(&key, json!(shared).to_string().as_bytes())
                     .await
-                    .map_err(StepFailure::from)?;
+                    .map_err(OperationError::from)?;
 
                 store.keys.insert(key);
                 let keys: Vec<&str> = store.keys.iter().map(String::as_str).collect();
@@ -240,7 +240,7 @@ impl RunContext {
     /// fails, because the members that this run knew may be gone by now.
     pub(crate) async fn delete_intents(
         &self,
-        reconnect: impl AsyncFn() -> Result<EtcdCluster, StepFailure>,
+        reconnect: impl AsyncFn() -> Result<EtcdCluster, OperationError>,
     ) {
         let store = std::mem::take(&mut *self.intents.lock().await);
         // Remove this file first. Otherwise, if the run is killed before it ends, the missing keys
@@ -251,7 +251,7 @@ impl RunContext {
             if let Some(etcd) = &store.etcd
                 && etcd.delete_prefix(key).await.is_err()
                 && let Err(why) =
-                    async { Ok::<_, StepFailure>(reconnect().await?.delete_prefix(key).await?) }
+                    async { Ok::<_, OperationError>(reconnect().await?.delete_prefix(key).await?) }
                         .await
             {
                 self.warn(None, format!("other controllers may take this work for unfinished ({why}); to end that: etcdctl del --prefix {key}"));

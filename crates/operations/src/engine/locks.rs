@@ -5,7 +5,7 @@
 
 use crate::engine::report::OperationStop;
 use crate::engine::run_identity::RunIdentity;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::hint::suggest_command;
 use kopsrun_cluster::{ClusterLock, EtcdCluster, LeaseError};
 use kopsrun_journal::{EventSink, FileLock, LockError, LockHolder, is_dead};
@@ -60,19 +60,19 @@ impl RunContext {
                 Ok(value)
             }
             Err(LeaseError::Held(held)) => Err(OperationStop::Locked(
-                StepFailure::new(LockHolder::describe_holder(&held))
+                OperationError::new(LockHolder::describe_holder(&held))
                     .hint("if that run has died, its lock expires after 30 s"),
             )),
-            Err(LeaseError::Etcd(error)) => Err(StepFailure::from(error).into()),
+            Err(LeaseError::Etcd(error)) => Err(OperationError::from(error).into()),
         }
     }
 
     /// Like [`Self::lock_etcd`], for a step: a lock that another run holds is the step's failure.
-    pub(crate) async fn lock_etcd_in_step(&self, etcd: EtcdCluster) -> Result<(), StepFailure> {
+    pub(crate) async fn lock_etcd_in_step(&self, etcd: EtcdCluster) -> Result<(), OperationError> {
         let locked = self.lock_etcd(&Arc::new(etcd)).await;
         locked.map(drop).map_err(|stop| match stop.into_report() {
             Ok(report) => report.to_failure(),
-            Err(error) => StepFailure::new(error.to_string()),
+            Err(error) => OperationError::new(error.to_string()),
         })
     }
 
@@ -83,14 +83,14 @@ impl RunContext {
 
     /// Verifies that this run still holds the cluster lock, and takes it again if it was lost. Call
     /// this before anything that can't be undone.
-    pub(crate) async fn verify_cluster_lock(&self) -> Result<(), StepFailure> {
+    pub(crate) async fn verify_cluster_lock(&self) -> Result<(), OperationError> {
         match self.lease.lock().await.as_mut() {
             Some(lease) => lease.reacquire_if_lost().await.map_err(|error| {
-                StepFailure::new(format!("the cluster lock was lost: {error}")).hint(
+                OperationError::new(format!("the cluster lock was lost: {error}")).hint(
                     suggest_command("another run may be changing the cluster; before you resume, check on each controller", "kopsrun runs"),
                 )
             }),
-            None => Err(StepFailure::new("this run does not hold the cluster lock")),
+            None => Err(OperationError::new("this run does not hold the cluster lock")),
         }
     }
 
@@ -109,7 +109,7 @@ impl RunContext {
 }
 
 pub(crate) fn describe_lock_error(error: LockError) -> OperationStop {
-    let failure = StepFailure::new(error.to_string());
+    let failure = OperationError::new(error.to_string());
     OperationStop::Locked(match error {
         LockError::Held { .. } => failure.hint(
             "wait for that run to finish, or stop it with Ctrl-C (it rolls back what it can)",

@@ -53,12 +53,12 @@ pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 /// The reason why a step can't continue, with advice for the operator.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub struct StepFailure {
+pub struct OperationError {
     pub message: String,
     pub hints: Vec<OperatorHint>,
 }
 
-impl StepFailure {
+impl OperationError {
     pub fn new(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
@@ -108,7 +108,7 @@ impl StepFailure {
     }
 }
 
-impl From<kopsrun_cluster::EtcdError> for StepFailure {
+impl From<kopsrun_cluster::EtcdError> for OperationError {
     fn from(error: kopsrun_cluster::EtcdError) -> Self {
         let failure = Self::new(error.to_string());
         match error {
@@ -134,7 +134,7 @@ pub enum StepCheck {
     Done(String),
     Needed,
     /// The step must not run.
-    Blocked(StepFailure),
+    Blocked(OperationError),
 }
 
 impl StepCheck {
@@ -162,15 +162,15 @@ pub trait OperationStep: Send + Sync {
         false
     }
 
-    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>>;
+    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, OperationError>>;
 
     /// Makes the change. A success counts only when `check` confirms it. A failure always counts,
     /// because `run` may test more than `check` does.
-    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>>;
+    fn run(&self) -> LocalBoxFuture<'_, Result<(), OperationError>>;
 
     /// Undoes what `run` did, if it did anything. Returns `None` if the step leaves nothing behind
     /// that needs undoing.
-    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
+    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, OperationError>>> {
         None
     }
 }
@@ -195,7 +195,7 @@ pub fn planned_step(step: &dyn OperationStep) -> PlannedStep {
 pub struct StepsEnd {
     pub end: RunEnd,
     /// The id of the step that failed, and the reason.
-    pub failure: Option<(String, StepFailure)>,
+    pub failure: Option<(String, OperationError)>,
 }
 
 impl StepsEnd {
@@ -221,7 +221,7 @@ pub async fn run(
 ) -> io::Result<StepsEnd> {
     for (index, step) in steps.iter().enumerate() {
         let (begun, failure) = if stop.is_cancelled() {
-            (index, StepFailure::stopped_by_operator())
+            (index, OperationError::stopped_by_operator())
         } else {
             match run_recorded(step.as_ref(), sink, completer).await? {
                 Ok(()) => continue,
@@ -243,7 +243,7 @@ async fn run_recorded(
     step: &dyn OperationStep,
     sink: &dyn EventSink,
     completer: &HintCompleter,
-) -> io::Result<Result<(), StepFailure>> {
+) -> io::Result<Result<(), OperationError>> {
     let id = step.id().to_owned();
     let begin = Instant::now();
     sink.emit_synced(RunEvent::StepStarted {
@@ -279,7 +279,7 @@ async fn run_recorded(
 async fn run_step(
     step: &dyn OperationStep,
     sink: &dyn EventSink,
-) -> Result<(StepOutcome, String), StepFailure> {
+) -> Result<(StepOutcome, String), OperationError> {
     match step.check().await? {
         StepCheck::Done(how) => return Ok((StepOutcome::AlreadyTrue, how)),
         StepCheck::Blocked(why) => return Err(why),
@@ -303,7 +303,7 @@ async fn run_step(
     match now? {
         StepCheck::Done(how) => Ok((StepOutcome::Done, how)),
         StepCheck::Blocked(failure) => Err(failure),
-        StepCheck::Needed => Err(StepFailure::new(format!(
+        StepCheck::Needed => Err(OperationError::new(format!(
             "'{}' ran without an error, but the check afterwards shows that it is not done",
             step.title()
         ))),
@@ -315,7 +315,7 @@ async fn run_step(
 async fn unwind(
     started: &[SharedStep],
     failed: &dyn OperationStep,
-    mut failure: StepFailure,
+    mut failure: OperationError,
     unwound: RunEnd,
     sink: &dyn EventSink,
     completer: &HintCompleter,
@@ -345,7 +345,7 @@ async fn undo(
     step: &dyn OperationStep,
     sink: &dyn EventSink,
     completer: &HintCompleter,
-) -> io::Result<Result<(), StepFailure>> {
+) -> io::Result<Result<(), OperationError>> {
     let Some(undoing) = step.undo() else {
         return Ok(Ok(()));
     };

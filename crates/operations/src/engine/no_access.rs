@@ -1,19 +1,19 @@
 //! Builds the failure for the case that no host gives access to etcd or Kubernetes. It lists each
 //! cause once, with its advice.
 
-use super::StepFailure;
+use super::OperationError;
 use crate::hint::deduplicate_hints;
 use kopsrun_cluster::common_cause::describe_causes;
 use kopsrun_cluster::kube::KubeError;
 use kopsrun_cluster::{EtcdError, RemoteHostError};
 
-impl AsRef<str> for StepFailure {
+impl AsRef<str> for OperationError {
     fn as_ref(&self) -> &str {
         &self.message
     }
 }
 
-impl StepFailure {
+impl OperationError {
     /// Adds hints that explain why `hosts` can't be used, and what to do about it.
     #[must_use]
     pub(crate) fn with_causes(self, hosts: &[(String, Self)]) -> Self {

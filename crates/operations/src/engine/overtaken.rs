@@ -3,7 +3,7 @@
 
 use super::cluster_site::ClusterSite;
 use super::intents::NODE_JOINS;
-use super::{RunContext, StepFailure};
+use super::{OperationError, RunContext};
 use crate::hint::suggest_command;
 use jiff::Timestamp;
 use kopsrun_journal::{EventSink, RecordedRun, RunEnd, RunEvent, RunMeta, RunState, RunSummary};
@@ -28,7 +28,7 @@ pub(crate) fn is_over(site: &ClusterSite, run: &RunSummary) -> bool {
 ///
 /// # Errors
 /// Fails if `run` is closed.
-pub(crate) fn refuse_closed(run: &RecordedRun) -> Result<(), StepFailure> {
+pub(crate) fn refuse_closed(run: &RecordedRun) -> Result<(), OperationError> {
     let Ok(by) = std::fs::read_to_string(run.dir().join(CLOSED)) else {
         return Ok(());
     };
@@ -41,7 +41,7 @@ pub(crate) fn refuse_closed(run: &RecordedRun) -> Result<(), StepFailure> {
         let nodes = crate::wording::list_some(list_nodes(run.meta(), &["node", "nodes"]));
         format!("another run has replaced, added or removed {nodes} since this one stopped: {by}")
     };
-    Err(StepFailure::new(why).hint(suggest_command(
+    Err(OperationError::new(why).hint(suggest_command(
         "see how the cluster is now",
         "kopsrun status",
     )))

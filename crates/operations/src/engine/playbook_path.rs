@@ -1,7 +1,7 @@
 //! Selects the step files of a run. They are written beside the run record, so that the record
 //! shows what ran.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step_directory::{self, OwnStepFiles};
 use crate::engine::variables::KOPSRUN_STEPS;
@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 #[derive(Clone)]
 pub struct StepFiles {
     source: StepSource,
-    own: Arc<OnceLock<Result<OwnStepFiles, StepFailure>>>,
+    own: Arc<OnceLock<Result<OwnStepFiles, OperationError>>>,
 }
 
 #[derive(Clone)]
@@ -36,7 +36,7 @@ impl StepFiles {
 
     /// Returns the step files that a run began with, whatever the inventory says now. Fails if
     /// `--steps` names others, or if the directory is gone.
-    pub fn for_resume(&self, meta: &RunMeta) -> Result<Self, StepFailure> {
+    pub fn for_resume(&self, meta: &RunMeta) -> Result<Self, OperationError> {
         if let StepSource::Directory(steps_directory) = &self.source
             && meta.steps.as_ref().map(|dir| dir.canonicalize().ok())
                 != Some(steps_directory.canonicalize().ok())
@@ -45,11 +45,16 @@ impl StepFiles {
                 || "the built-in step files".to_owned(),
                 |dir| format!("the step files in {}", dir.display()),
             );
-            return Err(StepFailure::new(format!("the run {} uses {used}", meta.id))
-                .hint("to change the step files, run the command again: it skips completed steps")
-                .hint(
-                    suggest_command("resume it without --steps", "kopsrun resume").value(&meta.id),
-                ));
+            return Err(
+                OperationError::new(format!("the run {} uses {used}", meta.id))
+                    .hint(
+                        "to change the step files, run the command again: it skips completed steps",
+                    )
+                    .hint(
+                        suggest_command("resume it without --steps", "kopsrun resume")
+                            .value(&meta.id),
+                    ),
+            );
         }
 
         let directory = meta
@@ -66,7 +71,7 @@ impl StepFiles {
 
 /// Returns the directory of the operator's step files, or `None` if only the built-in ones are
 /// used. Fails if it is missing, or if hosts name different directories.
-pub fn find_directory(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
+pub fn find_directory(site: &ClusterSite) -> Result<Option<PathBuf>, OperationError> {
     match &site.steps.source {
         StepSource::Inventory => read_variable(site),
         StepSource::Directory(dir) => step_directory::open(dir).map(Some),
@@ -75,7 +80,7 @@ pub fn find_directory(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure
 }
 
 /// Reads the directory from the variables of all hosts, so that it may be set in any group.
-fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
+fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, OperationError> {
     let mut first: Option<(String, PathBuf)> = None;
     for host in site.inventory.hosts() {
         let Some(value) = site.variable(&host, KOPSRUN_STEPS)? else {
@@ -84,7 +89,7 @@ fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
 
         let path = value.as_str().filter(|path| !path.is_empty());
         let path = path.ok_or_else(|| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{host}: `{KOPSRUN_STEPS}` is {value}, but must be the path of a directory"
             ))
         })?;
@@ -93,7 +98,7 @@ fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
 
         let (other, used) = first.get_or_insert_with(|| (host.to_string(), dir.clone()));
         if *used != dir {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{other} and {host} have different values of `{KOPSRUN_STEPS}`"
             ))
             .hint("set it once, for the group `all`"));
@@ -107,7 +112,7 @@ fn read_variable(site: &ClusterSite) -> Result<Option<PathBuf>, StepFailure> {
 fn load_own_files<'a>(
     site: &'a ClusterSite,
     run: &RecordedRun,
-) -> Result<&'a OwnStepFiles, StepFailure> {
+) -> Result<&'a OwnStepFiles, OperationError> {
     let own = site.steps.own.get_or_init(|| match find_directory(site)? {
         Some(dir) => OwnStepFiles::load(&dir, &site.request, &layout_root(run)),
         None => Ok(OwnStepFiles::default()),
@@ -123,7 +128,7 @@ fn layout_root(run: &RecordedRun) -> PathBuf {
 pub(crate) fn plan_notes(
     site: &ClusterSite,
     run: &RecordedRun,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     Ok(load_own_files(site, run)?.notes.clone())
 }
 
@@ -133,7 +138,7 @@ pub(crate) fn is_edited(
     site: &ClusterSite,
     run: &RecordedRun,
     playbook: &str,
-) -> Result<bool, StepFailure> {
+) -> Result<bool, OperationError> {
     Ok(load_own_files(site, run)?.is_edited(&format!("playbooks/{playbook}")))
 }
 
@@ -164,7 +169,7 @@ pub(crate) fn locate(
     site: &ClusterSite,
     run: &RecordedRun,
     name: &str,
-) -> Result<StepFile, StepFailure> {
+) -> Result<StepFile, OperationError> {
     let root = layout_root(run);
     load_own_files(site, run)?.lay_out(&root)?;
     Ok(StepFile::in_directory(&root, name))

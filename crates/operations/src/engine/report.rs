@@ -1,6 +1,6 @@
 //! The outcome of an operation, for the run record and for the operator.
 
-use crate::engine::{RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, RunContext, StepsEnd};
 use crate::hint::{OperatorHint, suggest_command};
 use kopsrun_journal::RunEnd;
 
@@ -17,23 +17,23 @@ pub struct OperationReport {
 
 impl OperationReport {
     pub(crate) fn done(message: impl Into<String>) -> Self {
-        Self::with_end(RunEnd::Done, 0, StepFailure::new(message))
+        Self::with_end(RunEnd::Done, 0, OperationError::new(message))
     }
 
     /// Reports that the goal is not reached, and that there is nothing to undo or to resume.
-    pub(crate) fn failed(why: StepFailure) -> Self {
+    pub(crate) fn failed(why: OperationError) -> Self {
         Self::with_end(RunEnd::Failed, 2, why)
     }
 
-    pub(crate) fn from_refusal(why: StepFailure) -> Self {
+    pub(crate) fn from_refusal(why: OperationError) -> Self {
         Self::with_end(RunEnd::Refused, 5, why)
     }
 
-    pub(crate) fn from_interruption(why: StepFailure) -> Self {
+    pub(crate) fn from_interruption(why: OperationError) -> Self {
         Self::with_end(RunEnd::Interrupted, 99, why)
     }
 
-    fn with_end(end: RunEnd, exit_code: u8, text: StepFailure) -> Self {
+    fn with_end(end: RunEnd, exit_code: u8, text: OperationError) -> Self {
         Self {
             end,
             exit_code,
@@ -54,8 +54,8 @@ impl OperationReport {
     }
 
     /// Converts the report to a failure, for an operation that ran as a step of another one.
-    pub(crate) fn to_failure(&self) -> StepFailure {
-        StepFailure {
+    pub(crate) fn to_failure(&self) -> OperationError {
+        OperationError {
             message: self.message.clone().unwrap_or_default(),
             hints: self.next.clone(),
         }
@@ -64,8 +64,8 @@ impl OperationReport {
 
 /// The reason why an operation ends early.
 pub enum OperationStop {
-    Refused(StepFailure),
-    Locked(StepFailure),
+    Refused(OperationError),
+    Locked(OperationError),
     /// There is nothing to do.
     Ended(OperationReport),
     /// The record can't be written.
@@ -99,8 +99,8 @@ impl OperationStop {
     }
 }
 
-impl From<StepFailure> for OperationStop {
-    fn from(failure: StepFailure) -> Self {
+impl From<OperationError> for OperationStop {
+    fn from(failure: OperationError) -> Self {
         Self::Refused(failure)
     }
 }

@@ -1,6 +1,6 @@
 //! The context that all parts of a running operation share.
 
-use super::StepFailure;
+use super::OperationError;
 use super::cluster_site::ClusterSite;
 use super::intents::IntentStore;
 use super::report::{OperationReport, OperationStop};
@@ -136,7 +136,7 @@ impl RunContext {
     ///
     /// # Errors
     /// Fails if the operator has stopped the run.
-    pub(crate) fn check_cancelled(&self) -> Result<(), StepFailure> {
+    pub(crate) fn check_cancelled(&self) -> Result<(), OperationError> {
         self.wait().check_cancelled()
     }
 
@@ -151,7 +151,9 @@ impl RunContext {
         let ended = self.site.read_until_stopped(self, &self.stop, work).await;
         match ended {
             Some(result) if !self.stop.is_cancelled() => result,
-            _ => Err(OperationReport::from_interruption(StepFailure::stopped_by_operator()).into()),
+            _ => Err(
+                OperationReport::from_interruption(OperationError::stopped_by_operator()).into(),
+            ),
         }
     }
 

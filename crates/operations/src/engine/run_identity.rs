@@ -3,7 +3,7 @@
 //!
 //! Reading it needs neither a quorum nor an API server, and a restore does not change it.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::first_answers::collect_answers;
 use crate::engine::{groups, host_files};
@@ -137,11 +137,11 @@ pub(crate) async fn lock_machines(
 ///
 /// # Errors
 /// Fails if the run is resumed, and its inventory now leads to another cluster.
-pub(crate) async fn record(site: &ClusterSite, run: &RecordedRun) -> Result<(), StepFailure> {
+pub(crate) async fn record(site: &ClusterSite, run: &RecordedRun) -> Result<(), OperationError> {
     let now = RunIdentity::read_from_hosts(site).await;
     let before = RunIdentity::from_record(run.dir());
     if now.is_other_cluster(&before) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "run {} was started on another cluster: the hosts now have different CAs",
             run.id()
         ))
@@ -150,7 +150,7 @@ pub(crate) async fn record(site: &ClusterSite, run: &RecordedRun) -> Result<(), 
 
     let now = now.merge(before);
     run.write_file(FILE, &serde_json::to_vec_pretty(&now).unwrap_or_default())
-        .map_err(|error| StepFailure::new(format!("the run record can't be written: {error}")))
+        .map_err(|error| OperationError::new(format!("the run record can't be written: {error}")))
 }
 
 /// Returns true if `other` is a run of one of `commands` on the same cluster as `this`. A run must

@@ -1,7 +1,7 @@
 //! Verifies a plan that one run has shown and another carries out, as on the page of
 //! `kopsrun serve`. The cluster may change in between.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_journal::{PlannedStep, RunEvent};
 use std::path::Path;
 
@@ -13,9 +13,9 @@ pub(crate) fn require_same_steps(
     runs: &Path,
     shown: &str,
     steps: &[PlannedStep],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let (meta, records) = kopsrun_journal::open(runs, shown).map_err(|error| {
-        StepFailure::new(format!("the plan that was shown can't be read: {error}"))
+        OperationError::new(format!("the plan that was shown can't be read: {error}"))
     })?;
 
     // Compare the id, because the alias `last` would resolve to the current run.
@@ -26,7 +26,7 @@ pub(crate) fn require_same_steps(
         Ok(())
     } else {
         Err(
-            StepFailure::new("the plan has changed since it was shown; nothing was changed")
+            OperationError::new("the plan has changed since it was shown; nothing was changed")
                 .hint("show the plan again, and run that one"),
         )
     }

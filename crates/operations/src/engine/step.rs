@@ -1,21 +1,21 @@
 //! Defines a step in one place: its names, and the functions that check, run and undo it.
 
-use super::{OperationStep, SharedStep, StepCheck, StepFailure};
+use super::{OperationError, OperationStep, SharedStep, StepCheck};
 use futures::future::LocalBoxFuture;
 use kopsrun_journal::PlannedStep;
 use std::sync::{Arc, OnceLock};
 
-/// An `async fn(&C) -> Result<T, StepFailure>`. `C` is what all steps of an operation share.
+/// An `async fn(&C) -> Result<T, OperationError>`. `C` is what all steps of an operation share.
 pub(crate) trait StepFunction<'a, C, T>: Send + Sync {
-    fn call(&self, context: &'a C) -> LocalBoxFuture<'a, Result<T, StepFailure>>;
+    fn call(&self, context: &'a C) -> LocalBoxFuture<'a, Result<T, OperationError>>;
 }
 
 impl<'a, C: 'a, T, F, R> StepFunction<'a, C, T> for F
 where
     F: Fn(&'a C) -> R + Send + Sync,
-    R: Future<Output = Result<T, StepFailure>> + 'a,
+    R: Future<Output = Result<T, OperationError>> + 'a,
 {
-    fn call(&self, context: &'a C) -> LocalBoxFuture<'a, Result<T, StepFailure>> {
+    fn call(&self, context: &'a C) -> LocalBoxFuture<'a, Result<T, OperationError>> {
         Box::pin(self(context))
     }
 }
@@ -132,7 +132,7 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
         self.0.planned.point_of_no_return
     }
 
-    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
+    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, OperationError>> {
         match &self.0.functions {
             StepWork::Checked(check, _) => check.call(&self.1),
             StepWork::Once(_, result) => Box::pin(async {
@@ -144,7 +144,7 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
         }
     }
 
-    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
+    fn run(&self) -> LocalBoxFuture<'_, Result<(), OperationError>> {
         match &self.0.functions {
             StepWork::Checked(check, run) => Box::pin(async {
                 let ran = run.call(&self.1).await;
@@ -165,7 +165,7 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
         }
     }
 
-    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
+    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, OperationError>>> {
         let undo = self.0.undo.as_ref()?;
         if !(self.0.has_undo)(&self.1) {
             return None;
@@ -176,11 +176,11 @@ impl<C: Send + Sync> OperationStep for BoundStep<C> {
 
 /// Returns the same step as a point of no return, without its undo.
 pub(super) fn make_final(step: SharedStep) -> SharedStep {
-    async fn check(step: &SharedStep) -> Result<StepCheck, StepFailure> {
+    async fn check(step: &SharedStep) -> Result<StepCheck, OperationError> {
         step.check().await
     }
 
-    async fn run(step: &SharedStep) -> Result<(), StepFailure> {
+    async fn run(step: &SharedStep) -> Result<(), OperationError> {
         step.run().await
     }
 

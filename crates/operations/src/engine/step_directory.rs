@@ -2,7 +2,7 @@
 //! edited file replaces the built-in file of the same name.
 
 use crate::engine::playbook_path::StepFile;
-use crate::engine::{StepFailure, tagged_playbook};
+use crate::engine::{OperationError, tagged_playbook};
 use crate::hint::{list_texts, suggest_command};
 use include_dir::{Dir, DirEntry, include_dir};
 use kopsrun_runner::PlaybookRequest;
@@ -59,11 +59,11 @@ fn path_in(dir: &Path, name: &str) -> PathBuf {
     dir.join(name)
 }
 
-fn file_failure(path: &Path, why: impl Display) -> StepFailure {
-    StepFailure::new(format!("{}: {why}", path.display()))
+fn file_failure(path: &Path, why: impl Display) -> OperationError {
+    OperationError::new(format!("{}: {why}", path.display()))
 }
 
-fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>, StepFailure> {
+fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>, OperationError> {
     match fs::read(path) {
         Ok(content) => Ok(Some(content)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -83,7 +83,7 @@ fn write_file(path: &Path, content: &[u8], mode: u32) -> io::Result<fs::File> {
 }
 
 /// Returns the checksums of the ejected files, keyed by file name.
-fn read_checksums(dir: &Path) -> Result<BTreeMap<String, String>, StepFailure> {
+fn read_checksums(dir: &Path) -> Result<BTreeMap<String, String>, OperationError> {
     let path = dir.join(CHECKSUMS);
     let content = read_if_present(&path)?.unwrap_or_default();
     let text = String::from_utf8_lossy(&content);
@@ -125,7 +125,7 @@ impl StepFileState {
 /// Returns the state that each file had before.
 ///
 /// Fails if a file can't be read or written.
-pub fn eject(dir: &Path) -> Result<BTreeMap<&'static str, StepFileState>, StepFailure> {
+pub fn eject(dir: &Path) -> Result<BTreeMap<&'static str, StepFileState>, OperationError> {
     let write = |name: &str, content: &[u8]| {
         let path = path_in(dir, name);
         let written = write_file(&path, content, MODE).and_then(|file| file.sync_all());
@@ -154,7 +154,7 @@ pub fn eject(dir: &Path) -> Result<BTreeMap<&'static str, StepFileState>, StepFa
 }
 
 /// Returns the absolute path of a step directory. Fails if `dir` is not one.
-pub(crate) fn open(dir: &Path) -> Result<PathBuf, StepFailure> {
+pub(crate) fn open(dir: &Path) -> Result<PathBuf, OperationError> {
     let why = match fs::read_dir(dir) {
         Ok(_) if dir.join("playbooks").is_dir() || dir.join("roles").is_dir() => {
             return std::path::absolute(dir).map_err(|error| file_failure(dir, error));
@@ -166,7 +166,7 @@ pub(crate) fn open(dir: &Path) -> Result<PathBuf, StepFailure> {
 
     let dir = dir.display();
     Err(
-        StepFailure::new(format!("the step directory {dir} {why}")).hint(
+        OperationError::new(format!("the step directory {dir} {why}")).hint(
             suggest_command(
                 "correct the path, or write the built-in files there",
                 "kopsrun util eject",
@@ -178,14 +178,14 @@ pub(crate) fn open(dir: &Path) -> Result<PathBuf, StepFailure> {
 
 /// Returns the sorted relative paths of all files below `dir`. Hidden files are skipped, because
 /// they belong to Git or to editors.
-fn list_files(dir: &Path) -> Result<Vec<String>, StepFailure> {
+fn list_files(dir: &Path) -> Result<Vec<String>, OperationError> {
     let entries = WalkDir::new(dir)
         .follow_links(true)
         .min_depth(1)
         .into_iter();
     let mut names = Vec::new();
     for entry in entries.filter_entry(|entry| !is_hidden(entry.path())) {
-        let entry = entry.map_err(|error| StepFailure::new(error.to_string()))?;
+        let entry = entry.map_err(|error| OperationError::new(error.to_string()))?;
         if entry.file_type().is_file() {
             let name = entry.path().strip_prefix(dir).unwrap_or(entry.path());
             names.push(name.to_string_lossy().into_owned());
@@ -217,7 +217,11 @@ impl OwnStepFiles {
 
     /// Reads the operator's files from `dir`, and writes all step files to `root` to check them.
     /// Fails if a playbook could not run with these files.
-    pub fn load(dir: &Path, request: &PlaybookRequest, root: &Path) -> Result<Self, StepFailure> {
+    pub fn load(
+        dir: &Path,
+        request: &PlaybookRequest,
+        root: &Path,
+    ) -> Result<Self, OperationError> {
         let own = Self::read(dir)?;
         own.check(request, root).map_err(|why| {
             // The operator edits the originals, not the run's copies.
@@ -229,13 +233,13 @@ impl OwnStepFiles {
             };
             let message = format!("the step files in {} can't be used: {why}", dir.display());
             let hints = list_texts(&why.hints).into_iter().map(to_original);
-            let failure = StepFailure::new(to_original(message)).hints(hints);
+            let failure = OperationError::new(to_original(message)).hints(hints);
             failure.hint("correct your file, or move it away to use the built-in one")
         })?;
         Ok(own)
     }
 
-    fn read(dir: &Path) -> Result<Self, StepFailure> {
+    fn read(dir: &Path) -> Result<Self, OperationError> {
         let checksums = read_checksums(dir)?;
         let mut own = Self::default();
         let mut outdated = 0;
@@ -340,7 +344,7 @@ impl OwnStepFiles {
 
     /// Checks that every playbook still works with the operator's files. The tags that operations
     /// need are taken from the built-in playbooks.
-    fn check(&self, request: &PlaybookRequest, root: &Path) -> Result<(), StepFailure> {
+    fn check(&self, request: &PlaybookRequest, root: &Path) -> Result<(), OperationError> {
         let names = BUILT_IN
             .keys()
             .filter_map(|name| name.strip_prefix("playbooks/"));
@@ -361,7 +365,7 @@ impl OwnStepFiles {
     }
 
     /// Makes `root` contain exactly the operator's files and the remaining built-in ones.
-    pub(crate) fn lay_out(&self, root: &Path) -> Result<(), StepFailure> {
+    pub(crate) fn lay_out(&self, root: &Path) -> Result<(), OperationError> {
         let built_in = BUILT_IN
             .iter()
             .map(|(name, content)| (name, (*content, MODE)));

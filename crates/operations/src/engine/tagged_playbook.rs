@@ -2,7 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::playbook_path::{self, StepFile};
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use indexmap::IndexMap;
 use kopsrun_journal::{EventSink, RecordedRun, RunEvent, TaskStatus};
 use kopsrun_language::lint::LintLevel;
@@ -58,7 +58,7 @@ impl StepFileRun<'_> {
         host: &str,
         part: &str,
         vars: IndexMap<String, Value>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let request = self.request(host, part, vars)?;
         let what = format!("the tag '{part}' of the step file");
         let unreached = UnreachedDelegate::AsThePlaySays;
@@ -80,7 +80,7 @@ impl StepFileRun<'_> {
         host: &str,
         part: &str,
         vars: IndexMap<String, Value>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let request = self.request(host, part, vars)?;
         require_tag(&list_tags(&request)?, part, self.file)
     }
@@ -90,7 +90,7 @@ impl StepFileRun<'_> {
         host: &str,
         part: &str,
         vars: IndexMap<String, Value>,
-    ) -> Result<PlaybookRequest, StepFailure> {
+    ) -> Result<PlaybookRequest, OperationError> {
         let file = playbook_path::locate(&self.cx.site, &self.cx.run, self.file)?;
         let is_provisioner = !file.playbook.starts_with(self.cx.run.dir());
         let request = request(&self.cx.site, file.playbook.clone(), host, vars);
@@ -127,19 +127,19 @@ pub(crate) fn with_step_file(mut request: PlaybookRequest, file: StepFile) -> Pl
 }
 
 /// Returns the tags of all tasks that the request would run.
-pub(crate) fn list_tags(request: &PlaybookRequest) -> Result<BTreeSet<String>, StepFailure> {
+pub(crate) fn list_tags(request: &PlaybookRequest) -> Result<BTreeSet<String>, OperationError> {
     let listings = kopsrun_runner::list(request).map_err(|error| describe_faults(&error))?;
     let plays = listings.into_iter().flat_map(|listing| listing.plays);
     let tasks = plays.flat_map(|play| play.tasks);
     Ok(tasks.flat_map(|task| task.tags).collect())
 }
 
-fn require_tag(tags: &BTreeSet<String>, tag: &str, file: &str) -> Result<(), StepFailure> {
+fn require_tag(tags: &BTreeSet<String>, tag: &str, file: &str) -> Result<(), OperationError> {
     if tags.contains(tag) {
         return Ok(());
     }
     Err(
-        StepFailure::new(format!("{file} has no task with the tag '{tag}'"))
+        OperationError::new(format!("{file} has no task with the tag '{tag}'"))
             .hint("if there is nothing to do, add a `meta: noop` task with that tag"),
     )
 }
@@ -149,18 +149,18 @@ fn require_tag(tags: &BTreeSet<String>, tag: &str, file: &str) -> Result<(), Ste
 pub(crate) fn check_edited(
     request: &PlaybookRequest,
     required: &BTreeSet<String>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     // Only lint follows dynamic includes.
     let mut findings = kopsrun_runner::lint(request).into_iter();
     if let Some(error) = findings.find(|finding| finding.rule.level == LintLevel::Error) {
         let place = error.place.map(|place| format!("{place}: "));
         let message = place.unwrap_or_default() + &error.message;
-        return Err(StepFailure::new(message).hints(error.hints));
+        return Err(OperationError::new(message).hints(error.hints));
     }
 
     kopsrun_runner::check(request).map_err(|error| {
         let place = error.place().map(|place| format!("{place}: "));
-        StepFailure {
+        OperationError {
             message: format!("{}{error}", place.unwrap_or_default()),
             ..describe_faults(&error)
         }
@@ -179,7 +179,7 @@ pub(crate) fn check_edited(
 
         for play in &listing.plays {
             if play.patterns != ["all"] {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{file}: the play '{}' has other hosts than the built-in one",
                     play.name
                 ))
@@ -190,7 +190,7 @@ pub(crate) fn check_edited(
             if let Some(task) = play.tasks.iter().find(|task| !task.tags.iter().any(is_run)) {
                 let required: Vec<_> = required.iter().map(String::as_str).collect();
                 let required = required.join(", ");
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{}: the task '{}' would never run",
                     task.place, task.name
                 ))
@@ -247,7 +247,7 @@ pub(crate) async fn play(
     host: &str,
     what: &str,
     unreached: UnreachedDelegate,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let watch = Arc::new(FailureWatch {
         run: Arc::clone(run),
         failed: Mutex::default(),
@@ -262,7 +262,7 @@ pub(crate) async fn play(
     if unreached == UnreachedDelegate::Fails
         && let Some(why) = watch.unreached_delegate.get()
     {
-        return Err(StepFailure::new(format!("{what}: {why}")));
+        return Err(OperationError::new(format!("{what}: {why}")));
     }
     match summary.exit_code {
         0 => Ok(()),
@@ -271,13 +271,13 @@ pub(crate) async fn play(
 }
 
 /// Checks that a playbook loads, without connecting to a host.
-pub(crate) fn check(request: &PlaybookRequest) -> Result<(), StepFailure> {
+pub(crate) fn check(request: &PlaybookRequest) -> Result<(), OperationError> {
     kopsrun_runner::list(request).map_err(|error| describe_faults(&error))?;
     Ok(())
 }
 
-pub(crate) fn describe_faults(error: &PlayError) -> StepFailure {
-    let mut failure = StepFailure::new(error.to_string());
+pub(crate) fn describe_faults(error: &PlayError) -> OperationError {
+    let mut failure = OperationError::new(error.to_string());
     for fault in error.faults() {
         if let Some(place) = &fault.place {
             failure = failure.hint(format!("{place}: {}", fault.message));
@@ -297,7 +297,7 @@ struct FailureWatch {
 
 impl FailureWatch {
     /// Returns a failure that names the failed tasks, and the hosts of `limit` that failed.
-    fn failure(&self, limit: &str, what: &str) -> StepFailure {
+    fn failure(&self, limit: &str, what: &str) -> OperationError {
         let failed = self.failed.lock().unwrap_or_else(PoisonError::into_inner);
         let reasons: BTreeSet<_> = failed
             .iter()
@@ -313,7 +313,7 @@ impl FailureWatch {
             hosts => hosts.join(", "),
         };
 
-        StepFailure::new(match reasons.as_slice() {
+        OperationError::new(match reasons.as_slice() {
             [] => format!("{host}: {what} failed"),
             reasons => format!("{host}: {}", reasons.join("; ")),
         })

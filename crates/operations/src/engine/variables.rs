@@ -5,7 +5,7 @@
 //! kubespray's own defaults, and lookups that start programs. These must not stop or slow down an
 //! operation that does not use them.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use serde_json::Value as Json;
 use std::fmt;
 use std::marker::PhantomData;
@@ -39,8 +39,8 @@ impl<T> Variable<T> {
     }
 
     /// Returns the failure for a value that does not have the `expected` form.
-    pub(crate) fn refuse(self, found: &Json, expected: &str) -> StepFailure {
-        StepFailure::new(format!(
+    pub(crate) fn refuse(self, found: &Json, expected: &str) -> OperationError {
+        OperationError::new(format!(
             "`{self}` in the inventory is {found}, but must be {expected}"
         ))
     }
@@ -51,7 +51,7 @@ impl<T: VariableType> Variable<T> {
     ///
     /// # Errors
     /// Fails if the value has another type.
-    pub(crate) fn parse(self, found: Option<Json>) -> Result<Option<T>, StepFailure> {
+    pub(crate) fn parse(self, found: Option<Json>) -> Result<Option<T>, OperationError> {
         let Some(found) = found.filter(|found| !T::is_unset(found)) else {
             return Ok(None);
         };

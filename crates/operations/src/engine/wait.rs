@@ -1,7 +1,7 @@
 //! The only way to wait in an operation. The progress line shows what is awaited, and why it has
 //! not happened yet.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_journal::{EventSink, NullSink};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
@@ -37,9 +37,9 @@ impl<'a> WaitControl<'a> {
     ///
     /// # Errors
     /// Fails if the operator has stopped the run.
-    pub(crate) fn check_cancelled(self) -> Result<(), StepFailure> {
+    pub(crate) fn check_cancelled(self) -> Result<(), OperationError> {
         if self.is_cancelled() {
-            return Err(StepFailure::stopped_by_operator());
+            return Err(OperationError::stopped_by_operator());
         }
         Ok(())
     }
@@ -59,10 +59,10 @@ impl<'a> WaitControl<'a> {
         pause: Duration,
         limit: Duration,
         probe: impl Fn() -> F,
-        on_timeout: impl FnOnce(String) -> StepFailure,
-    ) -> Result<T, StepFailure>
+        on_timeout: impl FnOnce(String) -> OperationError,
+    ) -> Result<T, OperationError>
     where
-        F: Future<Output = Result<Result<T, String>, StepFailure>>,
+        F: Future<Output = Result<Result<T, String>, OperationError>>,
     {
         let mut wait = self.begin(what);
         loop {
@@ -84,11 +84,11 @@ impl<'a> WaitControl<'a> {
     pub(crate) async fn unless_stopped<T>(
         self,
         work: impl Future<Output = T>,
-    ) -> Result<T, StepFailure> {
+    ) -> Result<T, OperationError> {
         match self.stop {
             Some(stop) => until_stopped(stop, work)
                 .await
-                .ok_or_else(StepFailure::stopped_by_operator),
+                .ok_or_else(OperationError::stopped_by_operator),
             None => Ok(work.await),
         }
     }
@@ -150,7 +150,11 @@ impl ActiveWait<'_> {
     ///
     /// # Errors
     /// Fails if the operator has stopped the run.
-    pub(crate) async fn pause(&mut self, time: Duration, reason: &str) -> Result<(), StepFailure> {
+    pub(crate) async fn pause(
+        &mut self,
+        time: Duration,
+        reason: &str,
+    ) -> Result<(), OperationError> {
         self.control.check_cancelled()?;
         if self.shown.as_deref() != Some(reason) {
             tracing::debug!(parent: &self.span, "{reason}");
@@ -202,13 +206,13 @@ mod tests {
         }
     }
 
-    async fn wait_through(wait: WaitControl<'_>, reasons: &[&str]) -> Result<(), StepFailure> {
+    async fn wait_through(wait: WaitControl<'_>, reasons: &[&str]) -> Result<(), OperationError> {
         let reasons = Mutex::new(reasons.iter());
         let probe = async || {
             let reason = reasons.lock().expect("a lock").next();
             Ok(reason.map_or(Ok(()), |reason| Err((*reason).to_owned())))
         };
-        wait.until("node4", PAUSE, LIMIT, probe, StepFailure::new)
+        wait.until("node4", PAUSE, LIMIT, probe, OperationError::new)
             .await
     }
 
@@ -237,7 +241,7 @@ mod tests {
         let stop = Some(&token);
         let wait = WaitControl { sink, stop };
 
-        let stopped = Err(StepFailure::stopped_by_operator());
+        let stopped = Err(OperationError::stopped_by_operator());
         assert_eq!(wait_through(wait, &["NotReady"]).await, stopped);
         let waited = wait_through(wait.uninterruptible(), &["NotReady"]).await;
         assert_eq!(waited, Ok(()));

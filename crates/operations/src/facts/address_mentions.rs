@@ -1,6 +1,6 @@
 //! Finds the objects that have an address in their settings.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::settings::to_text;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -39,7 +39,7 @@ pub(crate) fn mentions_any(text: &str, addresses: &[String]) -> bool {
 pub(crate) async fn find_mentions(
     kube: &KubeClient,
     addresses: &[String],
-) -> Result<Vec<AddressMention>, StepFailure> {
+) -> Result<Vec<AddressMention>, OperationError> {
     let mut found = Vec::new();
     for (kind, path) in WITH_SETTINGS {
         let decode = |value: String| match STANDARD.decode(&value) {

@@ -4,7 +4,7 @@
 //! private network. The servers (the hosts that run etcd or the control plane) determine which
 //! network that is. The address of any other host is chosen from that network.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::join_hosts;
 use crate::engine::groups;
@@ -96,7 +96,10 @@ pub(crate) async fn observe(site: &ClusterSite, new_host: Option<&str>) {
 ///
 /// # Errors
 /// Fails if the Nodes can't be listed.
-pub async fn list_nodes(site: &ClusterSite, kube: &KubeClient) -> Result<Vec<Node>, StepFailure> {
+pub async fn list_nodes(
+    site: &ClusterSite,
+    kube: &KubeClient,
+) -> Result<Vec<Node>, OperationError> {
     let nodes = kube.nodes().await?;
     let names: BTreeSet<&str> = nodes.iter().map(node::name).collect();
     let mut workers = groups::plain_workers(site);
@@ -147,7 +150,7 @@ pub(crate) async fn read_nodes_of_hosts(
     site: &ClusterSite,
     kube: &KubeClient,
     hosts: &[String],
-) -> Result<Vec<Node>, StepFailure> {
+) -> Result<Vec<Node>, OperationError> {
     if hosts.len() <= groups::FEW_WORKERS {
         let named = join_all(hosts.iter().map(|host| node::read_namesake(kube, host))).await;
         if let Some(nodes) = named.into_iter().collect() {

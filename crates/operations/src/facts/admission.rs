@@ -1,6 +1,6 @@
 //! Finds out with a dry run whether a pod would get a successor. Changes nothing.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::workloads::workload_name;
 use crate::hint::suggest_command;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -27,16 +27,16 @@ pub(crate) enum AdmissionFault {
 }
 
 impl AdmissionFault {
-    pub(crate) fn to_refusal(&self, workload: &str) -> StepFailure {
+    pub(crate) fn to_refusal(&self, workload: &str) -> OperationError {
         match self {
-            Self::MissingObject(object) => StepFailure::new(format!(
+            Self::MissingObject(object) => OperationError::new(format!(
                 "{workload} could start no new pod, because {object} is missing"
             ))
             .hint("create it again, then run this command again"),
             Self::Rejected {
                 is_webhook_down,
                 message,
-            } => StepFailure::new(format!(
+            } => OperationError::new(format!(
                 "{workload} would get no new pod, because admission rejects it: {message:.400}"
             ))
             .hint(if *is_webhook_down {
@@ -60,7 +60,7 @@ pub(crate) fn choose_samples(pods: &[Pod]) -> BTreeMap<String, &Pod> {
 pub(crate) async fn find_fault(
     kube: &KubeClient,
     pod: &Pod,
-) -> Result<Option<AdmissionFault>, StepFailure> {
+) -> Result<Option<AdmissionFault>, OperationError> {
     if let Some(object) = find_missing_object(kube, pod).await? {
         return Ok(Some(AdmissionFault::MissingObject(object)));
     }
@@ -102,7 +102,10 @@ pub(crate) async fn find_fault(
 
 /// Returns a missing ConfigMap or Secret that the pod needs. A running pod doesn't notice that one
 /// was deleted.
-async fn find_missing_object(kube: &KubeClient, pod: &Pod) -> Result<Option<String>, StepFailure> {
+async fn find_missing_object(
+    kube: &KubeClient,
+    pod: &Pod,
+) -> Result<Option<String>, OperationError> {
     let spec = json!(pod.spec);
     let mut needed = BTreeSet::new();
     list_references(&spec, &mut needed);

@@ -1,6 +1,6 @@
 //! Reads the webhooks and the aggregated APIs, on which the API servers depend.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::settings::items;
 use kopsrun_cluster::kube::KubeClient;
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ pub(crate) struct UnavailableApi {
 
 pub(crate) async fn list_webhook_services(
     kube: &KubeClient,
-) -> Result<Vec<WebhookService>, StepFailure> {
+) -> Result<Vec<WebhookService>, OperationError> {
     let mut found = Vec::new();
     for kind in ["mutating", "validating"] {
         let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
@@ -62,7 +62,11 @@ fn list_strict_services(configuration: &Json) -> BTreeSet<(&str, &str)> {
         .collect()
 }
 
-async fn has_backend(kube: &KubeClient, namespace: &str, name: &str) -> Result<bool, StepFailure> {
+async fn has_backend(
+    kube: &KubeClient,
+    namespace: &str,
+    name: &str,
+) -> Result<bool, OperationError> {
     // Both names become part of a URL, and a webhook's configuration may have any text there.
     if ![namespace, name]
         .iter()
@@ -92,7 +96,7 @@ async fn has_backend(kube: &KubeClient, namespace: &str, name: &str) -> Result<b
 
 pub(crate) async fn list_unavailable_apis(
     kube: &KubeClient,
-) -> Result<Vec<UnavailableApi>, StepFailure> {
+) -> Result<Vec<UnavailableApi>, OperationError> {
     let path = "/apis/apiregistration.k8s.io/v1/apiservices";
     let services = kube.objects(path).await?.use_for_display();
     let read_unavailable = |service: &Json| {

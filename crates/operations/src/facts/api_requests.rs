@@ -1,7 +1,7 @@
 //! Test requests that an API server must be able to serve. `/readyz` is not enough: it reports ok
 //! even if no kubelet can authenticate.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::machine::read_machine;
 use crate::facts::settings::{self, to_text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -49,7 +49,7 @@ impl ClientCredentials {
         kube: &KubeClient,
         remote: &RemoteHost,
         node: Option<&str>,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let request = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": { "expirationSeconds": 3600 } });
         let answer = kube
             .send(

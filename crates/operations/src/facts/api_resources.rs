@@ -1,7 +1,7 @@
 //! The resources that an API server serves, read from its discovery API. Their names come from the
 //! cluster, so only plain ones are used in a path.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::settings::{items, to_text};
 use futures::stream::{self, StreamExt};
 use kopsrun_cluster::kube::KubeClient;
@@ -110,7 +110,9 @@ fn version_path(api_version: &str) -> String {
 
 /// Returns the resources that can be listed, with the preferred version of each group first. A
 /// version whose aggregated API server does not answer is left out.
-pub(crate) async fn list_resources(kube: &KubeClient) -> Result<Vec<ServedResource>, StepFailure> {
+pub(crate) async fn list_resources(
+    kube: &KubeClient,
+) -> Result<Vec<ServedResource>, OperationError> {
     let groups = kube.object("/apis").await?.unwrap_or_default();
     let versions = items(&groups["groups"]).flat_map(|group| items(&group["versions"]));
     let versions = versions.filter_map(|version| version["groupVersion"].as_str());
@@ -137,7 +139,7 @@ pub(crate) async fn list_resources(kube: &KubeClient) -> Result<Vec<ServedResour
                 short_names: items(&entry["shortNames"]).map(to_text).collect(),
             })
         };
-        Ok::<_, StepFailure>(listable.filter_map(resource).collect::<Vec<_>>())
+        Ok::<_, OperationError>(listable.filter_map(resource).collect::<Vec<_>>())
     });
     let reads: Vec<_> = reads.collect();
 

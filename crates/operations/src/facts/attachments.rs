@@ -1,6 +1,6 @@
 //! Reads when the VolumeAttachments were made.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::node;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::{KubeClient, Node};
@@ -16,7 +16,7 @@ pub(crate) struct AttachmentAge {
 }
 
 impl AttachmentAge {
-    pub(crate) async fn read_all(kube: &KubeClient) -> Result<Vec<Self>, StepFailure> {
+    pub(crate) async fn read_all(kube: &KubeClient) -> Result<Vec<Self>, OperationError> {
         let path = "/apis/storage.k8s.io/v1/volumeattachments";
         let attachments = kube.objects(path).await?.use_for_display();
         let read_age = |attachment: &Json| {

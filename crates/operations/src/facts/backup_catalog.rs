@@ -1,6 +1,6 @@
 //! Lists the backup sets on the controller and in the stores, and puts them in one order.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::BackupLocations;
 use crate::facts::cluster_identity;
 use futures::future::join_all;
@@ -30,7 +30,7 @@ impl LocationListing {
     }
 }
 
-fn list_controller(directory: &SetDirectory) -> Result<LocationListing, StepFailure> {
+fn list_controller(directory: &SetDirectory) -> Result<LocationListing, OperationError> {
     Ok(LocationListing {
         store: None,
         found: kopsrun_backup::list(directory)?,
@@ -41,7 +41,7 @@ fn list_controller(directory: &SetDirectory) -> Result<LocationListing, StepFail
 /// Lists the sets of each location, the controller's first. Also returns the stores' errors.
 pub async fn list_locations(
     places: &BackupLocations,
-) -> Result<(Vec<LocationListing>, Vec<StepFailure>), StepFailure> {
+) -> Result<(Vec<LocationListing>, Vec<OperationError>), OperationError> {
     let mut listings = vec![list_controller(&places.here)?];
 
     let looked = join_all(places.stores.iter().map(|store| async move {
@@ -87,7 +87,7 @@ pub(crate) struct SetCatalog {
     /// The failures of the stores that could not be listed. They are not recorded, because they may
     /// quote a login.
     #[serde(skip)]
-    pub(crate) store_failures: Vec<StepFailure>,
+    pub(crate) store_failures: Vec<OperationError>,
 }
 
 /// A backup set in a [`SetCatalog`].
@@ -108,17 +108,17 @@ pub(crate) struct ListedSet {
 
 impl SetCatalog {
     /// Lists the sets on the controller, without asking a store.
-    pub(crate) fn read_controller(directory: &SetDirectory) -> Result<Self, StepFailure> {
+    pub(crate) fn read_controller(directory: &SetDirectory) -> Result<Self, OperationError> {
         Ok(Self::new(&[list_controller(directory)?], Vec::new()))
     }
 
     /// Lists the sets on the controller and in the stores.
-    pub(crate) async fn read_all(places: &BackupLocations) -> Result<Self, StepFailure> {
+    pub(crate) async fn read_all(places: &BackupLocations) -> Result<Self, OperationError> {
         let (listings, store_failures) = list_locations(places).await?;
         Ok(Self::new(&listings, store_failures))
     }
 
-    fn new(listings: &[LocationListing], store_failures: Vec<StepFailure>) -> Self {
+    fn new(listings: &[LocationListing], store_failures: Vec<OperationError>) -> Self {
         let sets = merge_listings(listings).into_iter();
         let on_controller = listings.iter().filter(|listing| listing.store.is_none());
         let damaged = on_controller.flat_map(|listing| &listing.found.damaged);

@@ -1,7 +1,7 @@
 //! The certificate files of a new etcd member, modelled on those of a healthy member.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use crate::facts::certs::etcd_files::{EtcdFiles, directory_of, named_paths};
 use crate::facts::certs::etcd_member_certs;
 use crate::facts::machine::is_in_usual_directory;
@@ -52,7 +52,7 @@ impl CertificateOrder {
     pub(crate) async fn try_files(
         &self,
         site: &ClusterSite,
-    ) -> Result<Result<Vec<NodeFile>, String>, StepFailure> {
+    ) -> Result<Result<Vec<NodeFile>, String>, OperationError> {
         let remote = site.host(&self.template_host).await?;
         let settings = &self.template_settings;
         let directories = usual_directories(settings);
@@ -92,15 +92,15 @@ impl CertificateOrder {
     pub(crate) async fn list_files(
         &self,
         site: &ClusterSite,
-    ) -> Result<Vec<NodeFile>, StepFailure> {
-        self.try_files(site).await?.map_err(StepFailure::new)
+    ) -> Result<Vec<NodeFile>, OperationError> {
+        self.try_files(site).await?.map_err(OperationError::new)
     }
 
     /// Returns the paths of the files that the new member's machine lacks, or has in another form.
     pub(crate) async fn list_missing(
         &self,
         site: &ClusterSite,
-    ) -> Result<Vec<String>, StepFailure> {
+    ) -> Result<Vec<String>, OperationError> {
         let files = self.list_files(site).await?;
         let target = site.host(&self.target_host).await?;
         let missing = missing_files(&files, &target, &self.names).await?;

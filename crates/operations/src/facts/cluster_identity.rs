@@ -1,6 +1,6 @@
 //! Identifies the cluster: by its live fingerprint, or by the one from when it was last seen.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::run_identity::RunIdentity;
 use crate::facts::etcd::{status, stored_data};
@@ -131,7 +131,7 @@ pub fn find_version_gap(
 
 /// Returns the state of the inventory's cluster: live if it answers, otherwise as it was last seen.
 /// Returns `None` if it was never seen.
-pub async fn expected_cluster(site: &ClusterSite) -> Result<Option<KnownCluster>, StepFailure> {
+pub async fn expected_cluster(site: &ClusterSite) -> Result<Option<KnownCluster>, OperationError> {
     // Connect in the background now, so that the timeout for a powered-off host runs in parallel
     // with etcd's timeout, and not after it.
     let remotes = tokio::spawn({
@@ -154,7 +154,7 @@ pub async fn of_live(
     site: &ClusterSite,
     etcd: &EtcdCluster,
     view: &ClusterView,
-) -> Result<KnownCluster, StepFailure> {
+) -> Result<KnownCluster, OperationError> {
     let status = || view.members.iter().filter_map(|s| s.status.as_ref());
     let now = KnownCluster {
         at: Timestamp::now(),
@@ -195,7 +195,7 @@ pub(crate) async fn read_disk(remote: &RemoteHost) -> ClusterFingerprint {
 pub(crate) fn last_seen(
     site: &ClusterSite,
     disks: &[ClusterFingerprint],
-) -> Result<Option<KnownCluster>, StepFailure> {
+) -> Result<Option<KnownCluster>, OperationError> {
     let ids: BTreeSet<&String> = disks
         .iter()
         .map(|disk| &disk.etcd_cluster_id)
@@ -256,7 +256,7 @@ pub fn inventory_key(sources: &[PathBuf]) -> String {
 /// of all clusters are in the same directory, and their nodes may have the same names.
 pub(crate) async fn sets_of_this_cluster(
     site: &ClusterSite,
-) -> Result<impl Fn(&BackupSet) -> bool + Sync + use<>, StepFailure> {
+) -> Result<impl Fn(&BackupSet) -> bool + Sync + use<>, OperationError> {
     let hosts = RunIdentity::read_from_hosts(site).await;
     let is_other = move |print: &ClusterFingerprint| {
         hosts.is_other_cluster(&RunIdentity::from_fingerprint(print))
@@ -285,7 +285,7 @@ pub(crate) async fn newest(
     site: &ClusterSite,
     node: &str,
     set: Option<&str>,
-) -> Result<BackupSet, StepFailure> {
+) -> Result<BackupSet, OperationError> {
     let ours = match set {
         Some(_) => None,
         None => Some(sets_of_this_cluster(site).await?),

@@ -1,7 +1,7 @@
 //! Detects other maintenance on the nodes. Two operations at once can cause an outage that neither
 //! would cause alone.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::node;
 use crate::hint::suggest_options;
 use futures::future::try_join_all;
@@ -30,12 +30,12 @@ const OUTDATED: &str = "node.cluster.x-k8s.io/outdated-revision";
 pub async fn find_maintenance(
     kube: &KubeClient,
     nodes: &[Node],
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     Ok(list_maintenance(&read_tools(kube).await?, nodes, ""))
 }
 
 /// Returns a sentence for each activity of kured, system-upgrade-controller and Cluster API.
-pub(crate) async fn read_tools(kube: &KubeClient) -> Result<Vec<String>, StepFailure> {
+pub(crate) async fn read_tools(kube: &KubeClient) -> Result<Vec<String>, OperationError> {
     find_tools_at_work(kube, &["/apis/apps/v1/daemonsets"]).await
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn list_maintenance(tools: &[String], nodes: &[Node], own: &str) -> V
 /// for a daemon, which has no operator to ask.
 pub async fn find_administrators_maintenance(
     kube: &KubeClient,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     find_tools_at_work(kube, &KURED_LISTS).await
 }
 
@@ -63,7 +63,7 @@ pub async fn find_administrators_maintenance(
 async fn find_tools_at_work(
     kube: &KubeClient,
     daemon_set_lists: &[&str],
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let (sets, plans, machines) = tokio::try_join!(
         try_join_all(daemon_set_lists.iter().map(|path| kube.objects(path))),
         kube.objects("/apis/upgrade.cattle.io/v1/plans"),
@@ -94,12 +94,12 @@ async fn find_tools_at_work(
 }
 
 /// Refuses if other maintenance is in progress, unless the operator has `agreed` to continue.
-pub fn refuse(at_work: &[String], agreed: bool) -> Result<(), StepFailure> {
+pub fn refuse(at_work: &[String], agreed: bool) -> Result<(), OperationError> {
     if agreed || at_work.is_empty() {
         return Ok(());
     }
     let all = at_work.join("; ");
-    let failure = StepFailure::new(format!("other maintenance may be in progress: {all}"));
+    let failure = OperationError::new(format!("other maintenance may be in progress: {all}"));
     Err(failure.hint(suggest_options(
         "wait until it has finished; or, to continue anyway",
         "--despite-others",

@@ -3,7 +3,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::run_context::RunClients;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::etcd::{connect_hosts, events, status};
 use crate::facts::node;
 use kopsrun_cluster::kube::KubeClient;
@@ -12,7 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl RunClients {
-    pub(crate) async fn open_kube(&self, site: &ClusterSite) -> Result<&KubeClient, StepFailure> {
+    pub(crate) async fn open_kube(
+        &self,
+        site: &ClusterSite,
+    ) -> Result<&KubeClient, OperationError> {
         let open = || Box::pin(node::open(site));
         self.kube.get_or_try_init(open).await
     }
@@ -21,7 +24,7 @@ impl RunClients {
     pub(crate) async fn open_kube_if_there(
         &self,
         site: &ClusterSite,
-    ) -> Result<Option<&KubeClient>, StepFailure> {
+    ) -> Result<Option<&KubeClient>, OperationError> {
         // The cell must stay empty without Kubernetes, so that case is an error without a failure.
         let open = || async { Box::pin(node::open_if_there(site)).await?.ok_or(None) };
         match self.kube.get_or_try_init(open).await {
@@ -44,7 +47,7 @@ impl RunClients {
     pub(crate) async fn read_etcd_view(
         &self,
         site: &ClusterSite,
-    ) -> Result<ClusterView, StepFailure> {
+    ) -> Result<ClusterView, OperationError> {
         if let Some(etcd) = self.etcd.get() {
             return status::after_election(etcd).await;
         }
@@ -55,11 +58,11 @@ impl RunClients {
     pub(crate) async fn open_etcd(
         &self,
         site: &ClusterSite,
-    ) -> Result<&Arc<EtcdCluster>, StepFailure> {
+    ) -> Result<&Arc<EtcdCluster>, OperationError> {
         let open = || async {
             let hosts = self.add_more_etcd_hosts(groups::require_etcd_hosts(site)?);
             let etcd = Box::pin(status::open_through_hosts(site, hosts, Duration::MAX)).await?;
-            Ok::<_, StepFailure>(Arc::new(etcd))
+            Ok::<_, OperationError>(Arc::new(etcd))
         };
         self.etcd.get_or_try_init(open).await
     }
@@ -67,12 +70,12 @@ impl RunClients {
     pub(crate) async fn open_events_etcd(
         &self,
         site: &ClusterSite,
-    ) -> Result<Option<&Arc<EtcdCluster>>, StepFailure> {
+    ) -> Result<Option<&Arc<EtcdCluster>>, OperationError> {
         let open = || async {
             let hosts = self.add_more_etcd_hosts(groups::etcd_hosts(site));
             let (remotes, _) = connect_hosts(site, hosts).await;
             let etcd = Box::pin(events::open_through(&remotes)).await?;
-            Ok::<_, StepFailure>(etcd.map(Arc::new))
+            Ok::<_, OperationError>(etcd.map(Arc::new))
         };
         Ok(self.events_etcd.get_or_try_init(open).await?.as_ref())
     }
@@ -91,16 +94,16 @@ impl RunContext {
         cx
     }
 
-    pub(crate) async fn kube(&self) -> Result<&KubeClient, StepFailure> {
+    pub(crate) async fn kube(&self) -> Result<&KubeClient, OperationError> {
         self.clients.open_kube(&self.site).await
     }
 
-    pub(crate) async fn etcd(&self) -> Result<&Arc<EtcdCluster>, StepFailure> {
+    pub(crate) async fn etcd(&self) -> Result<&Arc<EtcdCluster>, OperationError> {
         self.clients.open_etcd(&self.site).await
     }
 
     /// Returns `None` if the cluster has no etcd for events.
-    pub(crate) async fn events_etcd(&self) -> Result<Option<&Arc<EtcdCluster>>, StepFailure> {
+    pub(crate) async fn events_etcd(&self) -> Result<Option<&Arc<EtcdCluster>>, OperationError> {
         self.clients.open_events_etcd(&self.site).await
     }
 }

@@ -1,7 +1,7 @@
 //! The control-plane components of one host, whether they run as systemd units or as static pods.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, WaitControl};
+use crate::engine::{OperationError, WaitControl};
 use crate::facts::machine::{read_machine, refuse_obstacles};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
@@ -68,7 +68,7 @@ pub(crate) async fn served_certificate(
 }
 
 /// Refuses a host whose control-plane components a restore couldn't stop, and names the obstacle.
-pub(crate) fn check_stop(host: &str, machine: &MachineModel) -> Result<(), StepFailure> {
+pub(crate) fn check_stop(host: &str, machine: &MachineModel) -> Result<(), OperationError> {
     refuse_obstacles(host, machine.obstacles(&ComponentKind::CONTROL_PLANE))
 }
 
@@ -95,7 +95,7 @@ fn why_not_ready_for_admin(error: &KubeError) -> Option<String> {
 
 /// Returns why the host's control plane doesn't serve requests. Returns `None` if it does, or if
 /// the host has no control plane.
-pub(crate) async fn why_not_serving(remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
+pub(crate) async fn why_not_serving(remote: &RemoteHost) -> Result<Option<String>, OperationError> {
     Ok(find_fault(remote, &read_machine(remote).await?).await)
 }
 
@@ -128,7 +128,7 @@ pub(crate) async fn find_unstable(
     host: &str,
     limit: Duration,
     wait: WaitControl<'_>,
-) -> Result<Option<String>, StepFailure> {
+) -> Result<Option<String>, OperationError> {
     let mut wait = wait.begin(&format!("the control plane of {host}"));
     let mut first_seen = BTreeMap::new();
     loop {

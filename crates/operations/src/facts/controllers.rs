@@ -1,7 +1,7 @@
 //! Checks that a scheduler and a controller manager are working. Without them, no evicted pod is
 //! replaced.
 
-use crate::engine::{StepFailure, WaitControl};
+use crate::engine::{OperationError, WaitControl};
 use crate::facts::settings::items;
 use crate::hint::{OperatorHint, suggest_command};
 use futures::future::try_join_all;
@@ -33,7 +33,7 @@ pub(crate) async fn find_stalled(
     kube: &KubeClient,
     limit: Duration,
     wait: WaitControl<'_>,
-) -> Result<Vec<&'static str>, StepFailure> {
+) -> Result<Vec<&'static str>, OperationError> {
     let mut stalled = read_renewals(kube).await?;
     stalled.retain(|_, renewed| Timestamp::now().duration_since(*renewed).abs() > RENEWED_WITHIN);
 
@@ -53,13 +53,15 @@ pub(crate) async fn find_stalled(
 ///
 /// # Errors
 /// The Leases can't be read.
-pub(crate) async fn find_stalled_now(kube: &KubeClient) -> Result<Vec<&'static str>, StepFailure> {
+pub(crate) async fn find_stalled_now(
+    kube: &KubeClient,
+) -> Result<Vec<&'static str>, OperationError> {
     find_stalled(kube, Duration::from_secs(5), WaitControl::SILENT).await
 }
 
 async fn read_renewals(
     kube: &KubeClient,
-) -> Result<BTreeMap<&'static str, Timestamp>, StepFailure> {
+) -> Result<BTreeMap<&'static str, Timestamp>, OperationError> {
     let renewals = LEASES.map(|name| kube.lease_renewal("kube-system", name));
     let by_program = LEASES.into_iter().zip(try_join_all(renewals).await?);
     Ok(by_program
@@ -75,7 +77,7 @@ pub async fn require_leaders(
     kube: &KubeClient,
     limit: Duration,
     wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     match find_stalled(kube, limit, wait).await?.first() {
         Some(program) => Err(describe_stalled(program)),
         None => Ok(()),
@@ -93,7 +95,7 @@ pub(crate) async fn prove_deployments(
     kube: &KubeClient,
     limit: Duration,
     wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     const ALL: &str = "/apis/apps/v1/namespaces/kube-system/deployments";
     const NAME: &str = "kopsrun-controller-probe";
 
@@ -151,7 +153,7 @@ pub(crate) async fn prove_deployments(
         })
     };
     let on_timeout = |_| {
-        StepFailure::new(format!("a test Deployment got no pod within {} s, so no pod would be replaced", limit.as_secs()))
+        OperationError::new(format!("a test Deployment got no pod within {} s, so no pod would be replaced", limit.as_secs()))
             .hint("check the flag `controllers` of kube-controller-manager: a list without `*` turns all others off")
     };
     let proof = wait
@@ -191,8 +193,8 @@ fn has_been_acted_on(status: &Json) -> bool {
     status["replicas"].as_u64() > Some(0) || items(&status["conditions"]).any(is_rejected)
 }
 
-pub(crate) fn describe_stalled(program: &str) -> StepFailure {
-    StepFailure::new(format!(
+pub(crate) fn describe_stalled(program: &str) -> OperationError {
+    OperationError::new(format!(
         "no {program} is at work, so no pod is replaced: nobody renews its Lease"
     ))
     .hint(advise_start(program))

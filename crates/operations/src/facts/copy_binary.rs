@@ -1,6 +1,6 @@
 //! Copies programs from a healthy node to the controller, so that other hosts get identical ones.
 
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::host::read_architecture;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::ReleaseVersion;
@@ -92,7 +92,7 @@ impl EtcdPrograms {
         remote: &RemoteHost,
         release: &str,
         into: &Path,
-    ) -> Result<Option<Self>, StepFailure> {
+    ) -> Result<Option<Self>, OperationError> {
         let find = find_programs_script(remote, release, None).await?;
         let script = format!(
             "{find} keep=yes; r=etcdutl; [ -x $found/$r ] || r=etcdctl; echo $found; echo $r; \
@@ -120,7 +120,7 @@ impl EtcdPrograms {
             {
                 download_binary(remote, &format!("{dir}/{name}"), &into.entry(name)).await?;
             }
-            Ok::<_, StepFailure>(())
+            Ok::<_, OperationError>(())
         };
         let downloaded = download.await;
 
@@ -139,7 +139,7 @@ impl EtcdPrograms {
             json!({ "restorer": restorer, "version": version, "bumps": can_bump_revision != "0" });
         let path = into.join(DESCRIPTION_FILE);
         fs::write(&path, output.to_string())
-            .map_err(|error| StepFailure::new(format!("{}: {error}", path.display())))?;
+            .map_err(|error| OperationError::new(format!("{}: {error}", path.display())))?;
         Ok(Self::from_cache(into))
     }
 }
@@ -148,12 +148,12 @@ impl EtcdPrograms {
 pub(crate) async fn check_same_architecture(
     from: &RemoteHost,
     to: &RemoteHost,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let (has, needs) = tokio::try_join!(read_architecture(from), read_architecture(to))?;
     if has == needs {
         Ok(())
     } else {
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
             "{} is {}, so it can't run the binaries from {} ({})",
             to.name,
             needs.trim(),
@@ -168,7 +168,7 @@ pub(crate) async fn download_binary(
     remote: &RemoteHost,
     path: &str,
     to: &Path,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     download(remote, remote.task("fetch", json!({ "src": path })), to).await
 }
 
@@ -177,9 +177,9 @@ pub(crate) async fn download(
     remote: &RemoteHost,
     task: host::ModuleTask,
     to: &Path,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let part = to.with_extension("part");
-    let failed = |error: io::Error| StepFailure::new(format!("{}: {error}", part.display()));
+    let failed = |error: io::Error| OperationError::new(format!("{}: {error}", part.display()));
     if let Some(dir) = to.parent() {
         fs::create_dir_all(dir).map_err(failed)?;
     }

@@ -1,6 +1,6 @@
 //! Reads a machine's traces of any cluster, and its progress in the creation of a cluster.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::RemoteHost;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub(crate) struct CreationState {
 }
 
 impl CreationState {
-    pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, OperationError> {
         let text = remote.script(&[FUNCTIONS, READ].join("\n")).await?;
         Ok(Self::parse(&remote.name, &text))
     }

@@ -3,7 +3,7 @@
 //! The first key of a list encrypts, and all of them decrypt. No message quotes a configuration
 //! file, and no type in this module can be printed.
 
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use crate::facts::machine::{has_changed_since_start, read_machine};
 use crate::facts::settings::parse_document;
 use crate::hint::suggest_command;
@@ -304,7 +304,10 @@ pub(crate) struct InstalledKeys {
 }
 
 /// Reads an encryption configuration, following symbolic links. Returns `None` if it doesn't exist.
-async fn read_keys(remote: &RemoteHost, path: &str) -> Result<Option<InstalledKeys>, StepFailure> {
+async fn read_keys(
+    remote: &RemoteHost,
+    path: &str,
+) -> Result<Option<InstalledKeys>, OperationError> {
     if remote
         .read(path)
         .await
@@ -321,7 +324,7 @@ async fn read_keys(remote: &RemoteHost, path: &str) -> Result<Option<InstalledKe
         .and_then(|file| EncryptionFile::parse(file.bytes.expose()));
     let (Some(found), Some(content)) = (found, content) else {
         let host = &remote.name;
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host}: {path} is no encryption configuration, or names an unknown provider"
         )));
     };
@@ -335,7 +338,7 @@ async fn read_keys(remote: &RemoteHost, path: &str) -> Result<Option<InstalledKe
 impl NodeEncryption {
     /// # Errors
     /// The host can't be read, or the file that its API server names is missing or broken.
-    pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, OperationError> {
         let machine = read_machine(remote).await?;
         let state = machine.component(ComponentKind::ApiServer);
         let api_server = state.map(|one| one.config.clone()).unwrap_or_default();
@@ -348,7 +351,7 @@ impl NodeEncryption {
             (file, retired) =
                 tokio::try_join!(read_keys(remote, &path), read_keys(remote, RETIRED_FILE))?;
             if file.is_none() {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{}: the API server's encryption configuration {path} is missing",
                     remote.name
                 ))
@@ -395,7 +398,7 @@ pub(crate) struct ValueCount {
 pub(crate) async fn count_values(
     etcd: &EtcdCluster,
     prefix: &str,
-) -> Result<Vec<ValueCount>, StepFailure> {
+) -> Result<Vec<ValueCount>, OperationError> {
     let mut counts = BTreeMap::<_, u64>::new();
     let count = |key: &[u8], value: &[u8]| {
         *counts
@@ -415,11 +418,11 @@ pub(crate) async fn count_values(
 }
 
 /// Returns the value that [`ROTATION_MARK`] has in this cluster during a rotation.
-pub(crate) async fn format_mark(etcd: &EtcdCluster) -> Result<Vec<u8>, StepFailure> {
+pub(crate) async fn format_mark(etcd: &EtcdCluster) -> Result<Vec<u8>, OperationError> {
     Ok(format!("{:x}", etcd.cluster_view().await?.cluster_id).into_bytes())
 }
 
-pub(crate) async fn is_rotation_begun(etcd: &EtcdCluster) -> Result<bool, StepFailure> {
+pub(crate) async fn is_rotation_begun(etcd: &EtcdCluster) -> Result<bool, OperationError> {
     Ok(match etcd.get(ROTATION_MARK).await? {
         Some(mark) => mark == format_mark(etcd).await?,
         None => false,

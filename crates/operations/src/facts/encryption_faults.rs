@@ -1,6 +1,6 @@
 //! Checks of a cluster's encryption that `apply`, `secrets status` and `secrets rotate` share.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::encryption::{EncryptionFile, EncryptionKey, NodeEncryption};
 
 /// Returns the newest of the keys that kopsrun has generated, or `None` if there is none.
@@ -14,7 +14,7 @@ pub(crate) fn find_newest<'a>(files: &[&'a EncryptionFile]) -> Option<&'a Encryp
 ///
 /// # Errors
 /// An API server couldn't read what another one writes, or they encrypt different resources.
-pub(crate) fn check_agreement(files: &[(&str, &EncryptionFile)]) -> Result<(), StepFailure> {
+pub(crate) fn check_agreement(files: &[(&str, &EncryptionFile)]) -> Result<(), OperationError> {
     for (host, file) in files {
         for (other_host, other) in files {
             let agrees = file.0.len() == other.0.len()
@@ -26,7 +26,7 @@ pub(crate) fn check_agreement(files: &[(&str, &EncryptionFile)]) -> Result<(), S
                             .is_some_and(|key| theirs.keys.contains(key))
                 });
             if !agrees {
-                return Err(StepFailure::new(format!("the API server on {other_host} can't read all that the one on {host} writes"))
+                return Err(OperationError::new(format!("the API server on {other_host} can't read all that the one on {host} writes"))
                     .hint("give all of them the same encryption configuration, with all keys, and restart them"));
             }
         }
@@ -35,7 +35,7 @@ pub(crate) fn check_agreement(files: &[(&str, &EncryptionFile)]) -> Result<(), S
 }
 
 /// Runs [`check_agreement`] for the nodes that have an encryption configuration.
-pub(crate) fn check_nodes(nodes: &[&NodeEncryption]) -> Result<(), StepFailure> {
+pub(crate) fn check_nodes(nodes: &[&NodeEncryption]) -> Result<(), OperationError> {
     let files = nodes
         .iter()
         .filter_map(|node| Some((&*node.host, &node.file.as_ref()?.content)));

@@ -1,6 +1,6 @@
 //! The fence device that switches a host's power, and the check that it controls the right machine.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::engine::variables::FENCE;
 use crate::facts::node;
@@ -32,7 +32,7 @@ pub(crate) struct DeviceReading {
     pub(crate) power: PowerState,
 }
 
-fn read_variable(site: &ClusterSite, host: &str) -> Result<Option<Json>, StepFailure> {
+fn read_variable(site: &ClusterSite, host: &str) -> Result<Option<Json>, OperationError> {
     if !site.inventory.has_host(host) {
         return Ok(None);
     }
@@ -66,8 +66,8 @@ pub(crate) fn list_shared_devices(site: &ClusterSite) -> Vec<Vec<String>> {
         .collect()
 }
 
-pub(crate) fn describe_shared_device(hosts: &[String]) -> StepFailure {
-    StepFailure::new(format!(
+pub(crate) fn describe_shared_device(hosts: &[String]) -> OperationError {
+    OperationError::new(format!(
         "`fence` leads to the same machine for {}",
         crate::wording::list_some(hosts)
     ))
@@ -99,14 +99,14 @@ impl HostPower {
         site: &ClusterSite,
         host: &str,
         node: Option<&Node>,
-    ) -> Result<Option<Self>, StepFailure> {
+    ) -> Result<Option<Self>, OperationError> {
         let Some(fence) = read_variable(site, host)? else {
             return Ok(None);
         };
 
         let resolve_path = |path: &str| site.resolve_path(host, path);
         let device = FenceDevice::open(&fence, &resolve_path).map_err(|why| {
-            StepFailure::new(format!("{host}: the variable `fence` is wrong: {why}")).hint(
+            OperationError::new(format!("{host}: the variable `fence` is wrong: {why}")).hint(
                 suggest_command(
                     "fix it in the inventory; for examples",
                     "kopsrun node fence --help",
@@ -132,9 +132,9 @@ impl HostPower {
         site: &ClusterSite,
         host: &str,
         node: Option<&Node>,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         Self::from_inventory(site, host, node)?.ok_or_else(|| {
-            StepFailure::new(format!("{host} has no variable `fence` in the inventory"))
+            OperationError::new(format!("{host} has no variable `fence` in the inventory"))
                 .hint(suggest_command("for examples", "kopsrun node fence --help"))
         })
     }
@@ -143,7 +143,7 @@ impl HostPower {
     ///
     /// # Errors
     /// The device doesn't answer, or belongs to another machine.
-    pub(crate) async fn read_device(&self) -> Result<DeviceReading, StepFailure> {
+    pub(crate) async fn read_device(&self) -> Result<DeviceReading, OperationError> {
         Ok(DeviceReading {
             name: self.device_name().to_owned(),
             is_identified: self.compare_uuid().await?,
@@ -155,8 +155,8 @@ impl HostPower {
         self.device.control.name()
     }
 
-    fn describe_error(&self, error: &CloudError) -> StepFailure {
-        let failure = StepFailure::new(format!(
+    fn describe_error(&self, error: &CloudError) -> OperationError {
+        let failure = OperationError::new(format!(
             "{}: its fence device {} failed: {error}",
             self.host,
             self.device_name()
@@ -172,7 +172,7 @@ impl HostPower {
         }
     }
 
-    pub(crate) async fn read_state(&self) -> Result<PowerState, StepFailure> {
+    pub(crate) async fn read_state(&self) -> Result<PowerState, OperationError> {
         self.device
             .control
             .power(&self.machine)
@@ -180,7 +180,7 @@ impl HostPower {
             .map_err(|error| self.describe_error(&error))
     }
 
-    pub(crate) async fn set_power(&self, is_on: bool) -> Result<(), StepFailure> {
+    pub(crate) async fn set_power(&self, is_on: bool) -> Result<(), OperationError> {
         self.device
             .control
             .set_power(&self.machine, is_on)
@@ -193,7 +193,7 @@ impl HostPower {
     ///
     /// # Errors
     /// The device doesn't answer, or belongs to another machine.
-    pub(crate) async fn compare_uuid(&self) -> Result<bool, StepFailure> {
+    pub(crate) async fn compare_uuid(&self) -> Result<bool, OperationError> {
         let host = &self.host;
         let device = self.device_name();
         let found = self
@@ -208,7 +208,7 @@ impl HostPower {
         match found.zip(self.device.uuid.as_ref().or(self.node_uuid.as_ref())) {
             None => Ok(false),
             Some((found, expected)) if is_same_uuid(&found, expected) => Ok(true),
-            Some((found, expected)) => Err(StepFailure::new(format!("{host}: {device} belongs to another machine: its UUID is {found}, but {host} has {expected:.40}"))
+            Some((found, expected)) => Err(OperationError::new(format!("{host}: {device} belongs to another machine: its UUID is {found}, but {host} has {expected:.40}"))
                 .hint("correct the address in `fence`")
                 .hint("if the address is right and the kubelet reports a wrong UUID, put the machine's UUID into `fence`, with the key: uuid")),
         }

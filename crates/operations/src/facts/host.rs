@@ -1,6 +1,6 @@
 //! Single facts of a host that several operations ask for.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use ipnet::IpNet;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::layout::{KUBE_DIR, MANIFESTS};
@@ -12,23 +12,23 @@ use std::net::IpAddr;
 pub(crate) const PREPARED: &str = "/var/lib/kopsrun/prepared";
 
 /// Reads `/etc/machine-id`, by which Kubernetes identifies the machine of a node.
-pub(crate) async fn read_machine_id(remote: &RemoteHost) -> Result<String, StepFailure> {
+pub(crate) async fn read_machine_id(remote: &RemoteHost) -> Result<String, OperationError> {
     let id = remote.command(&["cat", "/etc/machine-id"]).await?;
     Ok(id.trim().to_owned())
 }
 
 /// Returns the hostname in lower case, as a kubelet registers it.
-pub(crate) async fn read_hostname(remote: &RemoteHost) -> Result<String, StepFailure> {
+pub(crate) async fn read_hostname(remote: &RemoteHost) -> Result<String, OperationError> {
     Ok(remote.command(&["uname", "-n"]).await?.to_ascii_lowercase())
 }
 
 /// Returns the CPU architecture as `uname -m` prints it, such as `x86_64`.
-pub(crate) async fn read_architecture(remote: &RemoteHost) -> Result<String, StepFailure> {
+pub(crate) async fn read_architecture(remote: &RemoteHost) -> Result<String, OperationError> {
     Ok(remote.command(&["uname", "-m"]).await?)
 }
 
 /// Returns the IP addresses of all interfaces, including virtual ones, with their prefix lengths.
-pub(crate) async fn list_interfaces(remote: &RemoteHost) -> Result<Vec<IpNet>, StepFailure> {
+pub(crate) async fn list_interfaces(remote: &RemoteHost) -> Result<Vec<IpNet>, OperationError> {
     let table = remote.command(&["ip", "-o", "addr"]).await?;
     let interfaces = table.lines().filter_map(|row| {
         let text = row.split_whitespace().nth(3)?;
@@ -41,7 +41,7 @@ pub(crate) async fn list_interfaces(remote: &RemoteHost) -> Result<Vec<IpNet>, S
 }
 
 /// Returns the addresses of [`list_interfaces`] without the prefix lengths.
-pub(crate) async fn list_addresses(remote: &RemoteHost) -> Result<Vec<String>, StepFailure> {
+pub(crate) async fn list_addresses(remote: &RemoteHost) -> Result<Vec<String>, OperationError> {
     let interfaces = list_interfaces(remote).await?;
     Ok(interfaces
         .iter()
@@ -53,7 +53,7 @@ pub(crate) async fn list_addresses(remote: &RemoteHost) -> Result<Vec<String>, S
 pub(crate) async fn find_interface(
     remote: &RemoteHost,
     address: &str,
-) -> Result<Option<String>, StepFailure> {
+) -> Result<Option<String>, OperationError> {
     let argv = ["ip", "-o", "addr", "show", "to", address];
     let rows = remote.query(&argv).await?.output;
     Ok(rows.split_whitespace().nth(1).map(str::to_owned))
@@ -65,7 +65,7 @@ pub(crate) async fn list_matching(
     remote: &RemoteHost,
     directory: &str,
     pattern: &str,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let args =
         serde_json::json!({ "paths": [directory], "patterns": [pattern], "file_type": "any" });
     let outcome = remote
@@ -82,7 +82,7 @@ pub(crate) async fn list_matching(
 }
 
 /// Returns whether `path` exists. A dangling symbolic link counts as missing.
-pub(crate) async fn has_path(remote: &RemoteHost, path: &str) -> Result<bool, StepFailure> {
+pub(crate) async fn has_path(remote: &RemoteHost, path: &str) -> Result<bool, OperationError> {
     Ok(remote.stat(path).await?.is_some())
 }
 
@@ -90,7 +90,7 @@ pub(crate) async fn has_path(remote: &RemoteHost, path: &str) -> Result<bool, St
 pub(crate) async fn read_checksums(
     remote: &RemoteHost,
     paths: &[&str],
-) -> Result<BTreeMap<String, String>, StepFailure> {
+) -> Result<BTreeMap<String, String>, OperationError> {
     // coreutils takes six times as long as OpenSSL, and programs are large.
     for program in [&["openssl", "sha256", "-r"][..], &["sha256sum"]] {
         let sums = remote.query(&[program, paths].concat()).await?.output;
@@ -109,7 +109,7 @@ pub(crate) async fn read_checksums(
 pub(crate) async fn read_package_versions(
     remote: &RemoteHost,
     names: &[&str],
-) -> Result<BTreeMap<String, String>, StepFailure> {
+) -> Result<BTreeMap<String, String>, OperationError> {
     let deb = [
         &[
             "dpkg-query",
@@ -143,7 +143,7 @@ pub(crate) async fn read_package_versions(
 pub(crate) async fn find_owning_packages(
     remote: &RemoteHost,
     paths: &[&str],
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let deb = [&["dpkg-query", "-S"], paths].concat();
     let rpm = [&["rpm", "-qf", "--qf", r"%{NAME}: \n"], paths].concat();
     let (deb, rpm) = tokio::try_join!(remote.query(&deb), remote.query(&rpm))?;
@@ -187,7 +187,7 @@ pub(crate) async fn read_unit_log(remote: &RemoteHost, unit: &str) -> Vec<String
 pub(crate) async fn list_with_data(
     remote: &RemoteHost,
     paths: &BTreeSet<String>,
-) -> Result<BTreeSet<String>, StepFailure> {
+) -> Result<BTreeSet<String>, OperationError> {
     // A missing path makes `find` fail too, so its exit status says nothing. The root directory is
     // always found, so it shows that `find` has worked.
     let mut argv = vec!["find", "-H", "/"];
@@ -205,7 +205,7 @@ pub(crate) async fn list_with_data(
     let found: BTreeSet<_> = found.map(str::to_owned).collect();
     if !found.contains("/") {
         let host = &remote.name;
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the hostPath volumes on {host} can't be checked for data: `find` has failed"
         ))
         .hint(format!(
@@ -219,7 +219,7 @@ pub(crate) async fn list_with_data(
 pub(crate) async fn list_on_network(
     remote: &RemoteHost,
     paths: &[&str],
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     /// The beginnings of their names in the output of `stat -f`.
     const FILE_SYSTEMS: [&str; 5] = ["nfs", "cifs", "smb", "ceph", "fuse"];
 
@@ -236,7 +236,7 @@ pub(crate) async fn list_on_network(
 /// Returns the directories that `kubeadm reset` empties, if they are on a network file system.
 pub(crate) async fn list_shared_directories(
     remote: &RemoteHost,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let certificates = ["pki", "ssl"].map(|name| format!("{KUBE_DIR}/{name}"));
     let paths = ["/", KUBE_DIR, MANIFESTS, &certificates[0], &certificates[1]];
     let mut shared = list_on_network(remote, &paths).await?;

@@ -1,6 +1,6 @@
 //! The host key of a machine, if `known_hosts` doesn't accept it.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use kopsrun_connection::{HostKey, HostKeyVerdict, LinkError};
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,10 @@ impl UntrustedKey {
     }
 
     /// Returns `None` unless the connection to the host fails because of its key.
-    pub(crate) async fn read(site: &ClusterSite, host: &str) -> Result<Option<Self>, StepFailure> {
+    pub(crate) async fn read(
+        site: &ClusterSite,
+        host: &str,
+    ) -> Result<Option<Self>, OperationError> {
         if !is_key_rejected(site, host).await {
             return Ok(None);
         }

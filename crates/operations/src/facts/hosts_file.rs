@@ -1,6 +1,6 @@
 //! Looks up names in the `/etc/hosts` of a machine.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
 use std::net::IpAddr;
@@ -9,9 +9,9 @@ use std::net::IpAddr;
 pub(crate) async fn read_entry(
     remote: &RemoteHost,
     name: &str,
-) -> Result<Option<IpAddr>, StepFailure> {
+) -> Result<Option<IpAddr>, OperationError> {
     let content = remote.read("/etc/hosts").await;
-    let content = content.map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
+    let content = content.map_err(|error| OperationError::from_host_io(&remote.name, error))?;
     Ok(content.and_then(|bytes| look_up(&String::from_utf8_lossy(bytes.expose()), name)))
 }
 

@@ -4,7 +4,7 @@
 use super::kubespray_variables;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::{OF_CLUSTER, OF_HOSTS};
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use host::suggestions::nearest;
 use std::collections::BTreeSet;
 
@@ -60,7 +60,7 @@ pub(crate) fn list_known_variables(site: &ClusterSite, host: &str) -> BTreeSet<S
 pub(crate) fn check_variable_names(
     site: &ClusterSite,
     hosts: &[String],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     // Thousands of hosts share the same hundreds of names.
     let mut checked = BTreeSet::new();
     for host in hosts {
@@ -68,7 +68,7 @@ pub(crate) fn check_variable_names(
         let mut new = all.keys().filter(|name| checked.insert((*name).clone()));
         if let Some((name, meant)) = new.find_map(|name| Some((name, find_meant(name)?))) {
             let why = format!("{host} has the variable `{name}`, which kopsrun doesn't read");
-            return Err(StepFailure::new(why)
+            return Err(OperationError::new(why)
                 .hint(format!("did you mean {meant}?"))
                 .hint("if it is a variable of your own, give it another name"));
         }

@@ -1,6 +1,6 @@
 //! The add-ons that kubeadm installs: kube-proxy and `CoreDNS`.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::settings::items;
 use kopsrun_cluster::kube::KubeClient;
 use serde::{Deserialize, Serialize};
@@ -30,7 +30,7 @@ impl AddOnState {
         kube: &KubeClient,
         name: &str,
         resource: &str,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let path = format!("/apis/apps/v1/namespaces/kube-system/{resource}/{name}");
         let (settings, workload) =
             tokio::try_join!(kube.config_map("kube-system", name), kube.object(&path))?;

@@ -1,6 +1,6 @@
 //! The kubelet of a host: whether it runs, and which cluster it works for.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::machine::read_machine;
@@ -20,7 +20,7 @@ pub async fn read_kubeconfig_value(
     remote: &RemoteHost,
     machine: &MachineModel,
     key: &'static str,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let pattern = format!("s/^ *{key}: *//p");
     let path = machine.kubelet_kubeconfig();
     let values = remote
@@ -37,7 +37,7 @@ pub async fn read_kubeconfig_value(
 }
 
 /// Returns the CA in the kubelet's kubeconfig as base64-encoded PEM, or an empty string.
-pub(crate) async fn read_authority(remote: &RemoteHost) -> Result<String, StepFailure> {
+pub(crate) async fn read_authority(remote: &RemoteHost) -> Result<String, OperationError> {
     read_kubeconfig_value(
         remote,
         &read_machine(remote).await?,
@@ -58,7 +58,9 @@ pub(crate) async fn find_stopped(site: &ClusterSite) -> Vec<(RemoteHost, String)
 }
 
 /// Returns the name of the kubelet's unit if it should run but doesn't, and otherwise `None`.
-pub(crate) async fn find_stopped_unit(remote: &RemoteHost) -> Result<Option<String>, StepFailure> {
+pub(crate) async fn find_stopped_unit(
+    remote: &RemoteHost,
+) -> Result<Option<String>, OperationError> {
     let machine = read_machine(remote).await?;
     // A disabled kubelet was stopped on purpose. One without a kubeconfig has not joined a cluster
     // yet, or has left it.

@@ -1,6 +1,6 @@
 //! The settings of a machine that decide whether a newer kubelet starts there.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::new_machine::READ_CGROUPS;
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
@@ -53,7 +53,7 @@ impl KubeletSetup {
     pub(crate) async fn read(
         remote: &RemoteHost,
         machine: &MachineModel,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let kubelet = machine.component(ComponentKind::Kubelet);
         let kubelet = kubelet
             .map(ComponentState::current_config)

@@ -1,7 +1,7 @@
 //! Checks kubespray's variables in the inventory of a cluster that kopsrun creates. kopsrun shares
 //! many variable names with kubespray, so operators expect all of them to work.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::{self, OF_CLUSTER};
 use serde_json::Value as Json;
@@ -54,7 +54,10 @@ fn is_supported(value: &Json, supported: &str) -> bool {
 
 /// # Errors
 /// A host has a variable that asks for a cluster which kopsrun can't create.
-pub(crate) fn refuse_unsupported(site: &ClusterSite, hosts: &[String]) -> Result<(), StepFailure> {
+pub(crate) fn refuse_unsupported(
+    site: &ClusterSite,
+    hosts: &[String],
+) -> Result<(), OperationError> {
     let mut hints = Vec::new();
     for (name, supported, way_out) in UNSUPPORTED {
         for host in hosts {
@@ -72,7 +75,7 @@ pub(crate) fn refuse_unsupported(site: &ClusterSite, hosts: &[String]) -> Result
         return Ok(());
     }
     let message = "the inventory has variables of kubespray that kopsrun can't follow".to_owned();
-    Err(StepFailure::new(message).hints(hints).hint(
+    Err(OperationError::new(message).hints(hints).hint(
         "remove them, or create the cluster with kubespray; kopsrun can maintain it afterwards",
     ))
 }

@@ -1,7 +1,7 @@
 //! Sums over the pods that would leave some nodes. The pods of only a few nodes are in memory at a
 //! time, however many nodes there are.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::classify_pods::{
     AllowedLosses, PodAction, PodLoss, classify_pod, describe_owner, has_returned,
 };
@@ -39,7 +39,7 @@ impl FragilePods {
         kube: &KubeClient,
         names: &[String],
         selector: &str,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let mut fragile = Self::default();
         for chunk in names.chunks(AT_ONCE) {
             for pods in list_pods(kube, chunk, selector).await? {
@@ -111,7 +111,7 @@ impl LeavingPods {
         selector: &str,
         around: &PodSurroundings<'_>,
         keep_whole: impl FnOnce(&[Pod]),
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let by_name = around.nodes.iter().map(|node| (node::name(node), node));
         let by_name: BTreeMap<_, _> = by_name.collect();
         let census = OnceCell::new();
@@ -158,7 +158,7 @@ async fn list_pods(
     kube: &KubeClient,
     names: &[String],
     selector: &str,
-) -> Result<Vec<Vec<Pod>>, StepFailure> {
+) -> Result<Vec<Vec<Pod>>, OperationError> {
     let lists = try_join_all(names.iter().map(|name| kube.pods_on(name, selector))).await?;
     Ok(lists
         .into_iter()

@@ -1,7 +1,7 @@
 //! Reads live Kubernetes objects of any kind, as JSON.
 
 use crate::engine::fan_out::try_join_hosts;
-use crate::engine::{StepFailure, WaitControl};
+use crate::engine::{OperationError, WaitControl};
 use crate::facts::settings::{items, to_text};
 use crate::wording::list_some;
 use http::Method;
@@ -60,9 +60,9 @@ pub(crate) async fn read_after_deletions(
     kube: &KubeClient,
     locations: &[ObjectLocation],
     wait: WaitControl<'_>,
-) -> Result<Vec<Option<Json>>, StepFailure> {
+) -> Result<Vec<Option<Json>>, OperationError> {
     let is_overdue = Cell::new(false);
-    let read = async |location: &ObjectLocation| -> Result<Option<Json>, StepFailure> {
+    let read = async |location: &ObjectLocation| -> Result<Option<Json>, OperationError> {
         let mut waiting = wait.begin(&format!("the deletion of {} to end", location.label));
         loop {
             let live = kube.object(&location.path).await?;
@@ -96,13 +96,13 @@ pub(crate) fn describe_deletion(live: &Json) -> Option<String> {
 pub(crate) async fn read_uids(
     kube: &KubeClient,
     paths: BTreeSet<String>,
-) -> Result<ObjectUids, StepFailure> {
+) -> Result<ObjectUids, OperationError> {
     let reads = paths.into_iter().map(async |path| {
         let object = kube
             .object(&path)
             .await?
             .filter(|object| object["metadata"]["deletionTimestamp"].is_null());
-        Ok::<_, StepFailure>(object.map(|object| (path, object["metadata"]["uid"].clone())))
+        Ok::<_, OperationError>(object.map(|object| (path, object["metadata"]["uid"].clone())))
     });
     Ok(try_join_hosts(reads.collect())
         .await?
@@ -152,7 +152,7 @@ pub(crate) fn list_allocations(service: &Json) -> Vec<(String, String, &'static 
 /// Returns the addresses and node ports in use, each with its Service as `NAMESPACE/NAME`.
 pub(crate) async fn read_allocations(
     kube: &KubeClient,
-) -> Result<BTreeMap<String, String>, StepFailure> {
+) -> Result<BTreeMap<String, String>, OperationError> {
     let mut taken = BTreeMap::new();
     let mut note = |service: Json| {
         let name = ["namespace", "name"]

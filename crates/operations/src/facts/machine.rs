@@ -1,6 +1,6 @@
-//! Reads and checks the model of a machine, and reports errors as a `StepFailure`.
+//! Reads and checks the model of a machine, and reports errors as a `OperationError`.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::settings;
 use crate::hint::OperatorHint;
 use jiff::Timestamp;
@@ -22,9 +22,9 @@ pub(crate) const FIND_SWAP_AT_BOOT: &str = r#"[ "$(readlink /etc/systemd/system/
   ls /etc/systemd/system/*.wants/*.swap /run/systemd/generator/swap.target.wants/*zram*
 } 2>/dev/null | sed 's/.*/swap/'"#;
 
-pub(crate) async fn read_machine(remote: &RemoteHost) -> Result<MachineModel, StepFailure> {
+pub(crate) async fn read_machine(remote: &RemoteHost) -> Result<MachineModel, OperationError> {
     let machine = MachineModel::read(remote).await;
-    machine.map_err(|error| StepFailure::from_host_io(&remote.name, error))
+    machine.map_err(|error| OperationError::from_host_io(&remote.name, error))
 }
 
 /// Returns whether the file changed after the component's process started, so that the process may
@@ -33,7 +33,7 @@ pub(crate) async fn has_changed_since_start(
     remote: &RemoteHost,
     component: Option<&ComponentState>,
     path: &str,
-) -> Result<bool, StepFailure> {
+) -> Result<bool, OperationError> {
     let Some(process) = component.and_then(|state| state.process.as_ref()) else {
         return Ok(false);
     };
@@ -47,7 +47,10 @@ pub(crate) async fn has_changed_since_start(
 
 /// # Errors
 /// A component runs from a unit that a reboot would not start.
-pub(crate) fn check_start_at_boot(host: &str, machine: &MachineModel) -> Result<(), StepFailure> {
+pub(crate) fn check_start_at_boot(
+    host: &str,
+    machine: &MachineModel,
+) -> Result<(), OperationError> {
     let running = machine
         .components
         .iter()
@@ -61,7 +64,7 @@ pub(crate) fn check_start_at_boot(host: &str, machine: &MachineModel) -> Result<
     if units.is_empty() {
         return Ok(());
     }
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "after a reboot, {host} would not start {units}: running, but not enabled"
     ))
     .hint(format!("on {host}: systemctl enable {units}")))
@@ -92,7 +95,7 @@ pub(crate) fn check_node_layout(
     host: &str,
     machine: &MachineModel,
     is_control_plane: bool,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     refuse_obstacles(host, list_node_obstacles(machine, is_control_plane))
 }
 
@@ -111,19 +114,19 @@ pub(crate) fn list_node_obstacles(
 pub(crate) fn refuse_obstacles(
     host: &str,
     obstacles: Vec<LayoutObstacle>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if obstacles.is_empty() {
         return Ok(());
     }
     Err(describe_obstacles(host, &obstacles))
 }
 
-pub(crate) fn describe_obstacles(host: &str, obstacles: &[LayoutObstacle]) -> StepFailure {
+pub(crate) fn describe_obstacles(host: &str, obstacles: &[LayoutObstacle]) -> OperationError {
     let reasons: Vec<&str> = obstacles
         .iter()
         .map(|obstacle| obstacle.reason.as_str())
         .collect();
-    StepFailure {
+    OperationError {
         message: format!("{host}: {}", reasons.join("; ")),
         hints: obstacles
             .iter()

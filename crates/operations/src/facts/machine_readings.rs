@@ -1,6 +1,6 @@
 //! Reads whether tasks run on a host, and the state of its clock, disks, memory and units.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::facts::unrecorded::describe_unrecorded;
 use jiff::{SignedDuration, Timestamp};
@@ -43,7 +43,7 @@ pub(crate) struct AccessFault {
     pub(crate) stage: AccessStage,
     /// It is not recorded, because it may quote a login or the options of SSH.
     #[serde(skip, default = "describe_unrecorded")]
-    pub(crate) why: StepFailure,
+    pub(crate) why: OperationError,
 }
 
 impl AccessFault {
@@ -85,7 +85,7 @@ pub(crate) struct MachineReadings {
 }
 
 impl MachineReadings {
-    pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, OperationError> {
         let before = Timestamp::now();
         let script = [clock::SCRIPT, disk::FUNCTION, SCRIPT].join("\n");
         let (output, kernel) = tokio::try_join!(remote.script(&script), remote.read_kernel())?;

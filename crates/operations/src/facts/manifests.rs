@@ -1,6 +1,6 @@
 //! Reads the add-on manifests that the inventory names.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_language::yaml::{self, YamlNode};
 use kopsrun_safe_types::secret::Secret;
 use sha2::{Digest, Sha256};
@@ -31,9 +31,9 @@ impl ManifestText {
 
 pub(crate) fn read_manifests<'a>(
     paths: impl IntoIterator<Item = &'a PathBuf>,
-) -> Result<Vec<ManifestText>, StepFailure> {
+) -> Result<Vec<ManifestText>, OperationError> {
     let manifests = paths.into_iter().map(|path| {
-        let refusal = |why: &str| StepFailure::new(format!("the manifest {} {why}", path.display()));
+        let refusal = |why: &str| OperationError::new(format!("the manifest {} {why}", path.display()));
         let text = std::fs::read_to_string(path).map_err(|error| {
             refusal(&format!("can't be read: {error}"))
                 .hint("name a file on the controller, not a URL; a relative path begins at the inventory's directory, and ~ is not expanded")

@@ -1,6 +1,6 @@
 //! Finds the files and certificates that a new machine still lacks.
 
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use crate::facts::node::rewrite_settings::HostSubstitution;
 use crate::facts::template::node_files::{NodeFile, SiblingCertificate};
 use jiff::{SignedDuration, Timestamp};
@@ -18,7 +18,7 @@ pub(crate) async fn missing_files<'a>(
     node_files: &'a [NodeFile],
     remote: &RemoteHost,
     substitution: &HostSubstitution,
-) -> Result<Vec<&'a NodeFile>, StepFailure> {
+) -> Result<Vec<&'a NodeFile>, OperationError> {
     let existing = read_existing(node_files, remote).await?;
     let lacks = |node_file: &&NodeFile| match node_file {
         NodeFile::File {
@@ -37,7 +37,7 @@ pub(crate) async fn missing_files<'a>(
 async fn read_existing(
     node_files: &[NodeFile],
     remote: &RemoteHost,
-) -> Result<BTreeMap<String, HostFile>, StepFailure> {
+) -> Result<BTreeMap<String, HostFile>, OperationError> {
     let paths = node_files.iter().flat_map(|node_file| match node_file {
         NodeFile::File { path, .. } => vec![path.as_str()],
         NodeFile::Sibling(sibling) => vec![sibling.path.as_str(), sibling.key.as_str()],

@@ -1,6 +1,6 @@
 //! Reads how a machine resolves names.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::{RemoteHost, quote};
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub(crate) struct PodResolver {
 
 impl PodResolver {
     /// Reads `file` or, if that is empty, the file that kubeadm would choose.
-    pub(crate) async fn read(remote: &RemoteHost, file: &str) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(remote: &RemoteHost, file: &str) -> Result<Self, OperationError> {
         let script = format!("file={}\n{READ_RESOLVER}", quote(file));
         let text = remote.script(&script).await?;
         let mut lines = text.lines().map(str::to_owned);
@@ -29,7 +29,7 @@ impl PodResolver {
     }
 }
 
-pub(crate) async fn can_resolve(remote: &RemoteHost, name: &str) -> Result<bool, StepFailure> {
+pub(crate) async fn can_resolve(remote: &RemoteHost, name: &str) -> Result<bool, OperationError> {
     let answer = remote.query(&["getent", "ahosts", "--", name]).await?;
     Ok(answer.is_success)
 }

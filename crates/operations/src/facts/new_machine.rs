@@ -1,6 +1,6 @@
 //! Reads what a machine offers to a kubelet, before anything is changed on it.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::kubelet;
 use crate::facts::machine::FIND_SWAP_AT_BOOT;
 use crate::facts::node::kubeconfig;
@@ -67,7 +67,7 @@ fn record_authority<S: Serializer>(authority: &str, record: S) -> Result<S::Ok, 
 }
 
 impl NewMachineInspection {
-    pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Self, OperationError> {
         let before = Timestamp::now();
         let lists = format!(
             "modules='{}' directories='{}'",
@@ -143,7 +143,7 @@ pub(crate) fn accepts_cgroup_v1(settings: &str) -> bool {
 pub(crate) async fn list_missing_modules(
     remote: &RemoteHost,
     names: &[String],
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let test = r#"[ -d "/sys/module/$word" ] || modprobe -n "$word""#;
     list_failing(remote, names, test).await
 }
@@ -152,7 +152,7 @@ pub(crate) async fn list_missing_modules(
 pub(crate) async fn list_read_only_paths(
     remote: &RemoteHost,
     paths: &[String],
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let test = r#"d=$word; until [ -e "$d" ]; do d=${d%/*}; d=${d:-/}; done; [ "$d" = "$word" ] || [ -w "$d" ]"#;
     list_failing(remote, paths, test).await
 }
@@ -161,7 +161,7 @@ pub(crate) async fn list_read_only_paths(
 pub(crate) async fn list_missing_paths(
     remote: &RemoteHost,
     paths: &[String],
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     list_failing(remote, paths, r#"[ -e "$word" ]"#).await
 }
 
@@ -171,7 +171,7 @@ async fn list_failing(
     remote: &RemoteHost,
     words: &[String],
     test: &str,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let lines = words.iter().enumerate().map(|(index, word)| {
         let word = quote(word);
         format!("word={word}; {{ {test}; }} >/dev/null || echo {index}\n")

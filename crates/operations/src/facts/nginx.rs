@@ -1,6 +1,6 @@
 //! Finds out what a machine's nginx is used for.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::host::has_path;
 use kopsrun_cluster::RemoteHost;
 
@@ -8,7 +8,7 @@ pub(crate) const SETTINGS: &str = "/etc/nginx/nginx.conf";
 
 /// Returns true if the machine has an nginx configuration that is not that of a local load
 /// balancer.
-pub(crate) async fn has_other_nginx(remote: &RemoteHost) -> Result<bool, StepFailure> {
+pub(crate) async fn has_other_nginx(remote: &RemoteHost) -> Result<bool, OperationError> {
     Ok(has_path(remote, SETTINGS).await?
         && !remote
             .query(&["grep", "-q", "kube_apiserver", SETTINGS])

@@ -2,7 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
-use crate::engine::{StepFailure, WaitControl};
+use crate::engine::{OperationError, WaitControl};
 use crate::facts::proxy;
 use crate::facts::urls::hide_login;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
@@ -92,7 +92,7 @@ exit 0"#;
 pub(crate) async fn wait_until_free(
     remote: &RemoteHost,
     wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let probe = || async {
         let holder = remote.script(FIND_HOLDER).await?;
         Ok(if holder.is_empty() {
@@ -103,7 +103,7 @@ pub(crate) async fn wait_until_free(
     };
     let what = format!("the package manager of {}", remote.name);
     let on_timeout = |why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{what} is still busy after {} s: {why}",
             LOCK_LIMIT.as_secs()
         ))
@@ -115,7 +115,7 @@ pub(crate) async fn wait_until_free(
 
 /// Returns `kube_package_repository` without a trailing slash. An empty string means that the
 /// machine's own sources provide Kubernetes.
-pub(crate) fn read_repository(site: &ClusterSite, host: &str) -> Result<String, StepFailure> {
+pub(crate) fn read_repository(site: &ClusterSite, host: &str) -> Result<String, OperationError> {
     let url = match site.variable(host, variables::KUBE_PACKAGE_REPOSITORY)? {
         None => REPOSITORY.to_owned(),
         Some(serde_json::Value::String(url)) => url,
@@ -165,7 +165,7 @@ impl ContainerdOffer {
         site: &ClusterSite,
         remote: &RemoteHost,
         package: &str,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let script = format!("package={}\n{FIND_CONTAINERD}", quote(package));
         let answer = ask(site, remote, "its package sources", &script).await?;
         Ok(match answer.as_str() {
@@ -185,12 +185,12 @@ impl ContainerdOffer {
         &self,
         host: &str,
         package: &str,
-    ) -> Result<Option<ReleaseVersion>, StepFailure> {
+    ) -> Result<Option<ReleaseVersion>, OperationError> {
         match self {
             Self::Version(version) => Ok(*version),
-            Self::Missing => Err(StepFailure::new(format!("{host}: no package source offers {package}"))
+            Self::Missing => Err(OperationError::new(format!("{host}: no package source offers {package}"))
                 .hint("Red Hat's systems have it in Docker's repository: curl -fsSL -o /etc/yum.repos.d/docker-ce.repo https://download.docker.com/linux/rhel/docker-ce.repo")),
-            Self::Conflict(problem) => Err(StepFailure::new(format!("{host}: dnf can't install {package}: {problem}"))
+            Self::Conflict(problem) => Err(OperationError::new(format!("{host}: dnf can't install {package}: {problem}"))
                 .hint(format!("remove the packages that conflict with it, often podman, buildah and runc; to see them there: dnf install {package}"))),
         }
     }
@@ -200,7 +200,7 @@ impl ContainerdOffer {
 pub(crate) fn read_containerd_package(
     site: &ClusterSite,
     host: &str,
-) -> Result<Option<String>, StepFailure> {
+) -> Result<Option<String>, OperationError> {
     let named = site.variable(host, variables::CONTAINER_RUNTIME_PACKAGES)?;
     let mut names = named
         .unwrap_or_else(|| vec!["containerd".to_owned()])
@@ -221,15 +221,15 @@ impl BrokenSource {
     pub(crate) async fn find(
         site: &ClusterSite,
         remote: &RemoteHost,
-    ) -> Result<Option<Self>, StepFailure> {
+    ) -> Result<Option<Self>, OperationError> {
         let answer = ask(site, remote, "its package sources", TRY_APT_SOURCES).await?;
         Ok(answer.strip_prefix("E: ").map(|message| Self {
             message: message.to_owned(),
         }))
     }
 
-    pub(crate) fn to_refusal(&self, host: &str) -> StepFailure {
-        StepFailure::new(format!(
+    pub(crate) fn to_refusal(&self, host: &str) -> OperationError {
+        OperationError::new(format!(
             "{host}: apt-get update fails: {:.300}",
             self.message
         ))
@@ -242,7 +242,7 @@ pub(crate) fn require_offered(
     host: &str,
     version: ReleaseVersion,
     offered: &BTreeSet<ReleaseVersion>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if offered.contains(&version) {
         return Ok(());
     }
@@ -257,7 +257,7 @@ pub(crate) fn require_offered(
             others.join(", ")
         )
     };
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{host}: `kube_package_repository` has no Kubernetes {version}"
     ))
     .hint(hint))
@@ -272,7 +272,7 @@ pub(crate) async fn list_repository(
     repository: &str,
     what: &str,
     version: ReleaseVersion,
-) -> Result<Option<BTreeSet<ReleaseVersion>>, StepFailure> {
+) -> Result<Option<BTreeSet<ReleaseVersion>>, OperationError> {
     let url = quote(&format!(
         "{repository}/v{}.{}",
         version.major, version.minor
@@ -285,7 +285,7 @@ pub(crate) async fn list_repository(
 pub(crate) async fn list_own_sources(
     site: &ClusterSite,
     remote: &RemoteHost,
-) -> Result<BTreeSet<ReleaseVersion>, StepFailure> {
+) -> Result<BTreeSet<ReleaseVersion>, OperationError> {
     let answer = ask(site, remote, "its package sources", ASK_OWN_SOURCES).await?;
     Ok(parse_versions(&answer).unwrap_or_default())
 }
@@ -299,7 +299,7 @@ fn parse_versions(answer: &str) -> Option<BTreeSet<ReleaseVersion>> {
 /// version.
 pub(crate) async fn find_listed_repository(
     remote: &RemoteHost,
-) -> Result<Option<String>, StepFailure> {
+) -> Result<Option<String>, OperationError> {
     let urls = remote.script(FIND_REPOSITORY).await?;
     let mut repositories = urls
         .lines()
@@ -319,7 +319,7 @@ async fn ask(
     remote: &RemoteHost,
     what: &str,
     script: &str,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let environment = proxy::for_packages(site, &remote.name)?;
     remote.script_with(&environment, script).await.map_err(|why| {
         let output = why.program_output();
@@ -331,7 +331,7 @@ async fn ask(
         } else {
             "check `http_proxy`, `https_proxy` and `no_proxy`"
         };
-        StepFailure::new(format!("{}: it can't read {what}: {line:.300}", remote.name)).hint(hint)
+        OperationError::new(format!("{}: it can't read {what}: {line:.300}", remote.name)).hint(hint)
     })
 }
 

@@ -1,6 +1,6 @@
 //! The kind of machine that a bundle's packages and images are for.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::RemoteHost;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -32,7 +32,7 @@ pub(crate) struct MachinePlatform {
 
 impl MachinePlatform {
     /// Returns `None` if the machine has neither apt nor dnf.
-    pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Option<Self>, StepFailure> {
+    pub(crate) async fn read_from(remote: &RemoteHost) -> Result<Option<Self>, OperationError> {
         let (system, machine, dnf) = tokio::try_join!(
             remote.command(&["cat", "/etc/os-release"]),
             remote.command(&["uname", "-m"]),

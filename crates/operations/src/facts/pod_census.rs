@@ -1,7 +1,7 @@
 //! Sums over all pods of a cluster. They are enough to find out where a pod fits, and far smaller
 //! than the pods themselves.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::capacity::{ResourceAmount, resource_requests};
 use crate::facts::volumes::ClaimedVolumes;
 use crate::facts::workloads::{has_finished, is_bound_to_node, is_terminating};
@@ -48,7 +48,7 @@ impl PodCensus {
     pub(crate) async fn read(
         kube: &KubeClient,
         volumes: &ClaimedVolumes,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let mut census = Self::default();
         kube.for_each_pod(None, |pod| {
             let pod = pod.use_to_refuse_or_wait();

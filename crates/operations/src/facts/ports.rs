@@ -1,6 +1,6 @@
 //! Tries TCP connections between machines, and finds their firewalls.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use futures::future::{join_all, select_all};
 use kopsrun_cluster::RemoteHost;
@@ -45,7 +45,7 @@ impl PortProbe {
         }
     }
 
-    async fn is_open(&self, site: &ClusterSite) -> Result<bool, StepFailure> {
+    async fn is_open(&self, site: &ClusterSite) -> Result<bool, OperationError> {
         let remote = site.host(&self.from).await?;
         let connection = remote.connect_port(&self.address, self.port);
         let result = tokio::time::timeout(PROBE_LIMIT, connection).await;
@@ -63,7 +63,7 @@ pub(crate) struct PortListener {
 /// Returns the firewall that is on, or `None` if it is neither firewalld nor ufw.
 pub(crate) async fn find_firewall(
     remote: &RemoteHost,
-) -> Result<Option<HostFirewall>, StepFailure> {
+) -> Result<Option<HostFirewall>, OperationError> {
     Ok(match remote.script(FIND_FIREWALL).await?.as_str() {
         "firewalld" => Some(HostFirewall::Firewalld),
         "ufw" => Some(HostFirewall::Ufw),
@@ -72,7 +72,7 @@ pub(crate) async fn find_firewall(
 }
 
 /// Returns the TCP ports on which a program listens.
-pub(crate) async fn list_listening(remote: &RemoteHost) -> Result<BTreeSet<u16>, StepFailure> {
+pub(crate) async fn list_listening(remote: &RemoteHost) -> Result<BTreeSet<u16>, OperationError> {
     let text = remote.script(LIST_LISTENERS).await?;
     let ports = text.lines().map(|line| u16::from_str_radix(line, 16));
     Ok(ports.flatten().collect())
@@ -83,11 +83,11 @@ pub(crate) async fn connect_to_server(
     remote: &RemoteHost,
     address: &str,
     port: u16,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     match tokio::time::timeout(SERVER_LIMIT, remote.connect_port(address, port)).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(why)) => Err(StepFailure::new(why.to_string())),
-        Err(_) => Err(StepFailure::new("timed out (check the firewall)")),
+        Ok(Err(why)) => Err(OperationError::new(why.to_string())),
+        Err(_) => Err(OperationError::new("timed out (check the firewall)")),
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) async fn list_failing_probes(
     site: &ClusterSite,
     listeners: &[PortListener],
     probes: &[PortProbe],
-) -> Result<BTreeSet<PortProbe>, StepFailure> {
+) -> Result<BTreeSet<PortProbe>, OperationError> {
     let mut machines = Vec::new();
     for listener in listeners {
         machines.push((site.host(&listener.host).await?, listener.ports.as_slice()));
@@ -122,7 +122,7 @@ pub(crate) async fn list_failing_probes(
 async fn while_listening<T>(
     machines: &[(RemoteHost, &[u16])],
     probe: impl Future<Output = T>,
-) -> Result<T, StepFailure> {
+) -> Result<T, OperationError> {
     let mut readers = Vec::new();
     let mut listeners = Vec::new();
     for (remote, ports) in machines {
@@ -132,7 +132,7 @@ async fn while_listening<T>(
             let task = remote.task("_listen", json!({ "ports": ports }));
             match remote.link.fetch(task, &mut writer).await {
                 Ok(ended) => {
-                    StepFailure::from(remote.module_error("the check of the ports", &ended))
+                    OperationError::from(remote.module_error("the check of the ports", &ended))
                 }
                 Err(error) => error.into(),
             }

@@ -3,7 +3,7 @@
 //! Only package managers and the container runtime get the proxy settings. kubeadm must not get
 //! them, because it would copy them into the control plane's manifests.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::{self, Variable};
 use crate::facts::node;
@@ -26,7 +26,7 @@ const EXCEPTIONS: [Variable<Json>; 2] = [variables::NO_PROXY, variables::ADDITIO
 pub(crate) fn for_packages(
     site: &ClusterSite,
     host: &str,
-) -> Result<ProxyEnvironment, StepFailure> {
+) -> Result<ProxyEnvironment, OperationError> {
     read_environment(site, host, false)
 }
 
@@ -37,7 +37,10 @@ pub(crate) fn for_packages(
 ///
 /// # Errors
 /// As [`for_packages`].
-pub(crate) fn for_runtime(site: &ClusterSite, host: &str) -> Result<ProxyEnvironment, StepFailure> {
+pub(crate) fn for_runtime(
+    site: &ClusterSite,
+    host: &str,
+) -> Result<ProxyEnvironment, OperationError> {
     let is_short = site.variable(host, variables::NO_PROXY_EXCLUDE_WORKERS)? == Some(true);
     read_environment(site, host, !is_short)
 }
@@ -50,11 +53,11 @@ pub(crate) fn for_runtime(site: &ClusterSite, host: &str) -> Result<ProxyEnviron
 pub(crate) fn step_variable<'a>(
     site: &ClusterSite,
     hosts: impl IntoIterator<Item = &'a str>,
-) -> Result<(&'static str, Json), StepFailure> {
+) -> Result<(&'static str, Json), OperationError> {
     let environments = hosts
         .into_iter()
         .map(|host| Ok((host, for_packages(site, host)?)));
-    let all: Result<BTreeMap<_, _>, StepFailure> = environments.collect();
+    let all: Result<BTreeMap<_, _>, OperationError> = environments.collect();
     Ok(("kopsrun_proxy", json!(all?)))
 }
 
@@ -62,7 +65,7 @@ fn read_environment(
     site: &ClusterSite,
     host: &str,
     with_workers: bool,
-) -> Result<ProxyEnvironment, StepFailure> {
+) -> Result<ProxyEnvironment, OperationError> {
     let value = |variable| Ok(site.variable(host, variable)?.unwrap_or_default());
     let inside = || {
         let spec = ClusterSpec::read(site)?;
@@ -104,9 +107,9 @@ fn is_plain(text: &str) -> bool {
 /// cluster's own names and addresses for `no_proxy`, and is called only if there is a proxy.
 fn build_environment(
     host: &str,
-    value: impl Fn(Variable<Json>) -> Result<Json, StepFailure>,
-    inside: impl FnOnce() -> Result<Vec<String>, StepFailure>,
-) -> Result<ProxyEnvironment, StepFailure> {
+    value: impl Fn(Variable<Json>) -> Result<Json, OperationError>,
+    inside: impl FnOnce() -> Result<Vec<String>, OperationError>,
+) -> Result<ProxyEnvironment, OperationError> {
     let mut environment = ProxyEnvironment::new();
     for name in PROXIES {
         match value(name)? {
@@ -124,7 +127,7 @@ fn build_environment(
             }
             // The value isn't shown, because it may contain a password.
             _ => {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{host}: `{name}` must be a URL such as http://proxy.example.org:3128"
                 ))
                 .hint("in a password, write special characters as in a URL: %40 for @, %23 for #, %20 for a space"));
@@ -143,7 +146,7 @@ fn build_environment(
             other => to_text(other),
         };
         if !list.split(',').all(|entry| is_plain(entry.trim())) {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{host}: `{name}` is {found}, but must be names and ranges with commas between them"
             )));
         }
@@ -169,7 +172,7 @@ fn build_environment(
 mod tests {
     use super::*;
 
-    fn build(variables: &Json) -> Result<ProxyEnvironment, StepFailure> {
+    fn build(variables: &Json) -> Result<ProxyEnvironment, OperationError> {
         let inside = || Ok(list_inside(&ClusterSpec::from_variables(variables)?));
         build_environment("w1", |name| Ok(variables[name.name()].clone()), inside)
     }

@@ -1,7 +1,7 @@
 //! Requires a recent verified backup before etcd or the control plane is changed, as the last
 //! resort if the change fails.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::backup_catalog::{ListedSet, SetCatalog};
 use crate::hint::suggest_command;
@@ -21,7 +21,7 @@ pub async fn recent_backup_of(
     site: &ClusterSite,
     meant: Option<&KnownCluster>,
     limit: Duration,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let now = Timestamp::now();
     let on_controller = SetCatalog::read_controller(&site.backups)?;
     if let Ok(set) = require_recent(&on_controller, meant, limit, now) {
@@ -38,20 +38,22 @@ pub(crate) fn require_recent(
     meant: Option<&KnownCluster>,
     limit: Duration,
     now: Timestamp,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let sets = catalog.list_sets_of(meant);
     let verified = sets.iter().rfind(|set| set.verification.is_some());
     let mut refusal = match verified {
         Some(set) if is_recent(set, limit, now) => return Ok(set.name.clone()),
-        Some(set) => StepFailure::new(format!(
+        Some(set) => OperationError::new(format!(
             "the newest verified backup, {}, is {} hours old",
             set.name,
             now.duration_since(set.taken).as_hours()
         )),
-        None if catalog.has_stores => StepFailure::new(
+        None if catalog.has_stores => OperationError::new(
             "there is no verified backup of this cluster on the controller or in a store",
         ),
-        None => StepFailure::new("there is no verified backup of this cluster on the controller"),
+        None => {
+            OperationError::new("there is no verified backup of this cluster on the controller")
+        }
     };
 
     for failure in &catalog.store_failures {
@@ -90,7 +92,11 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn check_set(taken: &str, is_verified: bool, limit: Duration) -> Result<String, StepFailure> {
+    fn check_set(
+        taken: &str,
+        is_verified: bool,
+        limit: Duration,
+    ) -> Result<String, OperationError> {
         let verification = json!({
             "at": taken, "manifest_sha256": "", "etcd_version": "", "revision": 1, "keys": 1,
             "hash_compared": true, "seconds": 1.0,

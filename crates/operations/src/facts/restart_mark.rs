@@ -4,7 +4,7 @@
 //! A mark is on the host, so a run from any controller finds it. It is in `/run`, because a reboot
 //! restarts all programs and so makes the mark obsolete.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::host::has_path;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::host_access::HostAccess;
@@ -38,17 +38,17 @@ impl RestartMark {
     }
 
     /// Returns true if a change of this kind was begun on the host, and is not finished.
-    pub(crate) async fn is_set(self, remote: &RemoteHost) -> Result<bool, StepFailure> {
+    pub(crate) async fn is_set(self, remote: &RemoteHost) -> Result<bool, OperationError> {
         has_path(remote, self.path()).await
     }
 
     /// Returns the words of the mark: the phase, if the change has phases, and then the programs
     /// that are due. Returns an empty list if the mark is not set.
-    pub(crate) async fn read(self, remote: &RemoteHost) -> Result<Vec<String>, StepFailure> {
+    pub(crate) async fn read(self, remote: &RemoteHost) -> Result<Vec<String>, OperationError> {
         let content = remote
             .read(self.path())
             .await
-            .map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
+            .map_err(|error| OperationError::from_host_io(&remote.name, error))?;
         let text = content.map(|content| String::from_utf8_lossy(content.expose()).into_owned());
         Ok(text
             .unwrap_or_default()

@@ -1,6 +1,6 @@
 //! Kubernetes' configuration documents, compared setting by setting.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use jiff::SignedDuration;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::ComponentKind;
@@ -43,15 +43,15 @@ pub(crate) async fn read_config_map(
     kube: &KubeClient,
     name: &str,
     key: &str,
-) -> Result<Option<Json>, StepFailure> {
+) -> Result<Option<Json>, OperationError> {
     let map = kube.config_map("kube-system", name).await?;
     let text = map.and_then(|map| map.data?.remove(key));
     text.map(|text| require_document(text.as_bytes(), &format!("the ConfigMap {name}")))
         .transpose()
 }
 
-pub(crate) fn require_document(text: &[u8], what: &str) -> Result<Json, StepFailure> {
-    parse_document(text).ok_or_else(|| StepFailure::new(format!("{what} is not a YAML mapping")))
+pub(crate) fn require_document(text: &[u8], what: &str) -> Result<Json, OperationError> {
+    parse_document(text).ok_or_else(|| OperationError::new(format!("{what} is not a YAML mapping")))
 }
 
 /// Formats a document as block-style YAML without folded lines, as kubeadm writes it.

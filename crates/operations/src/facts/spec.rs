@@ -3,7 +3,7 @@
 //!
 //! Settings of single machines (package repository, registry mirrors) are read by the roles that prepare them.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::variables::{self, Variable, VariableType};
@@ -71,11 +71,11 @@ pub struct ClusterSpec {
 
 impl ClusterSpec {
     /// Reads the spec from the inventory's variables. Connects to no host and opens no file.
-    pub fn read(site: &ClusterSite) -> Result<Self, StepFailure> {
+    pub fn read(site: &ClusterSite) -> Result<Self, OperationError> {
         let control_plane_hosts = groups::control_plane_hosts(site);
         if control_plane_hosts.is_empty() {
             let group = groups::CONTROL_PLANE[0];
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "the inventory group '{group}' is missing or empty"
             ))
             .hint(format!("list the control-plane hosts in '{group}' and in 'etcd', and the worker hosts in 'kube_node'")));
@@ -91,9 +91,9 @@ impl ClusterSpec {
         variables.read_spec(groups::workers(site))
     }
 
-    pub fn require_version(&self) -> Result<ReleaseVersion, StepFailure> {
+    pub fn require_version(&self) -> Result<ReleaseVersion, OperationError> {
         self.version.ok_or_else(|| {
-            StepFailure::new("the inventory has no `kube_version`").hint(
+            OperationError::new("the inventory has no `kube_version`").hint(
                 "set it for all hosts, for example in group_vars/all.yml: kube_version: 1.35.1",
             )
         })
@@ -127,7 +127,7 @@ impl ClusterSpec {
     }
 }
 
-type ReadVariable<'a> = dyn Fn(&str, Variable<Json>) -> Result<Option<Json>, StepFailure> + 'a;
+type ReadVariable<'a> = dyn Fn(&str, Variable<Json>) -> Result<Option<Json>, OperationError> + 'a;
 
 /// A reader of the variables on which all control-plane hosts must agree.
 struct ClusterVariables<'a> {
@@ -146,7 +146,7 @@ fn parse_version(found: &Json) -> Option<ReleaseVersion> {
 }
 
 impl ClusterVariables<'_> {
-    fn read_spec(&self, workers: Vec<String>) -> Result<ClusterSpec, StepFailure> {
+    fn read_spec(&self, workers: Vec<String>) -> Result<ClusterSpec, OperationError> {
         let version = self.value(variables::KUBE_VERSION)?.map(|found| {
             parse_version(&found).ok_or_else(|| {
                 variables::KUBE_VERSION.refuse(&found, "a full version such as 1.35.1")
@@ -185,7 +185,7 @@ impl ClusterVariables<'_> {
 
     /// Reads `kubeadm_cluster_configuration`, and turns numbers and booleans in `extraArgs` into
     /// strings: kubeadm accepts only strings there, but people write `value: 30`.
-    fn read_cluster_overrides(&self) -> Result<Json, StepFailure> {
+    fn read_cluster_overrides(&self) -> Result<Json, OperationError> {
         const NAME: Variable<Json> = variables::KUBEADM_CLUSTER_CONFIGURATION;
         let mut overrides = self.mapping(NAME)?;
         for section in ["apiServer", "controllerManager", "scheduler", "etcd/local"] {
@@ -194,7 +194,7 @@ impl ClusterVariables<'_> {
             };
             if !flags.is_array() && !flags.is_null() {
                 let name = format!("{NAME}.{}.extraArgs", section.replace('/', "."));
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "`{name}` in the inventory is {flags}, but must be a list such as [{{name: v, value: '2'}}]"
                 )));
             }
@@ -209,7 +209,7 @@ impl ClusterVariables<'_> {
         Ok(overrides)
     }
 
-    fn read_endpoint(&self) -> Result<ApiEndpoint, StepFailure> {
+    fn read_endpoint(&self) -> Result<ApiEndpoint, OperationError> {
         const BALANCER: Variable<Json> = variables::LOADBALANCER_APISERVER;
         let balancer = self.mapping(BALANCER)?;
         let wrong = || BALANCER.refuse(&balancer, "like {address: 10.0.0.10, port: 6443}");
@@ -242,15 +242,15 @@ impl ClusterVariables<'_> {
     }
 
     /// Returns the value that all control-plane hosts have, or `None` if it is unset or empty.
-    fn value<T: VariableType>(&self, name: Variable<T>) -> Result<Option<T>, StepFailure> {
+    fn value<T: VariableType>(&self, name: Variable<T>) -> Result<Option<T>, OperationError> {
         let read = |host: &str| {
             let found = (self.value)(host, name.as_json())?;
-            Ok::<_, StepFailure>(found.filter(|found| !found.is_null() && *found != ""))
+            Ok::<_, OperationError>(found.filter(|found| !found.is_null() && *found != ""))
         };
         let common = read(&self.hosts[0])?;
         for host in &self.hosts[1..] {
             if read(host)? != common {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "`{name}` differs between {} and {host}, but a cluster has only one",
                     self.hosts[0]
                 ))
@@ -260,7 +260,7 @@ impl ClusterVariables<'_> {
         name.parse(common)
     }
 
-    fn text_or(&self, variable: Variable<String>, default: &str) -> Result<String, StepFailure> {
+    fn text_or(&self, variable: Variable<String>, default: &str) -> Result<String, OperationError> {
         let Some(text) = self.value(variable)? else {
             return Ok(default.to_owned());
         };
@@ -268,11 +268,11 @@ impl ClusterVariables<'_> {
         Ok(text)
     }
 
-    fn list(&self, variable: Variable<Vec<String>>) -> Result<Vec<String>, StepFailure> {
+    fn list(&self, variable: Variable<Vec<String>>) -> Result<Vec<String>, OperationError> {
         Ok(self.value(variable)?.unwrap_or_default())
     }
 
-    fn mapping(&self, variable: Variable<Json>) -> Result<Json, StepFailure> {
+    fn mapping(&self, variable: Variable<Json>) -> Result<Json, OperationError> {
         match self.value(variable)?.unwrap_or_else(|| json!({})) {
             found if found.is_object() => Ok(found),
             other => Err(variable.refuse(&other, "a mapping")),
@@ -288,7 +288,7 @@ impl ClusterVariables<'_> {
 impl ClusterSpec {
     /// Builds a spec with the control-plane hosts cp1 and cp2, and the workers cp2 and w1. The key
     /// `cp2.NAME` sets a variable for that host alone.
-    pub(crate) fn from_variables(all: &Json) -> Result<Self, StepFailure> {
+    pub(crate) fn from_variables(all: &Json) -> Result<Self, OperationError> {
         let value = |host: &str, name: Variable<Json>| {
             Ok(all
                 .get(format!("{host}.{name}"))

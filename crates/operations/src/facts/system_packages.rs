@@ -1,6 +1,6 @@
 //! The updates that the package manager of one host offers. `system_packages.sh` reads them.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::ANSIBLE_PKG_MGR;
 use crate::facts::proxy::{self, ProxyEnvironment};
@@ -62,7 +62,7 @@ impl HostPackages {
         site: &ClusterSite,
         host: &str,
         selection: &UpdateSelection,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let manager = site.variable(host, ANSIBLE_PKG_MGR)?.unwrap_or_default();
         let functions = format!(
             "manager={}; named={}; security={}\n{FUNCTIONS}",
@@ -80,7 +80,7 @@ impl HostPackages {
     }
 
     /// Runs a shell command line on the host, with the functions of `system_packages.sh` defined.
-    pub(crate) async fn call(&self, line: &str) -> Result<String, StepFailure> {
+    pub(crate) async fn call(&self, line: &str) -> Result<String, OperationError> {
         Ok(self
             .remote
             .script_with(&self.proxy, &format!("{}\n{line}", self.functions))
@@ -89,7 +89,7 @@ impl HostPackages {
 
     /// Runs these shell `functions` and parses their output. First waits for any installation that
     /// a killed run has left running.
-    pub(crate) async fn state(&self, functions: &str) -> Result<SystemState, StepFailure> {
+    pub(crate) async fn state(&self, functions: &str) -> Result<SystemState, OperationError> {
         let output = self
             .call(&format!(
                 "[ ! -d $state ] || flock -w 3600 $state true; {functions}; boot"

@@ -1,6 +1,6 @@
 //! A failure that is part of a fact, but stays out of `doctor --report`.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use serde::{Deserialize, Serialize};
 
 /// The text that a recording has in place of a reason.
@@ -10,16 +10,16 @@ pub(crate) const NOT_RECORDED: &str = "the reason is not recorded";
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct UnrecordedFailure {
     #[serde(skip, default = "describe_unrecorded")]
-    pub(crate) why: StepFailure,
+    pub(crate) why: OperationError,
 }
 
 impl UnrecordedFailure {
     pub(crate) fn new(message: String) -> Self {
-        let why = StepFailure::new(message);
+        let why = OperationError::new(message);
         Self { why }
     }
 }
 
-pub(crate) fn describe_unrecorded() -> StepFailure {
-    StepFailure::new(NOT_RECORDED)
+pub(crate) fn describe_unrecorded() -> OperationError {
+    OperationError::new(NOT_RECORDED)
 }

@@ -1,6 +1,6 @@
 //! Data stored on one machine: local and hostPath volumes, and volumes of drivers such as TopoLVM.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::node::{self, selector::selects_node};
 use crate::facts::workloads::{has_finished, pod_label, workload_name};
 use crate::wording::list_some;
@@ -31,7 +31,7 @@ pub(crate) struct LocalVolume {
 }
 
 impl ClaimedVolumes {
-    pub(crate) async fn read(kube: &KubeClient) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(kube: &KubeClient) -> Result<Self, OperationError> {
         let mut all = Vec::new();
         let mut keep = |volume| all.push(serde_json::from_value(volume));
         kube.for_each_object("/api/v1/persistentvolumes", |one| {
@@ -39,8 +39,9 @@ impl ClaimedVolumes {
         })
         .await?;
         let all: Result<Vec<_>, _> = all.into_iter().collect();
-        all.map(Self::new)
-            .map_err(|error| StepFailure::new(format!("a PersistentVolume can't be read: {error}")))
+        all.map(Self::new).map_err(|error| {
+            OperationError::new(format!("a PersistentVolume can't be read: {error}"))
+        })
     }
 
     pub(crate) fn new(all: Vec<PersistentVolume>) -> Self {

@@ -1,6 +1,6 @@
 //! The workloads of a cluster: how many pods each should have, and how many are Ready.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::node;
 use futures::future::try_join_all;
 use futures::stream::{self, StreamExt, TryStreamExt};
@@ -65,7 +65,7 @@ impl WorkloadSet {
         kube: &KubeClient,
         nodes: &[Node],
         only: Option<&BTreeSet<String>>,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let namespaces = only.map_or(BTreeSet::from([None]), |names| {
             names.iter().map(|name| namespace_of(name)).collect()
         });
@@ -85,7 +85,7 @@ impl WorkloadSet {
         kube: &KubeClient,
         nodes: &[Node],
         taken: Timestamp,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let ready_nodes = list_ready_nodes(nodes);
         Ok(Self::read_namespace(kube, None, &ready_nodes, Some(taken)).await?)
     }
@@ -261,7 +261,7 @@ async fn read_desired(
 pub(crate) async fn read_idle_templates(
     kube: &KubeClient,
     is_wanted: &impl Fn(&Pod) -> bool,
-) -> Result<Vec<Pod>, StepFailure> {
+) -> Result<Vec<Pod>, OperationError> {
     let lists = [
         ("apps", "deployments", "/spec/template/spec"),
         ("apps", "statefulsets", "/spec/template/spec"),
@@ -286,7 +286,7 @@ pub(crate) async fn read_idle_templates(
             pods.extend(read(owner.use_to_refuse_or_wait()).filter(is_wanted));
         })
         .await?;
-        Ok::<_, StepFailure>(pods)
+        Ok::<_, OperationError>(pods)
     });
     Ok(try_join_all(reads).await?.concat())
 }

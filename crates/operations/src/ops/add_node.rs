@@ -4,7 +4,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{self, is_member};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::node;
 use crate::hint::suggest_command;
 use crate::ops::Operation;
@@ -187,7 +187,7 @@ impl AddOptions {
         state: &ClusterState,
     ) -> PlanResult<AddFindings> {
         if self.nodes.len() > 1 {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{host} will be an etcd member, and members must be added one at a time"
             ))
             .hint(suggest_command("add it alone first", "kopsrun add-node").value(&host))

@@ -2,7 +2,7 @@
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{
-    self, OperationPlan, RunContext, SharedStep, StepFailure, StepsEnd, overtaken, shown_plan,
+    self, OperationError, OperationPlan, RunContext, SharedStep, StepsEnd, overtaken, shown_plan,
 };
 use crate::facts::addresses;
 use crate::facts::api_route;
@@ -212,7 +212,7 @@ async fn show_plan(
     })?)
 }
 
-async fn confirm_plan(cx: &RunContext, plan: &OperationPlan) -> Result<(), StepFailure> {
+async fn confirm_plan(cx: &RunContext, plan: &OperationPlan) -> Result<(), OperationError> {
     let site = &cx.site;
     let part = &plan.part;
     if let Some(shown) = &site.shown_plan {
@@ -225,7 +225,7 @@ async fn confirm_plan(cx: &RunContext, plan: &OperationPlan) -> Result<(), StepF
     if cx.mode.yes || site.confirm(question, part.notes.clone()).await {
         return Ok(());
     }
-    Err(StepFailure::new(
+    Err(OperationError::new(
         "not confirmed; nothing was changed (--yes skips the confirmation)",
     ))
 }

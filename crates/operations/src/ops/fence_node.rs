@@ -2,7 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::node;
 use crate::hint::{OperatorHint, suggest_command};
 use crate::ops::Operation;
@@ -37,7 +37,7 @@ pub(super) fn find_node(
     Ok(node::find(site, &nodes, host).cloned())
 }
 
-fn advise_recovery(why: StepFailure) -> StepFailure {
+fn advise_recovery(why: OperationError) -> OperationError {
     why.hint(suggest_command(
         "if the cluster is down",
         "kopsrun recover --plan",

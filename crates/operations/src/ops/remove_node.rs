@@ -1,6 +1,6 @@
 //! `kopsrun remove-node` and `kopsrun node drain`.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, RunContext, StepsEnd};
 use crate::hint::suggest_command;
@@ -81,7 +81,7 @@ async fn report_drained(cx: &RunContext, kube: &KubeClient, node: &str) -> Opera
         suggest_command("to put it back into service", "kopsrun node uncordon").value(&node);
     match maintenance_cordon::keep_cordon(kube, node, &cx.run).await {
         Ok(true) => OperationReport::done(format!("{node} is drained and cordoned")).hint(uncordon),
-        Ok(false) => OperationReport::failed(StepFailure::new(format!(
+        Ok(false) => OperationReport::failed(OperationError::new(format!(
             "{node} was drained, but is no longer cordoned, so it gets new pods"
         )))
         .hint("find who has uncordoned it, then run this command again"),

@@ -2,7 +2,7 @@
 //! one. The daemons do not: they start a kopsrun command instead.
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{RunContext, RunMode, StepFailure, overtaken, run_identity};
+use crate::engine::{OperationError, RunContext, RunMode, overtaken, run_identity};
 use crate::facts::copy_binary;
 use crate::ops::Operation;
 use crate::ops::recovery::{self, RecoverOptions};
@@ -110,9 +110,9 @@ impl OperationRequest {
     ///
     /// # Errors
     /// The operation of the run cannot be resumed, or its options can't be read.
-    pub fn from_record(meta: &RunMeta) -> Result<(Self, RunMode), StepFailure> {
+    pub fn from_record(meta: &RunMeta) -> Result<(Self, RunMode), OperationError> {
         let request = Self::parse_record(meta).ok_or_else(|| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "this '{}' run can't be resumed: run the command again, it skips completed steps",
                 meta.command
             ))

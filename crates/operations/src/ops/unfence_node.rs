@@ -5,7 +5,7 @@ use super::fence_node::find_node;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{
-    OperationPlan, PlanPart, RunContext, StepCheck, StepFailure, StepsEnd, groups,
+    OperationError, OperationPlan, PlanPart, RunContext, StepCheck, StepsEnd, groups,
 };
 use crate::facts::etcd::host_members;
 use crate::facts::fence::{HostPower, has_device, is_out_of_service};
@@ -75,7 +75,7 @@ impl Operation for UnfenceOptions {
             node.is_some()
         };
         if !belongs {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{host} is no longer a part of the cluster, and would start with its old data"
             ))
             .hint(
@@ -153,13 +153,13 @@ impl Operation for UnfenceOptions {
 
 async fn power_on(
     PowerOnContext { cx, host, node }: &PowerOnContext,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let power = HostPower::require(&cx.site, host, node.as_ref())?;
     switch_power(cx, &power, PowerTarget::On).await?;
     Ok(format!("{} reports on", power.device_name()))
 }
 
-async fn check_in_service(node: &FencedNode) -> Result<StepCheck, StepFailure> {
+async fn check_in_service(node: &FencedNode) -> Result<StepCheck, OperationError> {
     let current = node.cx.kube().await?.node(&node.name).await?;
     Ok(StepCheck::done_if(
         current.is_some_and(|current| is_ready(&current) && !is_out_of_service(&current)),
@@ -167,7 +167,7 @@ async fn check_in_service(node: &FencedNode) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-async fn return_to_service(FencedNode { cx, name }: &FencedNode) -> Result<(), StepFailure> {
+async fn return_to_service(FencedNode { cx, name }: &FencedNode) -> Result<(), OperationError> {
     let kube = cx.kube().await?;
     // A node stays Ready for most of a minute after its machine has stopped. Only a new heartbeat
     // shows that it is back.
@@ -181,7 +181,7 @@ async fn return_to_service(FencedNode { cx, name }: &FencedNode) -> Result<(), S
         Ok(if is_back { Ok(()) } else { Err(String::new()) })
     };
     let on_timeout = |_| {
-        StepFailure::new(format!("{name} is not Ready, so it keeps its taint"))
+        OperationError::new(format!("{name} is not Ready, so it keeps its taint"))
             .hint("look at the machine's console and its network")
     };
     cx.wait()

@@ -1,7 +1,7 @@
 //! `certs check NODE` checks that a node's certificates are valid for its addresses, before the
 //! node is replaced. `certs diff` shows which certificate files have changed since a backup.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{etcd_hosts, is_member};
 use crate::engine::host_files::files;
@@ -57,7 +57,7 @@ pub async fn check(
     site: &ClusterSite,
     node: &str,
     set: Option<&str>,
-) -> Result<NodeCertificateCheck, StepFailure> {
+) -> Result<NodeCertificateCheck, OperationError> {
     super::observe_addresses(site).await;
     let mut reader = StateReader::without_run(site);
     let checked = reader.decide(|state| check_node(site, node, set, state));
@@ -87,7 +87,7 @@ fn check_node(
         let why = format!(
             "nothing to check: {from} has no certificate for {node} in the kubespray or kubeadm directories"
         );
-        return Err(StepFailure::new(why).into());
+        return Err(OperationError::new(why).into());
     }
     Ok(NodeCertificateCheck {
         node: node.to_owned(),
@@ -123,7 +123,7 @@ fn check_member(
 
 fn find_etcd_settings(host: ClusterHost<'_>) -> PlanResult<Option<EtcdSettings>> {
     let member = host.etcd_instances(EtcdClusterKind::Main)?.into_member();
-    let member = member.map_err(|error| StepFailure::from_host_io(host.name, error))?;
+    let member = member.map_err(|error| OperationError::from_host_io(host.name, error))?;
     Ok(member.map(|member| member.settings))
 }
 
@@ -221,10 +221,10 @@ pub async fn diff(
     site: &ClusterSite,
     hosts: &[String],
     set: Option<&str>,
-) -> Result<BackupComparison, StepFailure> {
+) -> Result<BackupComparison, OperationError> {
     let first = hosts
         .first()
-        .ok_or_else(|| StepFailure::new("no host is selected"))?;
+        .ok_or_else(|| OperationError::new("no host is selected"))?;
     let set = newest(site, first, set).await?;
 
     let mut compared = BackupComparison {
@@ -250,9 +250,9 @@ async fn check_host(
     site: &ClusterSite,
     host: &str,
     set: &BackupSet,
-) -> Result<(usize, Vec<FileDifference>), StepFailure> {
+) -> Result<(usize, Vec<FileDifference>), OperationError> {
     let archive = set.manifest.node(host).ok_or_else(|| {
-        StepFailure::new(format!("{host} is not in the backup {}", set.manifest.set))
+        OperationError::new(format!("{host} is not in the backup {}", set.manifest.set))
     })?;
     let remote = site.host(host).await?;
 

@@ -1,7 +1,7 @@
 //! Discovers the machines of a cluster through one of its control-plane nodes.
 
 use super::etcd_status::read_etcd_status;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
 use futures::future::join_all;
@@ -20,7 +20,7 @@ pub async fn discover(
     site: &ClusterSite,
     kube: &KubeClient,
     site_of: impl FnOnce(&[ImportedMachine]) -> Option<ClusterSite>,
-) -> Result<ImportedInventory, StepFailure> {
+) -> Result<ImportedInventory, OperationError> {
     let all = kube.nodes().await?;
     let mut draft = ImportedInventory::default();
     let members = match read_etcd_status(site).await {

@@ -1,6 +1,6 @@
 //! The findings of `status` and `doctor`.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::hint::OperatorHint;
 use serde::{Serialize, Serializer};
 
@@ -136,13 +136,13 @@ impl FindingCheck {
     }
 
     /// Turns a failure into a bad finding about the whole cluster.
-    pub(super) fn fail_cluster(self, why: StepFailure) -> DoctorFinding {
+    pub(super) fn fail_cluster(self, why: OperationError) -> DoctorFinding {
         self.on_cluster(FindingSeverity::Bad, join_lines(&why.message))
             .advise_all(why.hints)
     }
 
     /// Turns a failure into a bad finding about one host.
-    pub(super) fn fail_host(self, host: &str, why: StepFailure) -> DoctorFinding {
+    pub(super) fn fail_host(self, host: &str, why: OperationError) -> DoctorFinding {
         let message = join_lines(without_host(host, &why.message));
         self.on_host(host, FindingSeverity::Bad, message)
             .advise_all(why.hints)
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn the_json_of_a_finding_keeps_its_names() {
-        let why = StepFailure::new("node1: no\nanswer").hint("wait");
+        let why = OperationError::new("node1: no\nanswer").hint("wait");
         assert_eq!(
             serde_json::json!(FindingCheck::Ssh.fail_host("node1", why)),
             serde_json::json!({

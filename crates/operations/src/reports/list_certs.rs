@@ -1,6 +1,6 @@
 //! `certs list`: shows when the certificates of all nodes expire.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::certs::list_certs::{CertificateListing, ExpiryLimits};
 use crate::state::{ClusterState, StateReader};
@@ -15,7 +15,7 @@ pub async fn list_certificates(
     hosts: &[String],
     more: &[String],
     limits: ExpiryLimits,
-) -> Result<CertificateListing, StepFailure> {
+) -> Result<CertificateListing, OperationError> {
     let site = &site.for_report();
     let list = |state: &ClusterState| state.certificate_listing(site, hosts, more, limits, None);
     Ok(StateReader::without_run(site).decide(list).await?)

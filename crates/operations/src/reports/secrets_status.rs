@@ -1,6 +1,6 @@
 //! `secrets status`: the keys that encrypt the values in etcd, and the keys of each API server.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::configuration::group_by_text;
@@ -40,7 +40,7 @@ pub struct SecretsStatus {
 ///
 /// # Errors
 /// etcd or a control-plane node can't be read.
-pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, StepFailure> {
+pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, OperationError> {
     let mut reader = StateReader::without_run(site);
     Ok(reader.decide(|state| build_status(site, state)).await?)
 }

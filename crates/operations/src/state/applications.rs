@@ -1,7 +1,7 @@
 //! The facts about pods, workloads and volumes.
 
 use super::{ClusterState, PlanChecks, PlanResult, StateReader};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::admission::{self, AdmissionFault};
 use crate::facts::kubeadm_add_ons::AddOnState;
 use crate::facts::leaving_pods::{FragilePods, LeavingPods, PodSurroundings};
@@ -156,7 +156,7 @@ impl ClusterState {
             let trials = &reader.state.admission;
             let pod = trials.whole_pods.borrow().get(&label).cloned();
             let pod =
-                pod.ok_or_else(|| StepFailure::new(format!("the pod {label} was not read")))?;
+                pod.ok_or_else(|| OperationError::new(format!("the pod {label} was not read")))?;
 
             let _permit = trials.permits.acquire().await;
             admission::find_fault(reader.kube().await?, &pod).await

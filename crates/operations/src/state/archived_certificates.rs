@@ -2,7 +2,7 @@
 //! private keys.
 
 use super::{ClusterHost, PlanResult};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::certs::etcd_member_certs::{self, FileVerdict, LiveAuthorities};
 use crate::facts::cluster_identity;
 use kopsrun_backup::ArchivedHost;
@@ -34,7 +34,8 @@ impl<'a> ClusterHost<'a> {
             let settings = etcd_settings::settings(&files).await;
             Ok(UnpackedHostArchive {
                 set_name: set.manifest.set.clone(),
-                etcd_settings: settings.map_err(|error| StepFailure::from_host_io(&host, error))?,
+                etcd_settings: settings
+                    .map_err(|error| OperationError::from_host_io(&host, error))?,
                 files: Arc::new(files),
             })
         })
@@ -57,7 +58,7 @@ impl<'a> ClusterHost<'a> {
 
         let certificate = self.state.observe_secret(&key, async move |_| {
             let pem = files.read(&path).await;
-            let pem = pem.map_err(|error| StepFailure::from_host_io(&files.node, error))?;
+            let pem = pem.map_err(|error| OperationError::from_host_io(&files.node, error))?;
             Ok(pem.and_then(|pem| CertificateInfo::read(pem.expose())))
         })?;
         Ok(certificate.as_ref())

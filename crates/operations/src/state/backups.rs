@@ -1,7 +1,7 @@
 //! The facts about backup sets.
 
 use super::{ClusterState, PlanResult};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::backup_catalog::SetCatalog;
 use crate::facts::encryption::EncryptionFile;
 use crate::facts::etcd::etcd_service::EtcdService;
@@ -33,7 +33,7 @@ impl ClusterState {
     pub(crate) fn require_recent_backup(&self, limit: Duration) -> PlanResult<String> {
         let on_controller = self.controller_sets();
         let cluster = self.expected_cluster()?;
-        let find_recent = |catalog: &SetCatalog| -> Result<String, StepFailure> {
+        let find_recent = |catalog: &SetCatalog| -> Result<String, OperationError> {
             recent_backup::require_recent(catalog, cluster, limit, self.now())
         };
 
@@ -64,7 +64,7 @@ impl ClusterState {
         self.observe_secret(&["controller_set", name], async move |reader| {
             let SetListing { sets, damaged } = kopsrun_backup::list(&reader.site.backups)?;
             if let Some((_, error)) = damaged.iter().find(|(set, _)| *set == wanted) {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{wanted} can't be restored: {error}"
                 )));
             }
@@ -84,7 +84,7 @@ impl ClusterState {
                 tokio::task::spawn_blocking(move || snapshot::verify_and_open(&set, &keys));
             let opened = opened
                 .await
-                .map_err(|why| StepFailure::new(why.to_string()))?;
+                .map_err(|why| OperationError::new(why.to_string()))?;
             Ok(Arc::new(opened?))
         })
     }
@@ -93,7 +93,7 @@ impl ClusterState {
     pub(crate) fn snapshot_keys(&self, set: &BackupSet) -> PlanResult<&BTreeMap<ProviderKey, u64>> {
         let file = Arc::clone(self.verified_snapshot(set)?);
         self.observe_secret(&["snapshot_keys", &set.manifest.set], async move |_| {
-            count_encrypted(file.path()).map_err(|why| StepFailure::new(why.to_string()))
+            count_encrypted(file.path()).map_err(|why| OperationError::new(why.to_string()))
         })
     }
 

@@ -1,7 +1,7 @@
 //! The public facts about certificates and their rotation. Those with keys are in `credentials`.
 
 use super::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::certs::certificate_summary::CertificateSummary;
 use crate::facts::certs::etcd_member_certs::{self, FileVerdict, LiveAuthorities};
@@ -31,7 +31,7 @@ impl ClusterState {
     pub(crate) fn refuse_rotation(&self) -> PlanResult<()> {
         if self.is_rotation_under_way()? {
             let why = format!("{UNDER_WAY}, and kubeadm would undo a part of it");
-            return Err(StepFailure::new(why).hint(advise_finishing()).into());
+            return Err(OperationError::new(why).hint(advise_finishing()).into());
         }
         Ok(())
     }
@@ -248,11 +248,11 @@ impl<'a> ClusterHost<'a> {
 async fn read_within<T>(
     host: &str,
     time_limit: Option<Duration>,
-    read: impl Future<Output = Result<T, StepFailure>>,
-) -> Result<T, StepFailure> {
+    read: impl Future<Output = Result<T, OperationError>>,
+) -> Result<T, OperationError> {
     let Some(limit) = time_limit else {
         return read.await;
     };
     let result = tokio::time::timeout(limit, read).await;
-    result.map_err(|_| StepFailure::new(format!("{host} has not answered in time")))?
+    result.map_err(|_| OperationError::new(format!("{host} has not answered in time")))?
 }

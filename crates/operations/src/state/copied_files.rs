@@ -2,7 +2,7 @@
 //! from a report doesn't ask for them, because its template has no files.
 
 use super::{ClusterHost, PlanResult};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::host_access::HostAccess;
 
 impl<'a> ClusterHost<'a> {
@@ -12,7 +12,7 @@ impl<'a> ClusterHost<'a> {
         self.observe_secret(&["text_of_file", path], async move |remote| {
             let content = remote.read(&file).await;
             let content =
-                content.map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
+                content.map_err(|error| OperationError::from_host_io(&remote.name, error))?;
             Ok(content.map(|bytes| String::from_utf8_lossy(bytes.expose()).into_owned()))
         })
         .map(Option::as_deref)

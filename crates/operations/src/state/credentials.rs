@@ -2,7 +2,7 @@
 //! Most have private keys or the names of users, and are never recorded.
 
 use super::{ClusterHost, ClusterState, PlanResult};
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{
     CredentialFiles, HostCredentials, read_credential_files,
@@ -89,7 +89,7 @@ impl<'a> ClusterHost<'a> {
         let key_path = key_path.to_owned();
         self.observe_secret(&["extended_authority", &key], async move |remote| {
             let unsigned = authority.renewal(&authority, authority.not_before, end);
-            let unsigned = unsigned.map_err(StepFailure::new)?;
+            let unsigned = unsigned.map_err(OperationError::new)?;
             sign_certs::sign(remote, &key_path, &unsigned, &authority).await
         })
     }

@@ -2,7 +2,7 @@
 
 use super::recording::{EtcdView, hide_health_reasons};
 use super::{ClusterState, PlanResult, StateReader};
-use crate::engine::{self, StepFailure};
+use crate::engine::{self, OperationError};
 use crate::facts::etcd::corruption::{self, DataAgreement};
 use crate::facts::etcd::detect_quorum::{self, MemberCensus};
 use crate::facts::etcd::status::{self, EtcdAccess, EtcdStatus};
@@ -24,12 +24,15 @@ pub(super) fn name_etcd_fact(kind: EtcdClusterKind, fact: &str) -> String {
     }
 }
 
-fn describe_missing_events() -> StepFailure {
-    events::label_failure(StepFailure::new("no host has a member of it"))
+fn describe_missing_events() -> OperationError {
+    events::label_failure(OperationError::new("no host has a member of it"))
 }
 
 impl StateReader {
-    pub(super) async fn etcd_of(&self, kind: EtcdClusterKind) -> Result<&EtcdCluster, StepFailure> {
+    pub(super) async fn etcd_of(
+        &self,
+        kind: EtcdClusterKind,
+    ) -> Result<&EtcdCluster, OperationError> {
         let etcd = match kind {
             EtcdClusterKind::Main => Some(self.etcd().await?),
             EtcdClusterKind::Events => self.events_etcd().await?,

@@ -1,7 +1,7 @@
 //! The facts about the etcd member of one host: its setup, and the data on its disk.
 
 use super::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::api_route::former_address;
 use crate::facts::etcd::etcd_service::EtcdService;
 use crate::facts::etcd::inspect_member_machine::{MachineInspection, MemberPaths};
@@ -14,7 +14,7 @@ use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::etcd::wal::{WalIdentity, WalPosition};
 
 /// The reachable hosts, and the others with the reason.
-type HostsByReach = (Vec<String>, Vec<(String, StepFailure)>);
+type HostsByReach = (Vec<String>, Vec<(String, OperationError)>);
 
 impl ClusterState {
     /// Returns those of `hosts` that SSH reaches, and the others with the reason.
@@ -136,8 +136,8 @@ impl<'a> ClusterHost<'a> {
     }
 }
 
-fn describe_omitted_database(host: &str) -> StepFailure {
-    StepFailure::new(format!(
+fn describe_omitted_database(host: &str) -> OperationError {
+    OperationError::new(format!(
         "the plan needs the etcd database of {host}, which no report has"
     ))
 }

@@ -2,7 +2,7 @@
 
 use super::recording::ObservedMachine;
 use super::{ClusterState, PlanOutcome, PlanResult, StateReader};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::fence::{DeviceReading, HostPower};
 use crate::facts::kubelet_setup::KubeletSetup;
 use crate::facts::restart_mark::RestartMark;
@@ -33,7 +33,7 @@ impl<'a> ClusterHost<'a> {
     pub(super) fn observe<T: Serialize + DeserializeOwned + 'static>(
         self,
         key: &[&str],
-        read: impl AsyncFnOnce(&RemoteHost) -> Result<T, StepFailure> + 'static,
+        read: impl AsyncFnOnce(&RemoteHost) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&'a T> {
         self.observe_by_name(key, async move |reader, host| {
             read(&reader.site.host(host).await?).await
@@ -44,7 +44,7 @@ impl<'a> ClusterHost<'a> {
     pub(super) fn observe_by_name<T: Serialize + DeserializeOwned + 'static>(
         self,
         key: &[&str],
-        read: impl AsyncFnOnce(&StateReader, &str) -> Result<T, StepFailure> + 'static,
+        read: impl AsyncFnOnce(&StateReader, &str) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&'a T> {
         let host = self.name.to_owned();
         let key = [&["hosts", self.name], key].concat();
@@ -55,7 +55,7 @@ impl<'a> ClusterHost<'a> {
     pub(super) fn observe_secret<T: 'static>(
         self,
         key: &[&str],
-        read: impl AsyncFnOnce(&RemoteHost) -> Result<T, StepFailure> + 'static,
+        read: impl AsyncFnOnce(&RemoteHost) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&'a T> {
         let host = self.name.to_owned();
         let key = [&["hosts", self.name], key].concat();
@@ -82,7 +82,7 @@ impl<'a> ClusterHost<'a> {
     }
 
     /// Returns why SSH doesn't reach the host, or `None` if it does.
-    pub(crate) fn why_unreachable(self) -> PlanResult<Option<StepFailure>> {
+    pub(crate) fn why_unreachable(self) -> PlanResult<Option<OperationError>> {
         Ok(self.require_reachable().attempt()?.err())
     }
 

@@ -1,7 +1,7 @@
 //! The work that an earlier run has begun on a node.
 
 use super::{ClusterState, PlanResult};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -35,7 +35,7 @@ impl ClusterState {
 
         if intent.exists && intent.content.is_none() {
             let text = format!("a run on {node} is unfinished, and a report lacks its details");
-            return Err(StepFailure::new(text).into());
+            return Err(OperationError::new(text).into());
         }
         Ok(intent.content.as_ref())
     }

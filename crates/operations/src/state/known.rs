@@ -1,7 +1,7 @@
 //! The store of facts. Asking for a fact that is not there yet notes how to read it.
 
 use super::{ClusterState, PlanResult, PlanStop, StateReader};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use serde::de::DeserializeOwned;
@@ -19,12 +19,12 @@ pub(super) type FactKey = Vec<String>;
 #[serde(rename_all = "snake_case")]
 enum Known<T> {
     /// The reason is not recorded, because it may quote a login or the options of SSH.
-    Failed(#[serde(skip, default = "describe_recorded_failure")] StepFailure),
+    Failed(#[serde(skip, default = "describe_recorded_failure")] OperationError),
     Read(T),
 }
 
-fn describe_recorded_failure() -> StepFailure {
-    StepFailure::new("it could not be read when the report was written")
+fn describe_recorded_failure() -> OperationError {
+    OperationError::new("it could not be read when the report was written")
 }
 
 /// A [`Known`] of any type.
@@ -102,7 +102,7 @@ impl ClusterState {
     pub(super) fn observe<T: Serialize + DeserializeOwned + 'static>(
         &self,
         key: &[&str],
-        read: impl AsyncFnOnce(&StateReader) -> Result<T, StepFailure> + 'static,
+        read: impl AsyncFnOnce(&StateReader) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&T> {
         self.require_fact(key, FactKind::recorded::<T>(), read)
     }
@@ -111,7 +111,7 @@ impl ClusterState {
     pub(super) fn observe_secret<T: 'static>(
         &self,
         key: &[&str],
-        read: impl AsyncFnOnce(&StateReader) -> Result<T, StepFailure> + 'static,
+        read: impl AsyncFnOnce(&StateReader) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&T> {
         self.require_fact(key, FactKind::Secret, read)
     }
@@ -121,7 +121,7 @@ impl ClusterState {
     pub(crate) fn read_input<T: 'static>(
         &self,
         key: &[&str],
-        read: impl FnOnce(&StateReader) -> Result<T, StepFailure> + 'static,
+        read: impl FnOnce(&StateReader) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&T> {
         self.require_fact(key, FactKind::Input, async move |reader| read(reader))
     }
@@ -130,11 +130,11 @@ impl ClusterState {
     pub(crate) fn read_slow_input<T: Send + 'static>(
         &self,
         key: &[&str],
-        read: impl FnOnce() -> Result<T, StepFailure> + Send + 'static,
+        read: impl FnOnce() -> Result<T, OperationError> + Send + 'static,
     ) -> PlanResult<&T> {
         self.require_fact(key, FactKind::Input, async move |_| {
             let result = tokio::task::spawn_blocking(read).await;
-            result.map_err(|error| StepFailure::new(error.to_string()))?
+            result.map_err(|error| OperationError::new(error.to_string()))?
         })
     }
 
@@ -142,7 +142,7 @@ impl ClusterState {
     pub(super) fn query_input<T: 'static>(
         &self,
         key: &[&str],
-        read: impl AsyncFnOnce(&StateReader) -> Result<T, StepFailure> + 'static,
+        read: impl AsyncFnOnce(&StateReader) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&T> {
         self.require_fact(key, FactKind::Input, read)
     }
@@ -166,7 +166,7 @@ impl ClusterState {
         &self,
         key: &[&str],
         kind: FactKind,
-        read: impl AsyncFnOnce(&StateReader) -> Result<T, StepFailure> + 'static,
+        read: impl AsyncFnOnce(&StateReader) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&T> {
         let key = to_key(key);
         if let Some(fact) = self.facts.get(&key) {
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_reason_of_a_failure_is_not_recorded() {
-        let failed = Known::<bool>::Failed(StepFailure::new("login of hunter2 refused"));
+        let failed = Known::<bool>::Failed(OperationError::new("login of hunter2 refused"));
 
         let text = serde_json::to_string(&failed).expect("JSON");
         let read: Known<bool> = serde_json::from_str(&text).expect("a fact");

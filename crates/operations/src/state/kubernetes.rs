@@ -1,7 +1,7 @@
 //! The facts about the nodes and the controllers of Kubernetes.
 
 use super::{ClusterState, PlanResult};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node::applied_marks::{self, AppliedMarks};
 use crate::facts::{addresses, concurrent_maintenance, controllers, node};
@@ -76,7 +76,7 @@ impl ClusterState {
         site: &ClusterSite,
         nodes: &'n [Node],
         host: &str,
-    ) -> Result<&'n Node, StepFailure> {
+    ) -> Result<&'n Node, OperationError> {
         let own = self.find_node(site, nodes, host);
         own.map_or_else(|| node::require_node(site, nodes, host), Ok)
     }

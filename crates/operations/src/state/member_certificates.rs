@@ -1,7 +1,7 @@
 //! The facts about the sources of a new etcd member's certificates: a backup set, or the etcd CA.
 
 use super::{ClusterState, PlanResult};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::certificate_order::CertificateOrder;
 use crate::facts::certs::etcd_member_certs::{self, FileVerdict};
 use crate::facts::cluster_identity;
@@ -47,7 +47,7 @@ impl ClusterState {
         let key = ["archived_certificates", &order.to_key()];
         let order = order.clone();
         self.observe(&key, async move |reader| {
-            let set = set.ok_or_else(|| StepFailure::new("the backup set was not read"))?;
+            let set = set.ok_or_else(|| OperationError::new("the backup set was not read"))?;
             let archive = ArchivedHost::open(&set, &order.target_host, &reader.site.backup_keys)?;
             let settings = &order.target_settings;
             let addresses = BTreeSet::new();

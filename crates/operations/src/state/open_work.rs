@@ -1,7 +1,7 @@
 //! The facts about the work that the controller has begun or has scheduled.
 
 use super::{ClusterState, PlanOutcome, PlanResult};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::run_identity::RunIdentity;
 use crate::facts::cluster_identity;
 use crate::facts::open_runs::{OpenRun, list_open_runs};
@@ -34,7 +34,7 @@ impl ClusterState {
             let site = &reader.site;
             let jobs = site.schedules.list_for_cluster(&site.cluster);
             jobs.map(ObservedJobs)
-                .map_err(|why| StepFailure::new(why.to_string()))
+                .map_err(|why| OperationError::new(why.to_string()))
         })?;
         Ok(&jobs.0)
     }

@@ -2,7 +2,7 @@
 
 use super::{ClusterHost, ClusterState, PlanOutcome, PlanResult};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::node;
 use crate::facts::node::own_machine::{self, MachineOwner};
 use crate::hint::suggest_command;
@@ -86,7 +86,7 @@ impl<'a> ClusterHost<'a> {
             MachineOwner::Successor => {
                 let refusal = format!("{host} has a new machine, which is not a node yet");
                 let hint = suggest_command("make it the node", "kopsrun replace-node").value(&host);
-                return Err(StepFailure::new(refusal).hint(hint).into());
+                return Err(OperationError::new(refusal).hint(hint).into());
             }
         };
         Err(own_machine::refuse_address(own, host, &whose).into())

@@ -1,6 +1,6 @@
 //! The result of a pure function of the cluster's state, and the ways to join such results.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::report::{OperationReport, OperationStop};
 
 /// The number of refusals that are shown. Thousands of hosts may each have one.
@@ -15,13 +15,13 @@ pub(crate) enum PlanStop {
     /// A fact has not been read yet. The reader reads it, and calls the plan again.
     Waiting,
     /// The reasons to refuse. There is at least one.
-    Refused(Vec<StepFailure>),
+    Refused(Vec<OperationError>),
     /// There is nothing to do.
     Ended(OperationReport),
 }
 
-impl From<StepFailure> for PlanStop {
-    fn from(refusal: StepFailure) -> Self {
+impl From<OperationError> for PlanStop {
+    fn from(refusal: OperationError) -> Self {
         Self::Refused(vec![refusal])
     }
 }
@@ -34,7 +34,7 @@ impl From<OperationReport> for PlanStop {
 
 /// Joins all refusals. The first is the message, and the others follow in the hints, each with its
 /// own advice.
-impl From<PlanStop> for StepFailure {
+impl From<PlanStop> for OperationError {
     fn from(stop: PlanStop) -> Self {
         let refusals = match stop {
             PlanStop::Waiting => return Self::new("a fact was used before it was read"),
@@ -77,14 +77,14 @@ impl From<PlanStop> for OperationStop {
 /// an answer.
 pub(crate) trait PlanOutcome<T> {
     /// Returns the value or the failure, for a rule that can go on without the value.
-    fn attempt(self) -> PlanResult<Result<T, StepFailure>>;
+    fn attempt(self) -> PlanResult<Result<T, OperationError>>;
 
     /// Changes each refusal, for example to add a hint.
-    fn map_refusals(self, change: impl Fn(StepFailure) -> StepFailure) -> Self;
+    fn map_refusals(self, change: impl Fn(OperationError) -> OperationError) -> Self;
 }
 
 impl<T> PlanOutcome<T> for PlanResult<T> {
-    fn attempt(self) -> PlanResult<Result<T, StepFailure>> {
+    fn attempt(self) -> PlanResult<Result<T, OperationError>> {
         match self {
             Ok(value) => Ok(Ok(value)),
             Err(stop @ PlanStop::Refused(_)) => Ok(Err(stop.into())),
@@ -92,7 +92,7 @@ impl<T> PlanOutcome<T> for PlanResult<T> {
         }
     }
 
-    fn map_refusals(self, change: impl Fn(StepFailure) -> StepFailure) -> Self {
+    fn map_refusals(self, change: impl Fn(OperationError) -> OperationError) -> Self {
         self.map_err(|stop| match stop {
             PlanStop::Refused(refusals) => {
                 PlanStop::Refused(refusals.into_iter().map(change).collect())
@@ -108,7 +108,7 @@ impl<T> PlanOutcome<T> for PlanResult<T> {
 #[must_use]
 pub(crate) struct PlanChecks {
     is_waiting: bool,
-    refusals: Vec<StepFailure>,
+    refusals: Vec<OperationError>,
     end: Option<OperationReport>,
 }
 
@@ -162,13 +162,13 @@ mod tests {
     #[test]
     fn all_refusals_are_given_at_once_and_each_only_once() {
         let refuse = |message: &str| -> PlanResult<()> {
-            Err(StepFailure::new(message)
+            Err(OperationError::new(message)
                 .hint(format!("mend {message}"))
                 .into())
         };
 
         let stop = collect_all([refuse("a"), Ok(()), refuse("b"), refuse("a")]);
-        let failure = StepFailure::from(stop.expect_err("refusals"));
+        let failure = OperationError::from(stop.expect_err("refusals"));
 
         assert_eq!(failure.to_line(), "a; mend a; also refused: b; mend b");
     }

@@ -7,7 +7,7 @@ use super::{ClusterState, PlanResult};
 use crate::engine::cluster_site::{ClusterSite, RecordedFacts};
 use crate::engine::fan_out::join_hosts;
 use crate::engine::run_context::RunClients;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use futures::future::{join, join_all};
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::kube::KubeClient;
@@ -25,8 +25,8 @@ pub(crate) struct StateReader {
     pub(super) state: ClusterState,
     pub(super) clients: Arc<RunClients>,
     /// The results of opening the clients. Without them, each fact would wait for a dead server anew.
-    kube_attempt: OnceCell<Result<(), StepFailure>>,
-    etcd_attempt: OnceCell<Result<(), StepFailure>>,
+    kube_attempt: OnceCell<Result<(), OperationError>>,
+    etcd_attempt: OnceCell<Result<(), OperationError>>,
     /// `None` for a report, which has no run.
     run: Option<RunContext>,
     pub(super) report: ReportAttempts,
@@ -102,7 +102,7 @@ impl StateReader {
     async fn read_facts(
         &mut self,
         mut wanted: BTreeMap<FactKey, WantedFact>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         // The operator gets one question at a time, and only when all else is known.
         let is_question = |fact: &WantedFact| matches!(fact.kind, FactKind::Question);
         if wanted.values().all(is_question) {
@@ -134,7 +134,7 @@ impl StateReader {
         &self,
         key: FactKey,
         wanted: WantedFact,
-    ) -> Result<(FactKey, ObservedFact), StepFailure> {
+    ) -> Result<(FactKey, ObservedFact), OperationError> {
         let is_on_controller = matches!(wanted.kind, FactKind::Input | FactKind::Question);
         let fact = match &self.site.recording {
             Some(recording) if !is_on_controller => find_recorded(recording, &key, wanted.kind)?,
@@ -146,7 +146,7 @@ impl StateReader {
 
 /// The sources from which facts are read.
 impl StateReader {
-    pub(super) async fn kube(&self) -> Result<&KubeClient, StepFailure> {
+    pub(super) async fn kube(&self) -> Result<&KubeClient, OperationError> {
         let open = || self.clients.open_kube(&self.site);
         let attempt = || async { open().await.map(drop) };
         self.kube_attempt.get_or_init(attempt).await.clone()?;
@@ -154,18 +154,20 @@ impl StateReader {
     }
 
     /// Returns `None` if the hosts don't seem to run Kubernetes.
-    pub(super) async fn kube_if_there(&self) -> Result<Option<&KubeClient>, StepFailure> {
+    pub(super) async fn kube_if_there(&self) -> Result<Option<&KubeClient>, OperationError> {
         self.clients.open_kube_if_there(&self.site).await
     }
 
-    pub(super) async fn etcd(&self) -> Result<&Arc<EtcdCluster>, StepFailure> {
+    pub(super) async fn etcd(&self) -> Result<&Arc<EtcdCluster>, OperationError> {
         let open = || self.clients.open_etcd(&self.site);
         let attempt = || async { open().await.map(drop) };
         self.etcd_attempt.get_or_init(attempt).await.clone()?;
         open().await
     }
 
-    pub(super) async fn read_etcd_view(&self) -> Result<kopsrun_cluster::ClusterView, StepFailure> {
+    pub(super) async fn read_etcd_view(
+        &self,
+    ) -> Result<kopsrun_cluster::ClusterView, OperationError> {
         if self.is_report() {
             return Box::pin(self.view_etcd_once()).await.cloned();
         }
@@ -173,7 +175,7 @@ impl StateReader {
     }
 
     /// Returns `None` if the cluster has no etcd for events.
-    pub(super) async fn events_etcd(&self) -> Result<Option<&Arc<EtcdCluster>>, StepFailure> {
+    pub(super) async fn events_etcd(&self) -> Result<Option<&Arc<EtcdCluster>>, OperationError> {
         self.clients.open_events_etcd(&self.site).await
     }
 
@@ -188,9 +190,9 @@ impl StateReader {
     }
 
     /// Returns the run, for a fact that is in run records or that must be waited for.
-    pub(crate) fn require_run(&self) -> Result<&RunContext, StepFailure> {
+    pub(crate) fn require_run(&self) -> Result<&RunContext, OperationError> {
         let run = self.run.as_ref();
-        run.ok_or_else(|| StepFailure::new("only an operation can read this"))
+        run.ok_or_else(|| OperationError::new("only an operation can read this"))
     }
 }
 
@@ -198,23 +200,23 @@ fn find_recorded(
     recording: &RecordedFacts,
     key: &FactKey,
     kind: FactKind,
-) -> Result<ObservedFact, StepFailure> {
+) -> Result<ObservedFact, OperationError> {
     let name = key.join(" ");
     let FactKind::Recorded { decode, .. } = kind else {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the plan needs a secret, which no report has: {name}"
         )));
     };
 
     let mut parts = key.iter();
     let Some(record) = parts.try_fold(&recording.facts, |facts, part| facts.get(part)) else {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the plan needs a fact that the report does not have: {name}"
         ))
         .hint("a report has the facts for the usual options, and for at most 20 workers"));
     };
     decode(record).map_err(|error| {
-        StepFailure::new(format!("the report's fact '{name}' is invalid: {error}"))
+        OperationError::new(format!("the report's fact '{name}' is invalid: {error}"))
             .hint("use the kopsrun version that the report names")
     })
 }

@@ -8,7 +8,7 @@ use crate::engine::cluster_site::{ClusterSite, RecordedFacts};
 use crate::engine::host_addresses::ObservedAddress;
 use crate::engine::host_variables::HostVariables;
 use crate::engine::variables::{self, Variable};
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::{fence, inventory_names};
 use crate::hint::HintCompleter;
 use jiff::Timestamp;
@@ -132,20 +132,20 @@ impl StateRecording {
     ///
     /// # Errors
     /// A group names a host that is not recorded, or the time is impossible.
-    pub fn to_site(&self, site: &ClusterSite) -> Result<ClusterSite, StepFailure> {
+    pub fn to_site(&self, site: &ClusterSite) -> Result<ClusterSite, OperationError> {
         // Plans add years to this time, which would panic at the ends of its range.
         if !(0..=i64::from(u32::MAX)).contains(&self.at.as_second()) {
-            return Err(StepFailure::new("the time of the report is impossible"));
+            return Err(OperationError::new("the time of the report is impossible"));
         }
 
-        let inventory = Arc::new(self.build_inventory().map_err(StepFailure::new)?);
+        let inventory = Arc::new(self.build_inventory().map_err(OperationError::new)?);
         let hosts = self.hosts.clone();
         let read_variable = move |host: &str, name: &str| {
             let host = hosts.get(host);
             host.map_or(Ok(None), |host| host.find_variable(name))
         };
         let runs = tempfile::tempdir().map_err(|error| {
-            StepFailure::new(format!("a temporary directory can't be made: {error}"))
+            OperationError::new(format!("a temporary directory can't be made: {error}"))
         })?;
         let recording = RecordedFacts {
             at: self.at,
@@ -156,7 +156,7 @@ impl StateRecording {
         let mut site = ClusterSite {
             inventory: Arc::clone(&inventory),
             variables: HostVariables::new(Arc::new(read_variable)),
-            target: Arc::new(|_| Err(StepFailure::new("a report leads to no host"))),
+            target: Arc::new(|_| Err(OperationError::new("a report leads to no host"))),
             // The options of this command lead to another cluster than the recorded one.
             hint_completer: HintCompleter::default(),
             kubeconfig: None,
@@ -189,13 +189,13 @@ impl StateRecording {
 }
 
 impl RecordedHost {
-    fn find_variable(&self, name: &str) -> Result<Option<Json>, StepFailure> {
+    fn find_variable(&self, name: &str) -> Result<Option<Json>, OperationError> {
         if name == variables::FENCE.name() {
             let device = self.fence_device.as_ref();
             return Ok(device.map(|device| json!({ "device": device })));
         }
         if self.hidden_variables.contains(name) {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "a report does not have the value of `{name}`"
             )));
         }
@@ -204,7 +204,7 @@ impl RecordedHost {
         let value = self.variables.get(name);
         let text = value.and_then(Json::as_str).unwrap_or_default();
         if name == variables::PROVISIONER.name() && text.contains('/') {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "a plan from a report does not read the playbook that `{name}` names"
             )));
         }

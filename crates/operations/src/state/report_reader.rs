@@ -4,7 +4,7 @@
 use super::StateReader;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::HOSTS_AT_ONCE;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::cluster_identity;
 use crate::facts::etcd::status::{self, EarlyView};
 use kopsrun_backup::KnownCluster;
@@ -21,7 +21,7 @@ const GRACE_SECONDS: u64 = 5;
 pub(super) struct ReportAttempts {
     /// True for `status`, which skips slow hosts and searches for no worker's address.
     pub(super) is_for_overview: bool,
-    etcd_view: OnceCell<Result<ClusterView, StepFailure>>,
+    etcd_view: OnceCell<Result<ClusterView, OperationError>>,
     /// Cancelled when a report finds that etcd has no quorum, or can't be read.
     etcd_down: CancellationToken,
     /// A report asks all hosts at once, but many fence devices may be behind one API.
@@ -60,8 +60,8 @@ impl StateReader {
     /// down: API servers then never answer, and trying each would take most of a minute.
     pub(super) async fn ask_kube<T>(
         &self,
-        ask: impl AsyncFnOnce(&KubeClient) -> Result<T, StepFailure>,
-    ) -> Result<T, StepFailure> {
+        ask: impl AsyncFnOnce(&KubeClient) -> Result<T, OperationError>,
+    ) -> Result<T, OperationError> {
         let answer = async { ask(self.kube().await?).await };
         let given_up = async {
             self.report.etcd_down.cancelled().await;
@@ -69,7 +69,7 @@ impl StateReader {
         };
         tokio::select! {
             answer = Box::pin(answer) => answer,
-            () = given_up => Err(StepFailure::new(format!(
+            () = given_up => Err(OperationError::new(format!(
                 "no answer within {GRACE_SECONDS} s, while etcd is not available"
             ))),
         }
@@ -77,7 +77,7 @@ impl StateReader {
 
     /// Returns the members of etcd. A report reads them once, so that it waits for a dead member
     /// only once.
-    pub(super) async fn view_etcd_once(&self) -> Result<&ClusterView, StepFailure> {
+    pub(super) async fn view_etcd_once(&self) -> Result<&ClusterView, OperationError> {
         let read_view = async {
             let (early, etcd) = tokio::join!(EarlyView::read(&self.site), self.etcd());
             status::read_view(etcd?, early).await
@@ -92,11 +92,11 @@ impl StateReader {
         };
 
         let view = self.report.etcd_view.get_or_init(read_and_notify).await;
-        view.as_ref().map_err(StepFailure::clone)
+        view.as_ref().map_err(OperationError::clone)
     }
 
     /// Does the work of [`cluster_identity::expected_cluster`]. A report uses its one view of etcd.
-    pub(super) async fn identify_cluster(&self) -> Result<Option<KnownCluster>, StepFailure> {
+    pub(super) async fn identify_cluster(&self) -> Result<Option<KnownCluster>, OperationError> {
         let site = &self.site;
         if !self.is_report() {
             return cluster_identity::expected_cluster(site).await;

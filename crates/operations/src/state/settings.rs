@@ -5,7 +5,7 @@
 use super::known::hash_input;
 use super::templates::name_role;
 use super::{ClusterHost, ClusterState, PlanResult};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::api_route::declared_endpoint::ConfiguredEndpoint;
 use crate::facts::configuration::declared::{DeclaredNodeFiles, PatchFiles};
 use crate::facts::configuration::documents::{AppliedSettings, DocumentKind, SettingDocuments};
@@ -170,7 +170,7 @@ impl<'a> ClusterHost<'a> {
         let file = path.to_owned();
         self.observe(&["certificate_at", path], async move |remote| {
             let pem = remote.read(&file).await;
-            let pem = pem.map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
+            let pem = pem.map_err(|error| OperationError::from_host_io(&remote.name, error))?;
             Ok(pem.and_then(|pem| CertificateInfo::read(pem.expose())))
         })
         .map(Option::as_ref)

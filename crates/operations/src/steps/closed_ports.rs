@@ -1,7 +1,7 @@
 //! Finds ports that a firewall closes between machines.
 //! <https://kubernetes.io/docs/reference/networking/ports-and-protocols/>
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::configuration::group_by_text;
 use crate::facts::ports::HostFirewall;
 use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
@@ -38,7 +38,7 @@ pub(crate) fn refuse_closed(closed: &[ClosedPort], state: &ClusterState) -> Plan
     let all = closed
         .iter()
         .map(|one| format!("{} from {} to {}", one.port, one.from, one.to));
-    let why = StepFailure::new(format!("these TCP ports are closed: {}", list_some(all)));
+    let why = OperationError::new(format!("these TCP ports are closed: {}", list_some(all)));
     Err(why.hints(group_by_text(advice)).into())
 }
 

@@ -1,8 +1,8 @@
 //! Puts the files of a new node on its machine: plain files as the plan has them, and certificates
 //! that are issued for the node. Their private keys are generated on the machine and never leave it.
 
+use crate::engine::OperationError;
 use crate::engine::RunContext;
-use crate::engine::StepFailure;
 use crate::engine::tagged_playbook::vars;
 use crate::facts::missing_files::missing_files;
 use crate::facts::node::rewrite_settings::HostSubstitution;
@@ -29,7 +29,7 @@ pub(crate) async fn place(
     remote: &RemoteHost,
     signer: &RemoteHost,
     substitution: &HostSubstitution,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let missing = missing_files(node_files, remote, substitution).await?;
     let directories: BTreeSet<_> = missing
         .iter()
@@ -68,7 +68,7 @@ async fn issue_certificate(
     remote: &RemoteHost,
     signer: &RemoteHost,
     substitution: &HostSubstitution,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let [mode, owner, group] = &sibling.key_rights;
     let key_variables = vars([
         ("certificate_key", json!(sibling.key)),
@@ -93,7 +93,7 @@ async fn issue_certificate(
     let public = base64::engine::general_purpose::STANDARD
         .decode(public)
         .map_err(|_| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{}: the public key of {new_key} can't be read",
                 remote.name
             ))
@@ -115,7 +115,7 @@ async fn issue_certificate(
             &sibling.hosts,
             [now - SKEW, end],
         )
-        .map_err(StepFailure::new)?;
+        .map_err(OperationError::new)?;
     let signed = sign_certs::sign(
         signer,
         &sibling.authority_key,
@@ -145,7 +145,7 @@ async fn put(
     path: &str,
     content: &[u8],
     [mode, owner, group]: &FileRights,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let is_check = false;
     remote
         .write(path, content, [mode, owner, group], is_check)

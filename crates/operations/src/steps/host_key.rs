@@ -2,7 +2,7 @@
 //! option, the inventory or the operator confirms it.
 
 use crate::engine::variables::KOPSRUN_HOST_KEY;
-use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::engine::{OperationError, PlanPart, RunContext};
 use crate::facts::addresses;
 use crate::facts::host_key::{UntrustedKey, is_key_rejected};
 use crate::hint::suggest_options;
@@ -40,9 +40,9 @@ pub struct UnconfirmedKey {
 
 impl UnconfirmedKey {
     /// Refuses a revoked key, which nobody can confirm.
-    fn new(host: &str, key: &UntrustedKey) -> Result<Self, StepFailure> {
+    fn new(host: &str, key: &UntrustedKey) -> Result<Self, OperationError> {
         if key.is_revoked {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{host} presents a revoked host key: {}",
                 key.fingerprint
             ))
@@ -57,10 +57,10 @@ impl UnconfirmedKey {
 
     /// Writes the key into the run record. The web page reads it there, so that it needn't parse
     /// the fingerprint out of messages.
-    fn write_to_record(&self, cx: &RunContext) -> Result<(), StepFailure> {
+    fn write_to_record(&self, cx: &RunContext) -> Result<(), OperationError> {
         let text = serde_json::to_vec(self).unwrap_or_default();
         cx.run.write_file(FILE, &text).map_err(|error| {
-            StepFailure::new(format!("cannot write {FILE} to the run record: {error}"))
+            OperationError::new(format!("cannot write {FILE} to the run record: {error}"))
         })
     }
 
@@ -109,12 +109,12 @@ impl UnconfirmedKey {
         }
     }
 
-    fn refusal(&self) -> StepFailure {
+    fn refusal(&self) -> OperationError {
         let host = &self.host;
-        let failure = StepFailure::new(format!("{host}: its host key is not confirmed"));
+        let failure = OperationError::new(format!("{host}: its host key is not confirmed"));
         self.fingerprints()
             .into_iter()
-            .fold(failure, StepFailure::hint)
+            .fold(failure, OperationError::hint)
             .hint(COMPARE)
             .hint(suggest_options("if it is the new machine", "--accept-new-host-key").value(&host))
     }
@@ -129,7 +129,7 @@ pub(crate) async fn prepare(
     cx: &RunContext,
     host: &str,
     consent: &KeyConsent,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let consent = &match (consent, cx.site.variable(host, KOPSRUN_HOST_KEY)?) {
         (KeyConsent::None, Some(listed)) => KeyConsent::Fingerprint(listed),
         _ => consent.clone(),
@@ -178,13 +178,13 @@ pub(crate) fn decide(
 }
 
 /// Scans the host key, and stores it if it is new and confirmed.
-async fn confirm(cx: &RunContext, host: &str, consent: &KeyConsent) -> Result<(), StepFailure> {
+async fn confirm(cx: &RunContext, host: &str, consent: &KeyConsent) -> Result<(), OperationError> {
     let target = (cx.site.target)(host)?;
     let scanned = kopsrun_connection::scan_host_key(&target, &cx.site.pool).await?;
     if let KeyConsent::Fingerprint(confirmed) = consent
         && *confirmed != scanned.fingerprint
     {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host} presents a different host key than the confirmed one"
         ))
         .hint(format!("confirmed host key: {confirmed}"))

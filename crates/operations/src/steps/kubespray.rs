@@ -2,7 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
-use crate::engine::{RunContext, StepFailure, tagged_playbook};
+use crate::engine::{OperationError, RunContext, tagged_playbook};
 use crate::facts::settings::parse_document;
 use crate::state::{ClusterState, PlanResult};
 use indexmap::IndexMap;
@@ -49,7 +49,7 @@ impl KubesprayCheckout {
         if *is_checkout {
             Ok(Self(dir))
         } else {
-            Err(StepFailure::new(format!(
+            Err(OperationError::new(format!(
                 "{host}: kubespray_dir '{}' is not a kubespray checkout",
                 dir.display()
             ))
@@ -88,7 +88,7 @@ impl KubesprayCheckout {
         hosts: Option<&str>,
         vars: IndexMap<String, Value>,
         cx: &RunContext,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let Some(request) = self.prepare_request(&cx.site, names, hosts, vars) else {
             return Ok(());
         };
@@ -121,7 +121,7 @@ impl KubesprayCheckout {
             .copied()
     }
 
-    fn check_files(&self, site: &ClusterSite, names: &[&str]) -> Result<(), StepFailure> {
+    fn check_files(&self, site: &ClusterSite, names: &[&str]) -> Result<(), OperationError> {
         let Some(request) = self.prepare_request(site, names, None, IndexMap::new()) else {
             return Ok(());
         };
@@ -160,7 +160,10 @@ impl KubesprayCheckout {
 /// Returns the site with `host` at the end of the control-plane and etcd groups. kubespray expects
 /// the cluster's keys on the first host of a group. On an empty machine it would create new CAs and
 /// destroy the cluster. Its docs/operations/nodes.md tells operators to make this change manually.
-pub(crate) fn with_host_last(site: &ClusterSite, host: &str) -> Result<ClusterSite, StepFailure> {
+pub(crate) fn with_host_last(
+    site: &ClusterSite,
+    host: &str,
+) -> Result<ClusterSite, OperationError> {
     let mut inventory = (*site.request.inventory).clone();
     // Without this variable, kubespray names a member after its position in the group.
     for (place, member) in (1..).zip(inventory.group_hosts("etcd").unwrap_or_default()) {
@@ -168,7 +171,7 @@ pub(crate) fn with_host_last(site: &ClusterSite, host: &str) -> Result<ClusterSi
             let name = tagged_playbook::vars([("etcd_member_name", format!("etcd{place}").into())]);
             inventory
                 .add_host(&member, name)
-                .map_err(|why| StepFailure::new(why.to_string()))?;
+                .map_err(|why| OperationError::new(why.to_string()))?;
         }
     }
 

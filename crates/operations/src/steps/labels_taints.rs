@@ -1,6 +1,6 @@
 //! The labels and taints that people have put on a node, and that its replacement gets again.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::facts::node::field_writers::{FieldWriter, find_writer};
@@ -123,7 +123,7 @@ impl NodeMarks {
         mut self,
         site: &ClusterSite,
         host: &str,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         if let Some(serde_json::Value::Object(labels)) =
             site.variable(host, variables::NODE_LABELS)?
         {
@@ -144,7 +144,7 @@ impl NodeMarks {
         let taints = self.taints.iter().map(|taint| (&taint.key, &taint.value));
         let mut all = self.labels.iter().chain(taints);
         if let Some((key, value)) = all.find(|(key, value)| !parse_labels::is_valid(key, value)) {
-            return Err(StepFailure::new(format!("{host}: '{key}={value}' in `node_labels` or `node_taints` is not valid"))
+            return Err(OperationError::new(format!("{host}: '{key}={value}' in `node_labels` or `node_taints` is not valid"))
                 .hint("a name or value has at most 63 letters, digits, '-', '_' and '.', and begins and ends with a letter or digit")
                 .hint("a name may have a prefix such as example.org/"));
         }
@@ -184,8 +184,8 @@ impl NodeMarks {
         self.missing_on(node).is_none()
     }
 
-    pub(crate) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), StepFailure> {
-        let gone = || StepFailure::new(format!("the node {name} no longer exists"));
+    pub(crate) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), OperationError> {
+        let gone = || OperationError::new(format!("the node {name} no longer exists"));
         let node = kube.node(name).await?.ok_or_else(gone)?;
         let Some(lacks) = self.missing_on(&node) else {
             return Ok(());

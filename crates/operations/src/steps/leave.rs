@@ -1,7 +1,7 @@
 //! Stops Kubernetes on a machine, to remove a node or to undo a join.
 
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::machine::read_machine;
 use futures::future::try_join_all;
 use kopsrun_cluster::RemoteHost;
@@ -23,7 +23,7 @@ pub(crate) async fn stop_components(
     remote: &RemoteHost,
     pods: &[&str],
     services: &[&str],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let file = cx.step_file(STEP_FILE);
     let vars = vars([
         ("node_leaves", json!(services)),
@@ -39,7 +39,7 @@ pub(crate) async fn stop_components(
 
 /// Returns the process ids of the static pods `pods`, whose manifests have been removed. Returns an
 /// empty list if the kubelet isn't running, because nothing would stop these processes then.
-async fn list_static_pods(remote: &RemoteHost, pods: &[&str]) -> Result<Vec<u32>, StepFailure> {
+async fn list_static_pods(remote: &RemoteHost, pods: &[&str]) -> Result<Vec<u32>, OperationError> {
     let machine = read_machine(remote).await?;
     let kinds = ComponentKind::ALL.into_iter();
     let kinds = kinds.filter(|kind| machine.is_kubelet_running() && pods.contains(&kind.program()));
@@ -51,7 +51,7 @@ async fn list_static_pods(remote: &RemoteHost, pods: &[&str]) -> Result<Vec<u32>
 }
 
 /// Terminates the processes of all pods, because a stopped kubelet leaves their containers running.
-pub(crate) async fn end_pods(cx: &RunContext, remote: &RemoteHost) -> Result<(), StepFailure> {
+pub(crate) async fn end_pods(cx: &RunContext, remote: &RemoteHost) -> Result<(), OperationError> {
     let select = |signal| {
         remote.select_processes(ProcessSelector::ControlGroup("kubepods".to_owned()), signal)
     };
@@ -69,11 +69,11 @@ pub(crate) async fn end_pods(cx: &RunContext, remote: &RemoteHost) -> Result<(),
 /// Waits until `list` returns no process ids, and kills the processes after the grace period. A
 /// kubelet that has not reached an API server since its start doesn't stop pods itself (see the
 /// role `etcd_service`).
-async fn wait_for_exit<F: Future<Output = Result<Vec<u32>, StepFailure>>>(
+async fn wait_for_exit<F: Future<Output = Result<Vec<u32>, OperationError>>>(
     cx: &RunContext,
     remote: &RemoteHost,
     list: impl Fn() -> F,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let began = Instant::now();
     let have_ended = || async {
         let is_late = began.elapsed() > DEFAULT_GRACE_PERIOD;
@@ -90,7 +90,7 @@ async fn wait_for_exit<F: Future<Output = Result<Vec<u32>, StepFailure>>>(
             .map_or(Ok(()), |pid| Err(format!("process {pid}"))))
     };
     let on_timeout = |process| {
-        StepFailure::new(format!("{}: {process} of a pod is still running after SIGKILL", remote.name))
+        OperationError::new(format!("{}: {process} of a pod is still running after SIGKILL", remote.name))
             .hint("it may wait for a disk or a network mount: reboot the machine, then run this command again")
     };
 

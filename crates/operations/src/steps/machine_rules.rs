@@ -2,7 +2,7 @@
 //! sources. They apply to the machines of a new cluster, to joining nodes and to upgrades. This
 //! module does no I/O.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::new_machine::accepts_cgroup_v1;
 use kopsrun_cluster::ReleaseVersion;
 use serde_json::Value as Json;
@@ -168,7 +168,7 @@ const REMOVED_FLAGS: [(u32, &str); 3] = [
 pub(crate) fn apply(
     machines: &[KubeletMachine],
     to: ReleaseVersion,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let line = |applies: &dyn Fn(&KubeletMachine) -> bool, text: &str| {
         let hosts = machines.iter().filter(|machine| applies(machine));
         let hosts: Vec<&str> = hosts.map(|machine| machine.host.as_str()).collect();
@@ -196,7 +196,10 @@ pub(crate) fn apply(
     if problems.is_empty() {
         Ok(notes)
     } else {
-        Err(StepFailure::new(format!("some nodes can't run the v{to} kubelet yet")).hints(problems))
+        Err(
+            OperationError::new(format!("some nodes can't run the v{to} kubelet yet"))
+                .hints(problems),
+        )
     }
 }
 

@@ -1,7 +1,7 @@
 //! Takes a node out of service for a while: it gets no traffic from external load balancers and no
 //! new pods. Cordons and labels that others have set are left unchanged.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
 use crate::state::{ClusterState, PlanResult};
@@ -91,15 +91,19 @@ pub fn holder(node: &Node) -> Option<String> {
 }
 
 /// Sets the label that excludes the node from load balancers, or removes it if `value` is `None`.
-async fn label(kube: &KubeClient, node: &str, value: Option<&str>) -> Result<(), StepFailure> {
+async fn label(kube: &KubeClient, node: &str, value: Option<&str>) -> Result<(), OperationError> {
     let label = BTreeMap::from([(BALANCERS.to_owned(), value.map(str::to_owned))]);
     Ok(kube.label(node, &label).await?)
 }
 
 /// Excludes the node from load balancers and cordons it with `mark`. A label or a cordon that
 /// somebody else has set stays as it is.
-pub async fn cordon_for_run(kube: &KubeClient, name: &str, mark: &str) -> Result<(), StepFailure> {
-    let gone = || StepFailure::new(format!("the node {name} no longer exists"));
+pub async fn cordon_for_run(
+    kube: &KubeClient,
+    name: &str,
+    mark: &str,
+) -> Result<(), OperationError> {
+    let gone = || OperationError::new(format!("the node {name} no longer exists"));
     let node = kube.node(name).await?.ok_or_else(gone)?;
     if balancer_label(&node).is_none() {
         label(kube, name, Some(OURS)).await?;
@@ -116,7 +120,7 @@ pub async fn keep_cordon(
     kube: &KubeClient,
     name: &str,
     run: &RecordedRun,
-) -> Result<bool, StepFailure> {
+) -> Result<bool, OperationError> {
     let node = kube.node(name).await?;
     let cordon = node.as_ref().and_then(cordoned_by);
     if cordon.as_ref().is_some_and(|cordon| cordon.by == mark(run)) {
@@ -129,7 +133,7 @@ pub async fn keep_cordon(
 
 /// Removes the label and the cordon that a run has set. Returns a sentence that describes the
 /// node's state afterwards.
-pub async fn release(kube: &KubeClient, name: &str) -> Result<String, StepFailure> {
+pub async fn release(kube: &KubeClient, name: &str) -> Result<String, OperationError> {
     let Some(node) = kube.node(name).await? else {
         return Ok(format!("the node {name} no longer exists"));
     };

@@ -97,12 +97,12 @@ pub(crate) fn order_steps(node: &NodeParts, member: &MemberParts) -> PlanPart {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::StepFailure;
+    use crate::engine::OperationError;
     use crate::engine::step::StepDefinition;
     use std::sync::Arc;
 
     fn part(id: &str) -> PlanPart {
-        async fn do_nothing(_: &()) -> Result<String, StepFailure> {
+        async fn do_nothing(_: &()) -> Result<String, OperationError> {
             Ok(String::new())
         }
         let step = StepDefinition::once(id, do_nothing).undo(do_nothing);

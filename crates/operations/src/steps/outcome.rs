@@ -5,7 +5,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::first_answers::collect_answers;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{PlanEffects, RunContext, StepFailure, groups};
+use crate::engine::{OperationError, PlanEffects, RunContext, groups};
 use crate::facts::addresses;
 use crate::facts::controllers;
 use crate::facts::machine::read_machine;
@@ -176,7 +176,7 @@ pub(crate) struct ClusterWatch<'a> {
 async fn open_kube(
     site: &ClusterSite,
     hosts: Vec<String>,
-) -> Result<Option<KubeClient>, StepFailure> {
+) -> Result<Option<KubeClient>, OperationError> {
     if site.kubeconfig.is_some() {
         return node::open(site).await.map(Some);
     }
@@ -190,7 +190,7 @@ async fn open_kube(
     match timeout(OPEN_LIMIT, KubeClient::open(accesses)).await {
         Ok(Err(KubeError::NoWayIn { .. })) => Ok(None),
         Ok(opened) => Ok(Some(opened?)),
-        Err(_) => Err(StepFailure::new("no API server answers")),
+        Err(_) => Err(OperationError::new("no API server answers")),
     }
 }
 
@@ -199,7 +199,7 @@ impl<'a> ClusterWatch<'a> {
     ///
     /// # Errors
     /// No API server is ready.
-    pub(crate) async fn connect(cx: &'a RunContext) -> Result<Option<Self>, StepFailure> {
+    pub(crate) async fn connect(cx: &'a RunContext) -> Result<Option<Self>, OperationError> {
         let Some(kube) = open_kube(&cx.site, groups::control_plane_hosts(&cx.site)).await? else {
             return Ok(None);
         };
@@ -267,7 +267,7 @@ impl<'a> ClusterWatch<'a> {
         kube: &KubeClient,
         servers: &[String],
         patience: Duration,
-    ) -> Result<ClusterHealth, StepFailure> {
+    ) -> Result<ClusterHealth, OperationError> {
         let components = servers.iter().map(async |host| {
             let remote = self.cx.site.host_within(host, patience).await?.ok()?;
             let machine = timeout(OPEN_LIMIT, read_machine(&remote))
@@ -288,7 +288,7 @@ impl<'a> ClusterWatch<'a> {
         let objects = async {
             let nodes = kube.nodes().await?;
             let workloads = WorkloadSet::read(kube, &nodes, None).await?;
-            Ok::<_, StepFailure>((nodes, workloads))
+            Ok::<_, OperationError>((nodes, workloads))
         };
         let stalled = controllers::find_stalled(kube, PAUSE * 3, self.cx.wait().uninterruptible());
 
@@ -323,7 +323,7 @@ impl<'a> ClusterWatch<'a> {
             control_plane_hosts.extend(effects.new_control_plane_hosts.iter().cloned());
             // Connect again: the first client may know only removed hosts, and an old certificate.
             let kube = open_kube(&self.cx.site, control_plane_hosts).await?;
-            let kube = kube.ok_or_else(|| StepFailure::new("no control-plane host answers"))?;
+            let kube = kube.ok_or_else(|| OperationError::new("no control-plane host answers"))?;
 
             let mut servers: Vec<_> = before
                 .components
@@ -380,7 +380,7 @@ impl<'a> ClusterWatch<'a> {
             let comparison = Box::pin(self.compare_once(before, effects));
             let Ok((worse, short)) = self.cx.wait().unless_stopped(comparison).await else {
                 let why =
-                    StepFailure::new("all steps are done, but the check afterwards was stopped");
+                    OperationError::new("all steps are done, but the check afterwards was stopped");
                 return OperationReport::from_interruption(why)
                     .hint(advise_comparing())
                     .hints(report.next);
@@ -409,7 +409,7 @@ pub(crate) fn report_outcome(
     if worse.is_empty() {
         return done.hints(shorten_list(short).map(advise_on_shortage));
     }
-    let why = StepFailure::new("all steps are done, but the cluster is worse than before");
+    let why = OperationError::new("all steps are done, but the cluster is worse than before");
     OperationReport::failed(why)
         .hints(shorten_list(worse))
         .hint(suggest_command("find the cause", "kopsrun doctor"))
@@ -493,13 +493,13 @@ pub(crate) async fn wait_for_workloads(
     names: &BTreeSet<String>,
     limit: Duration,
     otherwise: &str,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let baseline = read_intent::<WorkloadBaseline>(&cx.site, cx.run.id(), BASELINE)?;
     if names.is_empty() {
         return Ok(());
     }
     let baseline = baseline.ok_or_else(|| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{otherwise}, because the workloads could not be read at the start"
         ))
         .hint("run this command again")
@@ -508,7 +508,7 @@ pub(crate) async fn wait_for_workloads(
     let find_worse = async |names: &BTreeSet<String>| {
         let now = WorkloadSet::read(kube, &kube.nodes().await?, Some(names)).await?;
         let mut worse = now.find_regressions(&baseline.workloads).into_iter();
-        Ok::<_, StepFailure>(worse.find(|(name, _)| names.contains(name)))
+        Ok::<_, OperationError>(worse.find(|(name, _)| names.contains(name)))
     };
     // While waiting for one workload, check it first, to avoid listing pods in other namespaces.
     let awaited = Mutex::new(None::<String>);
@@ -528,7 +528,7 @@ pub(crate) async fn wait_for_workloads(
                 return Ok(());
             };
             *awaited = Some(name);
-            Err(StepFailure::new(why))
+            Err(OperationError::new(why))
         };
         // A failure is only a reason to wait: an API server may restart meanwhile.
         let read = cx.wait().unless_stopped(Box::pin(read)).await?;
@@ -536,7 +536,7 @@ pub(crate) async fn wait_for_workloads(
     };
 
     let on_timeout = |why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{otherwise}, because after {} s {why}",
             limit.as_secs()
         ))

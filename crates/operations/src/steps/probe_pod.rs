@@ -6,7 +6,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::KOPSRUN_PROBE_IMAGE;
-use crate::engine::{StepFailure, WaitControl};
+use crate::engine::{OperationError, WaitControl};
 use crate::facts::addresses;
 use crate::facts::node;
 use crate::hint::OperatorHint;
@@ -49,7 +49,7 @@ exit 0"#;
 
 /// Reads the name of the host's sandbox image. Each host is asked for its own, so that no host can
 /// choose what another one runs.
-pub(crate) async fn read_sandbox_image(remote: &RemoteHost) -> Result<String, StepFailure> {
+pub(crate) async fn read_sandbox_image(remote: &RemoteHost) -> Result<String, OperationError> {
     Ok(remote.script(SANDBOX_IMAGE).await?.trim().to_owned())
 }
 
@@ -83,7 +83,7 @@ impl PodProbe<'_> {
         host: &str,
         limit: Duration,
         worked_before: Option<bool>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let nodes =
             addresses::read_nodes_of_hosts(self.site, self.kube, &[host.to_owned()]).await?;
         let node = node::require_node(self.site, &nodes, host)?;
@@ -101,7 +101,7 @@ impl PodProbe<'_> {
         target: ProbeTarget<'_>,
         limit: Duration,
         worked_before: Option<bool>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         if self.is_off(target.host)? {
             return Ok(());
         }
@@ -126,7 +126,7 @@ impl PodProbe<'_> {
                     .progress(format!("{why}; retrying for up to {} s", limit.as_secs()));
                 (MessageLevel::Info, self.probe(target, limit).await?)
             }
-            Err(_) if self.wait.is_cancelled() => return Err(StepFailure::stopped_by_operator()),
+            Err(_) if self.wait.is_cancelled() => return Err(OperationError::stopped_by_operator()),
             Err(why) => (
                 MessageLevel::Warning,
                 format!(
@@ -143,7 +143,7 @@ impl PodProbe<'_> {
         Ok(())
     }
 
-    fn is_off(&self, host: &str) -> Result<bool, StepFailure> {
+    fn is_off(&self, host: &str) -> Result<bool, OperationError> {
         Ok(self.site.variable(host, KOPSRUN_PROBE_IMAGE)?.as_deref() == Some("none"))
     }
 
@@ -168,7 +168,11 @@ impl PodProbe<'_> {
         false
     }
 
-    async fn probe(&self, target: ProbeTarget<'_>, limit: Duration) -> Result<String, StepFailure> {
+    async fn probe(
+        &self,
+        target: ProbeTarget<'_>,
+        limit: Duration,
+    ) -> Result<String, OperationError> {
         let host = target.host;
         let name = node::name(target.node);
         let remote = self.site.host(host).await?;
@@ -177,8 +181,8 @@ impl PodProbe<'_> {
             Some(image) => image,
             None => read_sandbox_image(&remote).await?,
         };
-        let pod =
-            manifest(target, &image, &mark).map_err(|error| StepFailure::new(error.to_string()))?;
+        let pod = manifest(target, &image, &mark)
+            .map_err(|error| OperationError::new(error.to_string()))?;
 
         // Delete a test pod that a killed run may have left behind.
         self.kube.force_delete_pod(&pod).await?;
@@ -199,7 +203,7 @@ impl PodProbe<'_> {
             } else {
                 "check its network plugin, kube-proxy and firewall: kubectl get events -n kube-system"
             };
-            StepFailure::new(format!("{host} is Ready, but {why}")).hint(hint)
+            OperationError::new(format!("{host} is Ready, but {why}")).hint(hint)
         };
         let result = self
             .wait
@@ -226,7 +230,7 @@ impl PodProbe<'_> {
 
     /// Checks that the scheduler has placed the test pod on the node. The error lists the node's
     /// taints, because a new node that fails is removed and can't be inspected later.
-    async fn check_scheduled(&self, name: &str, mark: &str) -> Result<(), StepFailure> {
+    async fn check_scheduled(&self, name: &str, mark: &str) -> Result<(), OperationError> {
         let pods = self.kube.system_pods(&format!("{LABEL}={mark}")).await?;
         if pods.iter().any(|pod| node_of(pod) == Some(name)) {
             return Ok(());
@@ -235,14 +239,14 @@ impl PodProbe<'_> {
         // A scheduler that refuses a pod sets the condition `PodScheduled`.
         let mut statuses = pods.iter().filter_map(|pod| pod.status.as_ref());
         if statuses.all(|status| status.conditions.as_ref().is_none_or(Vec::is_empty)) {
-            return Err(StepFailure::new(NO_SCHEDULER));
+            return Err(OperationError::new(NO_SCHEDULER));
         }
 
         let node = self.kube.node(name).await?;
         let taints = node.iter().flat_map(taints);
         let taints = taints.filter(|taint| taint.key != CORDON);
         let taints: Vec<String> = taints.map(|taint| taint.to_string()).collect();
-        Err(StepFailure::new(if taints.is_empty() {
+        Err(OperationError::new(if taints.is_empty() {
             UNSCHEDULED.to_owned()
         } else {
             format!("{UNSCHEDULED} (its taints: {})", taints.join(", "))
@@ -256,7 +260,7 @@ impl PodProbe<'_> {
         remote: &RemoteHost,
         node: &str,
         mark: &str,
-    ) -> Result<String, StepFailure> {
+    ) -> Result<String, OperationError> {
         let mut dns = self
             .kube
             .system_pods("k8s-app in (kube-dns, coredns)")
@@ -267,7 +271,7 @@ impl PodProbe<'_> {
             .any(|pod| node_of(pod).is_some_and(|at| at != node));
         if is_elsewhere && !dns.iter().any(pod_is_ready) {
             let first = crate::facts::workloads::describe_unready_pod(&dns[0]);
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "no cluster DNS pod is Ready: {first}"
             )));
         }
@@ -280,7 +284,7 @@ impl PodProbe<'_> {
 
         let marked = ProcessSelector::Variable(format!("KOPSRUN_PROBE={mark}"));
         let Some(process) = remote.select_processes(marked, None).await?.pop() else {
-            return Err(StepFailure::new("a test pod doesn't start"));
+            return Err(OperationError::new("a test pod doesn't start"));
         };
         let script = format!(
             "pid={}; root={}; dns={}; other={}; {ASK}",
@@ -291,7 +295,7 @@ impl PodProbe<'_> {
         );
         let failed = remote.script(&script).await?;
         if !failed.is_empty() {
-            return Err(StepFailure::new(format!("a test pod {failed}")));
+            return Err(OperationError::new(format!("a test pod {failed}")));
         }
 
         let details = match (dns.is_empty(), other) {

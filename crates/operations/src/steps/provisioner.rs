@@ -1,6 +1,6 @@
 //! The tool that installs a node's software, as the host variable `provisioner` names it.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::state::{ClusterState, PlanResult};
@@ -38,7 +38,7 @@ impl NodeProvisioner {
             path if path.starts_with('/') => Self::Own(path.to_owned()),
             other => {
                 let why = format!("{host}: unknown provisioner '{other}'");
-                return Err(StepFailure::new(why).hint(choices).into());
+                return Err(OperationError::new(why).hint(choices).into());
             }
         }))
     }

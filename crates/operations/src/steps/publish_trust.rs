@@ -2,7 +2,7 @@
 //! needed after a CA rotation, and after a restore of older data.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::certs::credential_file::{PemBlock, format_sections, parse_sections};
 use crate::facts::node;
 use kopsrun_cluster::kube::{KubeClient, WriteResult};
@@ -22,7 +22,7 @@ async fn edit_bundles(
     namespace: &str,
     name: &str,
     edit: impl Fn(&mut Vec<PemBlock>),
-) -> Result<bool, StepFailure> {
+) -> Result<bool, OperationError> {
     let Some(before) = kube.config_map(namespace, name).await? else {
         return Ok(true);
     };
@@ -43,7 +43,7 @@ async fn edit_bundles(
 pub(crate) async fn publish_authorities(
     cx: &RunContext,
     is_retired: impl Fn(&PemBlock) -> bool,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     // A kubeconfig on the controller may have the CA of a proxy.
     let site = ClusterSite {
         kubeconfig: None,
@@ -74,12 +74,12 @@ pub(crate) async fn publish_authorities(
         .await?;
         (has_info && has_clients)
             .then_some(())
-            .ok_or_else(|| StepFailure::new("somebody else changes them too"))
+            .ok_or_else(|| OperationError::new("somebody else changes them too"))
     };
 
     let attempt = async || Ok(write().await.map_err(|why| why.message));
     let on_timeout = |why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the ConfigMaps with the CAs can't be written: {why}"
         ))
     };

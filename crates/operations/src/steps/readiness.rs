@@ -1,7 +1,7 @@
 //! Waits until a node is healthy. The Ready condition alone isn't enough: it flaps after a start,
 //! and the node's network and storage come back later than its kubelet.
 
-use crate::engine::{StepFailure, WaitControl};
+use crate::engine::{OperationError, WaitControl};
 use crate::facts::workloads::describe_unready_pod;
 use kopsrun_cluster::kube::{KubeClient, Pod, controller, is_ready, kubelet_version, pod_is_ready};
 use serde::{Deserialize, Serialize};
@@ -43,7 +43,7 @@ pub async fn unmet_condition(
     kube: &KubeClient,
     name: &str,
     wanted: &ReadinessConditions,
-) -> Result<Option<String>, StepFailure> {
+) -> Result<Option<String>, OperationError> {
     let Some(node) = kube.node(name).await? else {
         return Ok(Some(format!("there is no node {name}")));
     };
@@ -94,7 +94,7 @@ pub(crate) async fn wait(
     wanted: &ReadinessConditions,
     limit: Duration,
     wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let mut wait = wait.begin(name);
     let mut in_a_row = 0;
     loop {
@@ -108,7 +108,7 @@ pub(crate) async fn wait(
                     .await?;
             }
             Some(why) if wait.duration() > limit => {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{name} isn't healthy after {} s: {why}",
                     limit.as_secs()
                 ))

@@ -7,7 +7,7 @@ use super::leave::STEP_FILE;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, SharedStep, StepCheck, groups};
 use crate::facts::certs::host_credentials::{
     CredentialFiles, HostCredentials, read_credential_files,
 };
@@ -71,7 +71,7 @@ pub(crate) fn step(cx: &RunContext, host: &str) -> SharedStep {
         .bind_context(&Arc::new(removal))
 }
 
-async fn check(removal: &KeyRemoval) -> Result<StepCheck, StepFailure> {
+async fn check(removal: &KeyRemoval) -> Result<StepCheck, OperationError> {
     let found = find_keys(&removal.cx.site, &removal.host).await;
     let mut found = found.unwrap_or_else(|why| {
         LeftoverKeys::keep_all(&format!(
@@ -103,7 +103,7 @@ async fn check(removal: &KeyRemoval) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::Done("some stay: see the warning".to_owned()))
 }
 
-async fn run(removal: &KeyRemoval) -> Result<(), StepFailure> {
+async fn run(removal: &KeyRemoval) -> Result<(), OperationError> {
     let KeyRemoval { cx, host, .. } = removal;
     let delete = async {
         let variables = vars([(
@@ -126,7 +126,7 @@ async fn run(removal: &KeyRemoval) -> Result<(), StepFailure> {
 pub(crate) async fn list_last_copies(
     site: &ClusterSite,
     host: &str,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let credentials = HostCredentials::read(site, host).await?;
     let files = read_files(site, &credentials).await?;
     let mut cluster = read_staying_hosts(site, &credentials)
@@ -141,7 +141,7 @@ pub(crate) async fn list_last_copies(
 }
 
 /// Decides which of the host's keys can be deleted, and why the others must stay.
-async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepFailure> {
+async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, OperationError> {
     let credentials = HostCredentials::read(site, host).await?;
     let remote = site.host(host).await?;
     let is_node = node::has_kubeconfig(&remote, &credentials.machine).await?;
@@ -187,7 +187,7 @@ async fn find_keys(site: &ClusterSite, host: &str) -> Result<LeftoverKeys, StepF
 async fn read_files(
     site: &ClusterSite,
     credentials: &HostCredentials,
-) -> Result<CredentialFiles, StepFailure> {
+) -> Result<CredentialFiles, OperationError> {
     let remote = site.host(&credentials.name).await?;
     let find = [
         "find",

@@ -1,7 +1,7 @@
 //! Approves the kubelet's serving certificate. With `serverTLSBootstrap`, logs and exec work on a
 //! node only after that approval.
 
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::pki::port_certificate;
@@ -19,7 +19,7 @@ pub(crate) async fn approve(
     remote: &RemoteHost,
     name: &str,
     address: &str,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let host = &remote.name;
     let addresses = cx.site.addresses(host);
     let known: Vec<String> = addresses.all().chain([name]).map(str::to_owned).collect();
@@ -36,6 +36,6 @@ pub(crate) async fn approve(
     };
     let what = format!("the serving certificate of {host}");
     cx.wait()
-        .until(&what, PAUSE, WAIT_LIMIT, probe, StepFailure::new)
+        .until(&what, PAUSE, WAIT_LIMIT, probe, OperationError::new)
         .await
 }

@@ -2,7 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{RunContext, StepFailure, WaitControl};
+use crate::engine::{OperationError, RunContext, WaitControl};
 use crate::facts::control_plane::{find_unstable, list_stopped, why_not_serving};
 use crate::facts::machine::read_machine;
 use futures::future::{join_all, try_join_all};
@@ -21,7 +21,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(crate) const LOG_HINT: &str = "check the log of the component's systemd unit on the node, or for a static pod: journalctl -u kubelet";
 
 /// Starts the stopped components that systemd runs. Static pods are left to the kubelet.
-pub(crate) async fn start_units(remote: &RemoteHost) -> Result<(), StepFailure> {
+pub(crate) async fn start_units(remote: &RemoteHost) -> Result<(), OperationError> {
     for component in list_stopped(&read_machine(remote).await?) {
         if let Some(unit) = component.supervisor.unit() {
             remote.control_unit("start", unit).await?;
@@ -36,7 +36,7 @@ pub(crate) async fn restart(
     cx: &RunContext,
     remote: &RemoteHost,
     before: &[ComponentState],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let (pods, services): (Vec<_>, Vec<_>) = before.iter().partition(|state| state.is_pod());
     let units: Vec<_> = services
         .iter()
@@ -80,7 +80,7 @@ pub(crate) async fn restart(
 pub(crate) async fn stop_disabled_pods(
     remote: &RemoteHost,
     machine: &MachineModel,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     for pod in &machine.components {
         if !pod.is_pod() || pod.is_enabled {
             continue;
@@ -108,12 +108,12 @@ pub(crate) async fn start_and_wait(
     remote: &RemoteHost,
     limit: Duration,
     wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     start_units(remote).await?;
 
     let probe = async || Ok(why_not_serving(remote).await?.map_or(Ok(()), Err));
     let on_timeout = |why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{}: {why} (waited {} s)",
             remote.name,
             limit.as_secs()
@@ -136,11 +136,11 @@ pub(crate) async fn wait_until_stable(
     host: &str,
     limit: Duration,
     wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let Some(why) = find_unstable(site, host, limit, wait).await? else {
         return Ok(());
     };
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the control plane of {host} isn't stable after {} s: {why}",
         limit.as_secs()
     ))
@@ -152,11 +152,11 @@ pub(crate) async fn start_control_planes(
     site: &ClusterSite,
     hosts: &[String],
     wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let serve = hosts
         .iter()
         .map(async |host| start_and_wait(&site.host(host).await?, START_LIMIT, wait).await);
-    let served: Result<(), StepFailure> = join_all(serve).await.into_iter().collect();
+    let served: Result<(), OperationError> = join_all(serve).await.into_iter().collect();
     served?;
 
     // A component that crashes at each start may have been seen running between two crashes.

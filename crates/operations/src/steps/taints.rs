@@ -1,6 +1,6 @@
 //! Changes a node's taints safely while others change them too.
 
-use crate::engine::{self, StepFailure};
+use crate::engine::{self, OperationError};
 use kopsrun_cluster::kube::{KubeClient, NodeTaint, taints};
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ const MAX_ATTEMPTS: usize = 8;
 pub async fn retaint(
     kube: &KubeClient,
     name: &str,
-    change: impl Fn(&[NodeTaint]) -> Result<Vec<NodeTaint>, StepFailure>,
-) -> Result<Vec<NodeTaint>, StepFailure> {
-    let mut last = StepFailure::new(format!("the taints of {name} keep being overwritten"));
+    change: impl Fn(&[NodeTaint]) -> Result<Vec<NodeTaint>, OperationError>,
+) -> Result<Vec<NodeTaint>, OperationError> {
+    let mut last = OperationError::new(format!("the taints of {name} keep being overwritten"));
     for _ in 0..MAX_ATTEMPTS {
-        let gone = || StepFailure::new(format!("the node {name} no longer exists"));
+        let gone = || OperationError::new(format!("the node {name} no longer exists"));
         let node = kube.node(name).await?.ok_or_else(gone)?;
         let before = taints(&node);
         let after = change(&before)?;

@@ -2,7 +2,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanPart, RunContext, StepFailure, groups};
+use crate::engine::{OperationError, PlanPart, RunContext, groups};
 use crate::hint::suggest_options;
 use crate::state::{ClusterHost, ClusterState, PlanOutcome, PlanResult};
 use crate::tools::backup::trial_start::{NO_HOST, NOT_SHOWN, TrialChange, TrialStart};
@@ -63,7 +63,7 @@ fn plan_step(cx: &RunContext, id: &str, subject: &str, trial: TrialStart) -> Pla
     PlanPart::from_steps([step.bind_context(&Arc::new(context))])
 }
 
-async fn run(context: &TrialContext) -> Result<String, StepFailure> {
+async fn run(context: &TrialContext) -> Result<String, OperationError> {
     let TrialContext { cx, trial } = context;
     match trial.run(&cx.site, cx.wait()).await {
         Ok(result) => Ok(format!("{result}; {NOT_SHOWN}")),

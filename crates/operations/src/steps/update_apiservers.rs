@@ -4,7 +4,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
-use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, RunContext, SharedStep, StepCheck};
 use crate::engine::{groups, host_files};
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::machine::read_machine;
@@ -87,7 +87,7 @@ fn rewrite_list(
     Some([&text[..at], &list, &text[at + length..]].concat())
 }
 
-async fn list_client_urls(etcd: &EtcdCluster) -> Result<BTreeSet<String>, StepFailure> {
+async fn list_client_urls(etcd: &EtcdCluster) -> Result<BTreeSet<String>, OperationError> {
     Ok(client_urls_of(etcd.members().await?.into_iter()))
 }
 
@@ -185,7 +185,7 @@ impl UpdateApiServers {
         all
     }
 
-    async fn members(&self) -> Result<EtcdServers, StepFailure> {
+    async fn members(&self) -> Result<EtcdServers, OperationError> {
         let main = list_client_urls(self.cx.etcd().await?).await?;
         let mut events = BTreeSet::new();
         if self.has_events_etcd
@@ -205,7 +205,7 @@ impl UpdateApiServers {
         &self,
         host: &str,
         members: &EtcdServers,
-    ) -> Result<Option<ApiServerEdit>, StepFailure> {
+    ) -> Result<Option<ApiServerEdit>, OperationError> {
         let remote = self.cx.site.host(host).await?;
         let machine = read_machine(&remote).await?;
         let Some(server) = machine
@@ -222,7 +222,7 @@ impl UpdateApiServers {
         // A later file overrides an earlier one.
         let Some((path, text)) = server.files.iter().rfind(|(_, text)| text.contains(FLAG)) else {
             if runs_old_list {
-                return Err(StepFailure::new("no known file has the outdated flag"));
+                return Err(OperationError::new("no known file has the outdated flag"));
             }
             return Ok(None);
         };
@@ -238,14 +238,15 @@ impl UpdateApiServers {
         };
 
         let content = host_files::files(&remote, &[path]).await?.remove(path);
-        let content = content.ok_or_else(|| StepFailure::new(format!("{path} can't be read")))?;
+        let content =
+            content.ok_or_else(|| OperationError::new(format!("{path} can't be read")))?;
         let update = FileUpdate::new(path, Some(&content), Some(text.as_bytes()));
         Ok(Some(ApiServerEdit { remote, update }))
     }
 
     /// Reports the hosts that can't be read, but doesn't fail for them: a dead control-plane node
     /// must not stop the replacement of another one.
-    async fn check_servers(&self) -> Result<StepCheck, StepFailure> {
+    async fn check_servers(&self) -> Result<StepCheck, OperationError> {
         let members = self.members().await?;
         let mut failures = Vec::new();
         for host in self.control_plane_hosts() {
@@ -270,7 +271,7 @@ impl UpdateApiServers {
         )))
     }
 
-    async fn point(&self) -> Result<(), StepFailure> {
+    async fn point(&self) -> Result<(), OperationError> {
         let members = self.members().await?;
         for host in self.control_plane_hosts() {
             // The check that follows this step reports a host that can't be read.
@@ -298,7 +299,7 @@ impl UpdateApiServers {
         &self,
         remote: &RemoteHost,
         members: &EtcdServers,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let probe = async || {
             let running = list_arguments(&read_machine(remote).await?);
             if running.trim().is_empty() || is_behind(&running, members) {
@@ -308,7 +309,7 @@ impl UpdateApiServers {
         };
 
         let on_timeout = |why| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "the API server on {} isn't back after {} s: {why}",
                 remote.name,
                 READY_LIMIT.as_secs()

@@ -1,6 +1,6 @@
 //! `backup certs` and `restore certs`: archives the certificates of hosts, and restores them.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::{ClusterSite, LinkFailure};
 use crate::engine::run_identity::lock_machines;
 use crate::facts::certs::etcd_files::{self, EtcdFileScope};
@@ -17,7 +17,7 @@ use kopsrun_journal::{EventSink, LockError, LockHolder, NullSink};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-impl From<BackupError> for StepFailure {
+impl From<BackupError> for OperationError {
     fn from(error: BackupError) -> Self {
         match error {
             BackupError::Refused { message, hints } => Self::new(message).hints(hints),
@@ -43,7 +43,7 @@ pub async fn take(
     paths: &[String],
     seal: &SetEncryption,
     sink: &dyn EventSink,
-) -> Result<BackupSet, StepFailure> {
+) -> Result<BackupSet, OperationError> {
     let connected = join_all(hosts.iter().map(|host| site.host(host))).await;
 
     // etcd's files are added only to the default paths, not to paths that the operator has chosen.
@@ -59,7 +59,7 @@ pub async fn take(
         .cloned()
         .zip(connected.into_iter().map(|result| {
             result.map_err(|why| {
-                let StepFailure { message, hints } = why.into();
+                let OperationError { message, hints } = why.into();
                 RemoteHostError {
                     message,
                     hints: list_texts(&hints),
@@ -104,17 +104,17 @@ pub struct RestoredCerts {
 #[derive(Debug, Clone)]
 pub enum RestoreFailure {
     /// Nothing was changed: the restore would do harm, or there is nothing to restore from.
-    Refused(StepFailure),
+    Refused(OperationError),
     /// Nothing was changed: the node can't be reached.
-    Unreachable(StepFailure),
+    Unreachable(OperationError),
     /// Nothing was changed: another run works on the cluster.
-    Locked(StepFailure),
+    Locked(OperationError),
     /// The restore failed while files were being written.
-    Failed(StepFailure),
+    Failed(OperationError),
 }
 
 impl RestoreFailure {
-    pub fn failure(&self) -> &StepFailure {
+    pub fn failure(&self) -> &OperationError {
         match self {
             Self::Refused(failure)
             | Self::Unreachable(failure)
@@ -142,7 +142,7 @@ pub async fn restore(
         )
     };
 
-    let refused = |failure: StepFailure| RestoreFailure::Refused(failure);
+    let refused = |failure: OperationError| RestoreFailure::Refused(failure);
     let set = cluster_identity::newest(site, &what.node, what.set.as_deref())
         .await
         .map_err(refused)?;
@@ -241,8 +241,8 @@ fn warn_of_left_out_files(set: &BackupSet, node: &str, only: &[String], sink: &d
     }
 }
 
-fn lock_failure(error: &LockError) -> StepFailure {
-    let failure = StepFailure::new(error.to_string());
+fn lock_failure(error: &LockError) -> OperationError {
+    let failure = OperationError::new(error.to_string());
     match error {
         LockError::Held { .. } => failure.hint("wait for that run to finish, or stop it"),
         LockError::Io { .. } => failure,
@@ -251,7 +251,7 @@ fn lock_failure(error: &LockError) -> StepFailure {
 
 /// Describes a restore that failed before it had written `all` files.
 fn partial_restore_failure(halfway: PartialRestore, all: usize) -> RestoreFailure {
-    let mut failure: StepFailure = halfway.error.into();
+    let mut failure: OperationError = halfway.error.into();
     failure.message = format!(
         "{} of {all} files were written, then: {}",
         halfway.written.len(),
@@ -268,9 +268,9 @@ async fn live_authorities(
     site: &ClusterSite,
     set: &BackupSet,
     node: &str,
-) -> Result<BTreeMap<String, String>, StepFailure> {
+) -> Result<BTreeMap<String, String>, OperationError> {
     let archive = set.manifest.node(node).ok_or_else(|| {
-        StepFailure::new(format!("{node} is not in the backup {}", set.manifest.set))
+        OperationError::new(format!("{node} is not in the backup {}", set.manifest.set))
     })?;
     let wanted: Vec<&str> = archive.authorities().into_keys().collect();
 
@@ -301,7 +301,7 @@ async fn live_authorities(
     }
 
     if !wanted.is_empty() && live.is_empty() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the CA in the backup of {node} can't be compared with the cluster's CA: no other node could be read"
         ))
         .hint(suggest_command(format!("check that {} belongs to this cluster", set.manifest.set), "kopsrun backup show").value(&set.manifest.set))

@@ -1,6 +1,6 @@
 //! Access to an installed Kubernetes dashboard: a tunnel, and a token that is valid for an hour.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
 use crate::hint::suggest_command;
@@ -21,11 +21,11 @@ const NAMES: [&str; 2] = ["kubernetes-dashboard-kong-proxy", "kubernetes-dashboa
 const NAMESPACES: [&str; 2] = ["kubernetes-dashboard", "kube-system"];
 
 /// Finds the dashboard, and creates a temporary account that has the ClusterRole `role`.
-pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, StepFailure> {
+pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, OperationError> {
     let kube = node::open(site).await?;
     let services = kube.services().await?.keep_namespaces(&NAMESPACES);
     let (namespace, name) = find(&services).ok_or_else(|| {
-        StepFailure::new("the Kubernetes dashboard isn't installed in this cluster").hint(
+        OperationError::new("the Kubernetes dashboard isn't installed in this cluster").hint(
             suggest_command(
                 format!(
                     "kopsrun looked for the services {} in the namespaces {}; for another service",
@@ -39,14 +39,14 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ste
 
     let served = kube.endpoints(&namespace, &name).await?;
     let (address, port) = served.first().ok_or_else(|| {
-        StepFailure::new(format!("the service {namespace}/{name} has no ready pods"))
+        OperationError::new(format!("the service {namespace}/{name} has no ready pods"))
             .hint(format!("check its pods: kubectl -n {namespace} get pods"))
     })?;
 
     let dialer = FailoverDialer::new(node::accesses(site).await?.0, address, *port);
     let tried = dialer.dial().await;
     tried.map_err(|why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the dashboard at {address}:{port} is unreachable: {why}"
         ))
     })?;
@@ -70,7 +70,7 @@ fn find(services: &[Service]) -> Option<(String, String)> {
 
 impl DashboardTunnel {
     /// Deletes the temporary account, which invalidates its token.
-    pub async fn close(self) -> Result<(), StepFailure> {
+    pub async fn close(self) -> Result<(), OperationError> {
         Ok(self
             .kube
             .delete_temporary_account(&self.temporary_account)

@@ -1,6 +1,6 @@
 //! Signs certificates with openssl on the host that has the CA's key, so the key never leaves it.
 
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use crate::facts::configuration::update::FileUpdate;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -15,7 +15,7 @@ pub(crate) async fn sign_bytes(
     remote: &RemoteHost,
     key: &str,
     bytes: &[u8],
-) -> Result<Vec<u8>, StepFailure> {
+) -> Result<Vec<u8>, OperationError> {
     let host = &remote.name;
     // The empty password keeps openssl from asking for one. `exit 0` turns a key that can't sign
     // into an empty signature, not into an error.
@@ -27,7 +27,7 @@ pub(crate) async fn sign_bytes(
     );
     let answer = remote.script(&script).await?;
     if answer.trim() == "no openssl" {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host} has the private key {key}, but no openssl to sign with"
         ))
         .hint("install openssl on that host"));
@@ -41,11 +41,11 @@ pub(crate) async fn sign(
     key: &str,
     unsigned: &UnsignedCertificate,
     authority: &IssuedCertificate,
-) -> Result<IssuedCertificate, StepFailure> {
+) -> Result<IssuedCertificate, OperationError> {
     let host = &remote.name;
     let signature = sign_bytes(remote, key, &unsigned.to_sign).await?;
     unsigned.finish(&signature, authority).ok_or_else(|| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{key} on {host} can't sign for the CA '{}': the key is encrypted or belongs to another CA",
             authority.subject
         ))
@@ -58,9 +58,9 @@ pub(crate) async fn sign_with_names(
     remote: &RemoteHost,
     path: &str,
     names: &[String],
-) -> Result<FileUpdate, StepFailure> {
+) -> Result<FileUpdate, OperationError> {
     let refusal = |why: &str| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{}: {path} can't get more names: {why}",
             remote.name
         ))

@@ -1,6 +1,6 @@
 //! Forwards ports of the controller into the cluster, through any reachable host.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::ETCD;
 use crate::facts::etcd::status;
@@ -43,13 +43,16 @@ impl std::str::FromStr for TunnelTarget {
 }
 
 /// Returns a dialer for the target, after one successful test connection.
-pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDialer, StepFailure> {
+pub async fn open(
+    site: &ClusterSite,
+    end: &TunnelTarget,
+) -> Result<FailoverDialer, OperationError> {
     let dialer = match end {
         TunnelTarget::Api => FailoverDialer::to_api_servers(control_plane_hosts(site).await?, PORT),
         TunnelTarget::Etcd => {
             let remotes = status::remotes(site).await;
             if remotes.is_empty() {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "all hosts in the group '{ETCD}' are unreachable"
                 )));
             }
@@ -67,28 +70,33 @@ pub async fn open(site: &ClusterSite, end: &TunnelTarget) -> Result<FailoverDial
     };
 
     let tried = dialer.dial().await;
-    tried.map_err(|why| StepFailure::new(format!("the tunnel target is unreachable: {why}")))?;
+    tried.map_err(|why| OperationError::new(format!("the tunnel target is unreachable: {why}")))?;
     Ok(dialer)
 }
 
-async fn control_plane_hosts(site: &ClusterSite) -> Result<Vec<Arc<dyn HostAccess>>, StepFailure> {
+async fn control_plane_hosts(
+    site: &ClusterSite,
+) -> Result<Vec<Arc<dyn HostAccess>>, OperationError> {
     let (accesses, closed) = node::accesses(site).await?;
     if accesses.is_empty() {
-        Err(StepFailure::new("all control-plane hosts are unreachable").with_causes(&closed))
+        Err(OperationError::new("all control-plane hosts are unreachable").with_causes(&closed))
     } else {
         Ok(accesses)
     }
 }
 
 /// Returns the URL of a running API server, with the address at which the controller reaches it.
-pub async fn server(site: &ClusterSite) -> Result<String, StepFailure> {
+pub async fn server(site: &ClusterSite) -> Result<String, OperationError> {
     let dialer = open(site, &TunnelTarget::Api).await?;
     let address = url_host(site.addresses(&dialer.host()).for_controller());
     Ok(format!("https://{address}:{}", dialer.port().await))
 }
 
 /// Returns the administrator's kubeconfig, with `server` as the address of the API server.
-pub async fn kubeconfig(site: &ClusterSite, server: &str) -> Result<Secret<String>, StepFailure> {
+pub async fn kubeconfig(
+    site: &ClusterSite,
+    server: &str,
+) -> Result<Secret<String>, OperationError> {
     let accesses = control_plane_hosts(site).await?;
     Ok(kube::first_admin(&accesses).await?.kubeconfig(server))
 }

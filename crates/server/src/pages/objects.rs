@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use futures::future::BoxFuture;
 use kopsrun_backup::BackupSet;
-use kopsrun_operations::engine::{StepFailure, cluster_site::ClusterSite};
+use kopsrun_operations::engine::{OperationError, cluster_site::ClusterSite};
 use kopsrun_operations::tools::backup::stored_objects::{deleted::list_deletions, list_objects};
 use minijinja::context;
 use minijinja::value::Serde;
@@ -20,7 +20,7 @@ const MOST_ROWS: usize = 500;
 async fn read_set<T: Send + 'static>(
     page: &PageRequest,
     name: &str,
-    read: for<'a> fn(&'a ClusterSite, &'a BackupSet) -> BoxFuture<'a, Result<T, StepFailure>>,
+    read: for<'a> fn(&'a ClusterSite, &'a BackupSet) -> BoxFuture<'a, Result<T, OperationError>>,
 ) -> Result<T, ApiError> {
     if !page.is_operator() {
         let why = "only operators may see the names of objects";

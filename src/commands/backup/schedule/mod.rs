@@ -342,7 +342,7 @@ fn print_cronjob(
     files.extend(job.key.as_ref().and(context.backup_key().active_file()));
     // Without the signing key, the pod would create one that nobody trusts.
     let signing = args.operation.backups(context).signer.key_file();
-    files.push(signing.map_err(crate::operations::engine::StepFailure::from)?);
+    files.push(signing.map_err(crate::operations::engine::OperationError::from)?);
 
     let pod = PodOptions {
         image: args.image.as_deref().unwrap_or_default(),

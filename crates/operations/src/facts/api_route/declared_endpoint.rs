@@ -1,6 +1,6 @@
 //! Compares the cluster's API endpoint with the one that the inventory declares.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::LOADBALANCER_APISERVER_LOCALHOST;
 use crate::facts::settings::{self, CLUSTER_CONFIGURATION};
@@ -40,7 +40,7 @@ pub(crate) struct ConfiguredEndpoint {
 }
 
 impl ConfiguredEndpoint {
-    pub(crate) async fn read(kube: &KubeClient) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(kube: &KubeClient) -> Result<Self, OperationError> {
         let (name, key) = CLUSTER_CONFIGURATION;
         let map = kube
             .config_map("kube-system", name)
@@ -65,7 +65,7 @@ pub(crate) fn compare_endpoint(
     site: &ClusterSite,
     configured: &ConfiguredEndpoint,
     spec: &ClusterSpec,
-) -> Result<Option<EndpointDrift>, StepFailure> {
+) -> Result<Option<EndpointDrift>, OperationError> {
     let live = configured.live.as_deref();
     let in_use = configured.in_use.as_deref();
     let wanted = spec.endpoint.host_and_port();
@@ -87,7 +87,7 @@ pub(crate) fn compare_endpoint(
                 let hint = format!(
                     "set `loadbalancer_apiserver` to the old or the new endpoint, or `{LOADBALANCER_APISERVER_LOCALHOST}: true`"
                 );
-                let why = StepFailure::new("a change of the API endpoint is unfinished, and the inventory names no endpoint").hint(hint);
+                let why = OperationError::new("a change of the API endpoint is unfinished, and the inventory names no endpoint").hint(hint);
                 return in_use.map_or(Ok(None), |_| Err(why));
             }
             is_local

@@ -6,7 +6,7 @@ pub mod endpoint_change;
 pub(crate) mod former_address;
 pub(crate) mod virtual_ip;
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::host_addresses::is_ip;
@@ -108,7 +108,7 @@ pub(crate) fn list_kubeconfigs(machine: &MachineModel) -> Vec<String> {
 }
 
 impl NodeRoute {
-    pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, OperationError> {
         let machine = read_machine(remote).await?;
         let kubeconfigs = list_kubeconfigs(&machine);
         let quoted: Vec<_> = kubeconfigs.iter().map(|path| quote(path)).collect();
@@ -157,8 +157,11 @@ impl NodeRoute {
     }
 
     /// Reads a route that is only displayed. Fails if the host is slow.
-    pub(crate) async fn read_in_time(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
-        let too_slow = || StepFailure::new("the host didn't answer in time");
+    pub(crate) async fn read_in_time(
+        site: &ClusterSite,
+        host: &str,
+    ) -> Result<Self, OperationError> {
+        let too_slow = || OperationError::new("the host didn't answer in time");
         let connect = site.host_unless_silent(host);
         let connected = site.pool.limit_time(HOST_LIMIT, connect).await;
         let remote = connected.ok_or_else(too_slow)??;
@@ -417,7 +420,7 @@ impl fmt::Display for VirtualIpHolders {
 
 /// Returns the URL to which the cluster sends new nodes. Returns `None` if there is none, or if
 /// each node has its own local load balancer.
-pub(crate) async fn cluster_endpoint(kube: &KubeClient) -> Result<Option<String>, StepFailure> {
+pub(crate) async fn cluster_endpoint(kube: &KubeClient) -> Result<Option<String>, OperationError> {
     let map = kube.config_map("kube-public", "cluster-info").await?;
     let text = map
         .and_then(|map| map.data?.remove("kubeconfig"))

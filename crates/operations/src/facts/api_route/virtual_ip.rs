@@ -1,6 +1,6 @@
 //! Reads whether a host can hold a virtual IP with keepalived or kube-vip.
 
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use crate::facts::host::{has_path, list_matching};
 use crate::facts::restart_mark::RestartMark;
 use kopsrun_cluster::RemoteHost;
@@ -20,7 +20,7 @@ pub(crate) struct KeepalivedConfig {
 
 impl KeepalivedConfig {
     /// Returns `None` if the host has no such file.
-    pub(crate) async fn read(remote: &RemoteHost) -> Result<Option<Self>, StepFailure> {
+    pub(crate) async fn read(remote: &RemoteHost) -> Result<Option<Self>, OperationError> {
         let reload_mark = RestartMark::KeepalivedPeers.path();
         let files = host_files::files(remote, &[KEEPALIVED_CONFIG, reload_mark]).await?;
         Ok(files.get(KEEPALIVED_CONFIG).map(|file| Self {
@@ -48,7 +48,7 @@ fn outline_config(text: &str) -> String {
     text.lines().map(hide_line).collect()
 }
 
-pub(crate) async fn runs_keepalived(remote: &RemoteHost) -> Result<bool, StepFailure> {
+pub(crate) async fn runs_keepalived(remote: &RemoteHost) -> Result<bool, OperationError> {
     let state = remote
         .query(&["systemctl", "is-active", "keepalived"])
         .await?;
@@ -56,7 +56,7 @@ pub(crate) async fn runs_keepalived(remote: &RemoteHost) -> Result<bool, StepFai
 }
 
 /// Returns true if keepalived or kube-vip runs.
-pub(crate) async fn may_hold_address(remote: &RemoteHost) -> Result<bool, StepFailure> {
+pub(crate) async fn may_hold_address(remote: &RemoteHost) -> Result<bool, OperationError> {
     Ok(runs_keepalived(remote).await?
         || !list_matching(remote, MANIFESTS, "kube-vip.y*ml")
             .await?
@@ -64,7 +64,7 @@ pub(crate) async fn may_hold_address(remote: &RemoteHost) -> Result<bool, StepFa
 }
 
 /// Returns true if keepalived or kube-vip runs, or was only stopped, maybe by an earlier run.
-pub(crate) async fn is_set_up(remote: &RemoteHost) -> Result<bool, StepFailure> {
+pub(crate) async fn is_set_up(remote: &RemoteHost) -> Result<bool, OperationError> {
     Ok(may_hold_address(remote).await?
         || has_path(remote, KEEPALIVED_CONFIG).await?
         || !list_matching(remote, KUBE_DIR, "kube-vip.y*ml.stopped")

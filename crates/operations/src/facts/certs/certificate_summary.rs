@@ -1,6 +1,6 @@
 //! The public fields of a certificate, which are all that a report has of it.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use jiff::Timestamp;
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
@@ -54,10 +54,10 @@ impl CertificateSummary {
     ///
     /// # Errors
     /// The summary comes from a report.
-    pub(crate) fn require_whole(&self) -> Result<Arc<IssuedCertificate>, StepFailure> {
+    pub(crate) fn require_whole(&self) -> Result<Arc<IssuedCertificate>, OperationError> {
         self.whole.clone().ok_or_else(|| {
             let subject = &self.subject;
-            StepFailure::new(format!("a report has only a summary of '{subject}'"))
+            OperationError::new(format!("a report has only a summary of '{subject}'"))
         })
     }
 

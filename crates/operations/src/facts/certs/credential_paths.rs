@@ -5,7 +5,7 @@
 
 use super::etcd_files::EtcdFiles;
 use super::kubelet_files;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::machine::{find_node_kubeconfig, locate_on_host};
@@ -74,7 +74,10 @@ pub(super) struct CredentialPaths {
 }
 
 impl CredentialPaths {
-    pub(super) async fn find(site: &ClusterSite, remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(super) async fn find(
+        site: &ClusterSite,
+        remote: &RemoteHost,
+    ) -> Result<Self, OperationError> {
         let instances = read_instances(remote).await?;
         let etcd = EtcdFiles::find_outside_usual(site, remote, &instances).await?;
         let script = write_script(&instances.machine, &etcd);

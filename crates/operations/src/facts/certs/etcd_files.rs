@@ -3,7 +3,7 @@
 //!
 //! The paths are text from that host. They are read only from that host, and never from a worker.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::host_files;
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
@@ -60,7 +60,10 @@ pub(crate) struct EtcdFiles {
 }
 
 impl EtcdFiles {
-    pub(crate) async fn read(site: &ClusterSite, remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(
+        site: &ClusterSite,
+        remote: &RemoteHost,
+    ) -> Result<Self, OperationError> {
         if site.roles()(&remote.name).is_worker() {
             return Ok(Self::default());
         }
@@ -86,7 +89,7 @@ impl EtcdFiles {
         site: &ClusterSite,
         remote: &RemoteHost,
         instances: &EtcdInstances,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         if site.roles()(&remote.name).is_worker() {
             return Ok(Self::default());
         }
@@ -107,11 +110,11 @@ impl EtcdFiles {
     pub(crate) async fn read_for(
         remote: &RemoteHost,
         instances: &[EtcdSettings],
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let named: BTreeSet<String> = instances.iter().flat_map(named_paths).collect();
         if named.len() > MAX_FILES {
             let host = &remote.name;
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "etcd's settings on {host} name more than {MAX_FILES} files"
             )));
         }
@@ -194,7 +197,7 @@ fn validate(path: &str) -> Option<String> {
 async fn list_neighbours(
     remote: &RemoteHost,
     named: &BTreeSet<String>,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let directories: BTreeSet<&str> = named.iter().map(|path| directory_of(path)).collect();
     let directories: Vec<_> = directories
         .into_iter()

@@ -2,7 +2,7 @@
 //! result. `replace-node` checks the certificates that it will install, before it changes anything.
 
 use super::certificate_summary::CertificateSummary;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::certificate::CertificateInfo;
 use kopsrun_backup::find_certificates::{KeyState, key_of};
@@ -30,7 +30,7 @@ impl LiveAuthorities {
     pub(crate) async fn read(
         host_access: &dyn HostAccess,
         settings: &EtcdSettings,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let mut live = Self::default();
         for kind in KINDS {
             let Some(path) = settings.get(&format!("{kind}TRUSTED_CA_FILE")) else {
@@ -38,7 +38,7 @@ impl LiveAuthorities {
             };
             let content = host_access.read(path).await;
             let content =
-                content.map_err(|error| StepFailure::from_host_io(host_access.host(), error))?;
+                content.map_err(|error| OperationError::from_host_io(host_access.host(), error))?;
             if let Some(pem) = content {
                 let trusted = IssuedCertificate::read_all(pem.expose()).into_iter();
                 let trusted = trusted.map(CertificateSummary::from).collect();
@@ -59,7 +59,7 @@ impl LiveAuthorities {
     }
 
     /// Returns the CAs for one of [`KINDS`], or `None` if they are unknown.
-    fn list_trusted(&self, kind: &str) -> Result<Option<Vec<IssuedCertificate>>, StepFailure> {
+    fn list_trusted(&self, kind: &str) -> Result<Option<Vec<IssuedCertificate>>, OperationError> {
         let Some(summaries) = self.0.get(kind) else {
             return Ok(None);
         };
@@ -167,7 +167,7 @@ pub(crate) async fn check_member_certificates(
     settings: &EtcdSettings,
     addresses: &BTreeSet<String>,
     live: &LiveAuthorities,
-) -> Result<Vec<FileVerdict>, StepFailure> {
+) -> Result<Vec<FileVerdict>, OperationError> {
     let mut verdicts = Vec::new();
     for wanted in required_certificates(settings, addresses) {
         let files = read_certificate(host_access, &wanted, live).await?;
@@ -180,12 +180,12 @@ async fn read_certificate(
     host_access: &dyn HostAccess,
     wanted: &WantedCertificate,
     live: &LiveAuthorities,
-) -> Result<CertificateFiles, StepFailure> {
+) -> Result<CertificateFiles, OperationError> {
     let read = async |path: Option<&String>| match path {
         Some(path) => host_access
             .read(path)
             .await
-            .map_err(|error| StepFailure::from_host_io(host_access.host(), error)),
+            .map_err(|error| OperationError::from_host_io(host_access.host(), error)),
         None => Ok(None),
     };
 

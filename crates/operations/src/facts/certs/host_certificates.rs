@@ -8,7 +8,7 @@ use super::credential_file::{
 use super::credential_paths::{CredentialPaths, locate_api_certificate, may_be_unrelated};
 use super::kubelet_files;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use crate::facts::machine::{find_node_kubeconfig, is_in_usual_directory, list_named_files};
 use jiff::Timestamp;
 use kopsrun_backup::find_certificates::{
@@ -97,7 +97,7 @@ impl HostCertificates {
         site: &ClusterSite,
         remote: &RemoteHost,
         more: &[String],
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let search = CredentialPaths::find(site, remote).await?;
         let own = search.list_own();
         let mut paths: Vec<&str> = own.iter().copied().collect();

@@ -4,7 +4,7 @@
 use super::credential_file::{PemBlock, PemSection, parse_sections};
 use super::credential_paths::CredentialPaths;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use crate::facts::machine::locate_on_host;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::RemoteHost;
@@ -42,7 +42,7 @@ pub(crate) type CredentialFiles = BTreeMap<String, CredentialFile>;
 pub(crate) async fn read_credential_files(
     remote: &RemoteHost,
     paths: &[&str],
-) -> Result<CredentialFiles, StepFailure> {
+) -> Result<CredentialFiles, OperationError> {
     let files = host_files::files(remote, paths).await?.into_iter();
     Ok(files
         .map(|(path, file)| (path, CredentialFile::parse(file)))
@@ -60,7 +60,7 @@ pub(crate) struct HostCredentials {
 }
 
 impl HostCredentials {
-    pub(crate) async fn read(site: &ClusterSite, host: &str) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(site: &ClusterSite, host: &str) -> Result<Self, OperationError> {
         let remote = site.host(host).await?;
         let search = CredentialPaths::find(site, &remote).await?;
         let own = search.list_own();

@@ -2,7 +2,7 @@
 
 use super::credential_file::{PemBlock, parse_sections};
 use super::pod_tokens::has_token_of;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::settings::{items, to_text};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -147,7 +147,7 @@ fn parse_creation(object: &Json) -> Option<Timestamp> {
 pub(crate) async fn list_credential_objects(
     kube: &KubeClient,
     keys: &[RetiringKey],
-) -> Result<Vec<CredentialObject>, StepFailure> {
+) -> Result<Vec<CredentialObject>, OperationError> {
     let decode = |value: &str| Secret::new(STANDARD.decode(value).unwrap_or_else(|_| value.into()));
 
     let mut found = Vec::new();
@@ -175,7 +175,7 @@ pub(crate) async fn list_credential_objects(
 
 pub(crate) async fn list_signed_requests(
     kube: &KubeClient,
-) -> Result<Vec<SignedRequest>, StepFailure> {
+) -> Result<Vec<SignedRequest>, OperationError> {
     let mut found = Vec::new();
     let mut visit = |request: Json| {
         if !request["status"]["certificate"].is_null() {

@@ -1,7 +1,7 @@
 //! Finds out which key has signed a service account token, and which pods have tokens of a key.
 
 use super::credential_file::{JWT_START, PemBlock};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
@@ -42,8 +42,8 @@ pub(crate) async fn list_token_holders<'k>(
     remote: &RemoteHost,
     node: &str,
     public: &PemBlock,
-    kube: impl Future<Output = Result<&'k KubeClient, StepFailure>>,
-) -> Result<Vec<String>, StepFailure> {
+    kube: impl Future<Output = Result<&'k KubeClient, OperationError>>,
+) -> Result<Vec<String>, OperationError> {
     let kubelet = read_machine(remote)
         .await?
         .component(Kubelet)
@@ -87,7 +87,7 @@ pub(crate) async fn list_token_holders<'k>(
 pub(crate) async fn has_seen_stale_tokens(
     site: &ClusterSite,
     host: &str,
-) -> Result<bool, StepFailure> {
+) -> Result<bool, OperationError> {
     let kube = api::connect_control_plane(site, host).await?;
     let metrics = kube.metrics().await?;
     let mut lines = metrics.lines();

@@ -5,7 +5,7 @@ use super::credential_file::PemBlock;
 use super::host_credentials::CredentialFiles;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::first_answers::collect_answers;
-use crate::engine::{StepFailure, groups, host_files};
+use crate::engine::{OperationError, groups, host_files};
 use crate::facts::settings::items;
 use crate::facts::workloads::has_finished;
 use crate::hint::{OperatorHint, suggest_command};
@@ -135,7 +135,10 @@ pub(crate) struct RotatedFiles(BTreeMap<String, Option<String>>);
 
 impl RotatedFiles {
     /// Finds the changed files among `paths`.
-    pub(crate) async fn read(remote: &RemoteHost, paths: &[String]) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(
+        remote: &RemoteHost,
+        paths: &[String],
+    ) -> Result<Self, OperationError> {
         let histories: Vec<_> = paths.iter().map(|path| history_path(path)).collect();
         let requested: Vec<_> = paths.iter().chain(&histories).map(String::as_str).collect();
         let files = host_files::files(remote, &requested).await?;
@@ -153,10 +156,10 @@ impl RotatedFiles {
 
     /// Refuses an archive from before a rotation. Its CA file would lack the new CA, or bring the
     /// old one back.
-    pub(crate) fn check_archive(&self, archive: &NodeArchive) -> Result<(), StepFailure> {
+    pub(crate) fn check_archive(&self, archive: &NodeArchive) -> Result<(), OperationError> {
         for (path, hash) in &self.0 {
             if hash.as_ref() != archive.file(path).map(|file| &file.sha256) {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "a rotation has changed the CA {path} since the backup of {}",
                     archive.node
                 ))
@@ -174,7 +177,7 @@ pub(crate) fn list_authority_paths(archive: &NodeArchive) -> Vec<String> {
 }
 
 /// Returns the time of the last change to the CA bundle that pods get.
-pub(crate) async fn read_root_change(kube: &KubeClient) -> Result<Timestamp, StepFailure> {
+pub(crate) async fn read_root_change(kube: &KubeClient) -> Result<Timestamp, OperationError> {
     let map = kube
         .object("/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt")
         .await?

@@ -1,7 +1,7 @@
 //! The settings that the inventory declares in addition to kubeadm's three documents: patches,
 //! files, and the encryption of Secrets.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables::{self, KUBELET_CONFIGURATION, Variable};
 use kopsrun_backup::clean_path;
@@ -87,22 +87,24 @@ fn read_list(
     site: &ClusterSite,
     host: &str,
     name: Variable<Json>,
-) -> Result<Vec<Json>, StepFailure> {
+) -> Result<Vec<Json>, OperationError> {
     match site.variable(host, name)?.unwrap_or_default() {
         Json::Null => Ok(Vec::new()),
         Json::Array(list) => Ok(list),
-        _ => Err(StepFailure::new(format!("{host}: `{name}` must be a list"))),
+        _ => Err(OperationError::new(format!(
+            "{host}: `{name}` must be a list"
+        ))),
     }
 }
 
-fn check_keys(entry: &Json, known: &[&str]) -> Result<(), StepFailure> {
+fn check_keys(entry: &Json, known: &[&str]) -> Result<(), OperationError> {
     let expected = known.join(", ");
     let entries = entry.as_object();
     let entries =
-        entries.ok_or_else(|| StepFailure::new(format!("expected the keys {expected}")))?;
+        entries.ok_or_else(|| OperationError::new(format!("expected the keys {expected}")))?;
     match entries.keys().find(|key| !known.contains(&key.as_str())) {
         Some(key) => Err(
-            StepFailure::new(format!("unknown key '{key}'; expected {expected}"))
+            OperationError::new(format!("unknown key '{key}'; expected {expected}"))
                 .suggest(key, known),
         ),
         None => Ok(()),
@@ -110,7 +112,7 @@ fn check_keys(entry: &Json, known: &[&str]) -> Result<(), StepFailure> {
 }
 
 /// Returns the path and text of the patch file for one entry in kubespray's format.
-fn parse_patch(index: usize, entry: &Json) -> Result<(String, String), StepFailure> {
+fn parse_patch(index: usize, entry: &Json) -> Result<(String, String), OperationError> {
     check_keys(entry, &["target", "type", "patch"])?;
 
     let mut targets = ComponentKind::CONTROL_PLANE.map(patch_target).to_vec();
@@ -118,7 +120,7 @@ fn parse_patch(index: usize, entry: &Json) -> Result<(String, String), StepFailu
     let target = entry["target"].as_str().unwrap_or_default();
     if !targets.contains(&target) {
         let why = format!("the target must be one of {}", targets.join(", "));
-        return Err(StepFailure::new(why).suggest(target, &targets));
+        return Err(OperationError::new(why).suggest(target, &targets));
     }
 
     let kind = entry["type"].as_str().unwrap_or("strategic");
@@ -126,7 +128,7 @@ fn parse_patch(index: usize, entry: &Json) -> Result<(String, String), StepFailu
         ("strategic" | "merge", Json::Object(_)) => {}
         ("json", Json::Array(_)) if target != KUBELET_TARGET => {}
         _ => {
-            return Err(StepFailure::new(
+            return Err(OperationError::new(
                 "expected a mapping with the type strategic or merge, or for a static pod a list with the type json",
             ));
         }
@@ -147,12 +149,12 @@ fn is_of_kubeadm(path: &str) -> bool {
 }
 
 /// Refuses unknown eviction signals. kubeadm accepts any name, but the kubelet then fails to start.
-fn check_eviction_signals(kubelet: &Json) -> Result<(), StepFailure> {
+fn check_eviction_signals(kubelet: &Json) -> Result<(), OperationError> {
     let lists = kubelet.as_object().into_iter().flatten();
     for (name, signals) in
         lists.filter(|(name, value)| name.starts_with("eviction") && value.is_object())
     {
-        check_keys(signals, &EVICTION_SIGNALS).map_err(|why| StepFailure {
+        check_keys(signals, &EVICTION_SIGNALS).map_err(|why| OperationError {
             message: format!("`{KUBELET_CONFIGURATION}`: {name}: {why}"),
             ..why
         })?;
@@ -164,18 +166,20 @@ fn check_eviction_signals(kubelet: &Json) -> Result<(), StepFailure> {
 fn parse_file(
     entry: &Json,
     resolve_path: impl Fn(&str) -> PathBuf,
-) -> Result<DeclaredFile, StepFailure> {
+) -> Result<DeclaredFile, OperationError> {
     check_keys(entry, &["dest", "src", "content"])?;
 
     let dest = entry["dest"].as_str().filter(|dest| dest.starts_with('/'));
     let path = dest.and_then(|dest| clean_path("/", dest));
-    let path = path.ok_or_else(|| StepFailure::new("`dest` must be an absolute path"))?;
+    let path = path.ok_or_else(|| OperationError::new("`dest` must be an absolute path"))?;
     let mut taken = [MANIFESTS, KUBEADM_PATCHES, ENCRYPTION_DIR].into_iter();
     if let Some(taken) = taken.find(|taken| Path::new(&path).starts_with(taken)) {
-        return Err(StepFailure::new(format!("`dest` must be outside {taken}")));
+        return Err(OperationError::new(format!(
+            "`dest` must be outside {taken}"
+        )));
     }
     if is_of_kubeadm(&path) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{path} is one of the cluster's own keys, certificates and kubeconfigs"
         ))
         .hint("give the file another `dest`, and name that in the flag"));
@@ -183,17 +187,17 @@ fn parse_file(
 
     let content = match (&entry["src"], &entry["content"]) {
         (Json::String(src), Json::Null) => std::fs::read(resolve_path(src)).map_err(|error| {
-            StepFailure::new(format!("{src} can't be read: {error}"))
+            OperationError::new(format!("{src} can't be read: {error}"))
                 .hint("name a file on the controller; a relative path begins at the inventory's directory")
         })?,
         (Json::Null, Json::String(text)) => text.clone().into_bytes(),
         (Json::Null, document @ Json::Object(_)) => format!("{document:#}\n").into_bytes(),
-        _ => return Err(StepFailure::new("expected either `src` or `content`")),
+        _ => return Err(OperationError::new("expected either `src` or `content`")),
     };
 
     if content.len() > MAX_FILE_BYTES {
         let why = format!("the file has more than {} KiB", MAX_FILE_BYTES >> 10);
-        return Err(StepFailure::new(why));
+        return Err(OperationError::new(why));
     }
     let content = Secret::new(content);
     Ok(DeclaredFile { path, content })
@@ -212,9 +216,9 @@ impl DeclaredNodeFiles {
         host: &str,
         is_control_plane: bool,
         shared_kubelet: &Json,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let locate = |name: &'static str, index: usize| {
-            move |why: StepFailure| StepFailure {
+            move |why: OperationError| OperationError {
                 message: format!("{host}: item {} of `{name}`: {why}", index + 1),
                 ..why
             }
@@ -232,7 +236,7 @@ impl DeclaredNodeFiles {
                 found.patches.insert(path, format!("{value}\n"));
             }
             _ => {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{host}: `{KUBELET_CONFIGURATION}` must be a mapping"
                 )));
             }
@@ -258,7 +262,7 @@ impl DeclaredNodeFiles {
             if let Ok(new) = &file
                 && found.files.iter().any(|other| other.path == new.path)
             {
-                file = Err(StepFailure::new("an earlier item has the same `dest`"));
+                file = Err(OperationError::new("an earlier item has the same `dest`"));
             }
             found.files.push(file.map_err(locate(FILES, index))?);
         }
@@ -270,7 +274,7 @@ impl DeclaredNodeFiles {
 mod tests {
     use super::*;
 
-    fn explain<T>(result: Result<T, StepFailure>) -> String {
+    fn explain<T>(result: Result<T, OperationError>) -> String {
         let why = result.err().expect("an error");
         why.to_line()
     }

@@ -4,7 +4,7 @@
 //! The merge works like `kubectl apply`: a setting is removed only if an earlier `apply` found it
 //! in the inventory.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::variables;
 use crate::facts::settings::{self, NAMED_LISTS, items, merge_over};
 use crate::facts::spec::ClusterSpec;
@@ -78,7 +78,7 @@ pub(crate) struct AppliedSettings {
 }
 
 impl AppliedSettings {
-    pub(crate) async fn read(kube: &KubeClient) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(kube: &KubeClient) -> Result<Self, OperationError> {
         let (name, key) = APPLIED;
         let document = settings::read_config_map(kube, name, key).await?;
         Ok(serde_json::from_value(document.unwrap_or_default()).unwrap_or_default())
@@ -102,11 +102,11 @@ impl SettingDocuments {
         }
     }
 
-    pub(crate) async fn read(kube: &KubeClient) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(kube: &KubeClient) -> Result<Self, OperationError> {
         let read = |kind: DocumentKind| async move {
             let (name, key) = kind.config_map();
             let document = settings::read_config_map(kube, name, key).await?;
-            Ok::<_, StepFailure>(document.unwrap_or_default())
+            Ok::<_, OperationError>(document.unwrap_or_default())
         };
         let [cluster, kubelet, proxy] = DocumentKind::ALL.map(read);
         let (cluster, kubelet, proxy) = tokio::try_join!(cluster, kubelet, proxy)?;

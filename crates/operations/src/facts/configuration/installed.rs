@@ -5,7 +5,7 @@ use super::declared::{PatchFiles, select_patches};
 use super::documents::section_name;
 use super::kubeadm::RenderedManifests;
 use super::pod;
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use crate::facts::settings;
 use kopsrun_backup::find_certificates::HostFile;
 use kopsrun_cluster::RemoteHost;
@@ -57,7 +57,7 @@ impl InstalledSettings {
         remote: &RemoteHost,
         is_control_plane: bool,
         more: &[String],
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let mut kinds = vec![ComponentKind::Kubelet];
         if is_control_plane {
             kinds.extend(

@@ -5,7 +5,7 @@ use super::declared::PatchFiles;
 use super::documents::DocumentKind;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::WITHOUT_PROXY;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::host::PREPARED;
 use crate::facts::settings;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost, quote};
@@ -153,7 +153,7 @@ pub(crate) async fn validate(
     cluster: &Json,
     api_server: &Json,
     others: &[&Json],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let documents = format_documents(cluster, api_server, others);
     let objection = find_objection(remote, &documents).await;
     objection.map_or(Ok(()), |why| Err(explain_invalid(&why)))
@@ -167,7 +167,7 @@ pub(crate) async fn find_objection(remote: &RemoteHost, documents: &str) -> Opti
 }
 
 /// Turns kubeadm's validation error into a failure that names the inventory variable.
-pub(crate) fn explain_invalid(why: &str) -> StepFailure {
+pub(crate) fn explain_invalid(why: &str) -> OperationError {
     let kind = [
         ("KubeletConfiguration", DocumentKind::Kubelet),
         ("KubeProxyConfiguration", DocumentKind::Proxy),
@@ -180,12 +180,13 @@ pub(crate) fn explain_invalid(why: &str) -> StepFailure {
     let unknown = why.split_once("unknown field \"");
     let Some(path) = unknown.and_then(|(_, rest)| rest.split('"').next()) else {
         let why = why.split_once("}: ").map_or(why, |parts| parts.1);
-        return StepFailure::new(format!("kubeadm refuses `{variable}`: {why}"));
+        return OperationError::new(format!("kubeadm refuses `{variable}`: {why}"));
     };
 
     let key = path.rsplit('.').next().unwrap_or(path);
     let known_keys: Vec<_> = KNOWN_KEYS.split_whitespace().collect();
-    StepFailure::new(format!("`{variable}` has the unknown key {path}")).suggest(key, &known_keys)
+    OperationError::new(format!("`{variable}` has the unknown key {path}"))
+        .suggest(key, &known_keys)
 }
 
 #[cfg(test)]

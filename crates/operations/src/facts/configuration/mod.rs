@@ -14,7 +14,7 @@ pub(crate) mod rules;
 pub(crate) mod running_kubelet;
 pub(crate) mod update;
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::facts::settings;
@@ -62,7 +62,7 @@ pub(crate) fn find_foreign_owner(
     site: &ClusterSite,
     spec: &ClusterSpec,
     cluster: &Json,
-) -> Result<Option<&'static str>, StepFailure> {
+) -> Result<Option<&'static str>, OperationError> {
     let provisioner = site.variable(&spec.control_plane_hosts[0], variables::PROVISIONER)?;
     if provisioner.as_deref() == Some("kubespray") || cluster["certificatesDir"] == KUBESPRAY_PKI {
         return Ok(Some(
@@ -75,7 +75,7 @@ pub(crate) fn find_foreign_owner(
 }
 
 /// Returns the document in [`PREVIOUS_PROXY_CONFIGURATION`], or `None` if there is none.
-pub(crate) async fn read_previous_proxy(kube: &KubeClient) -> Result<Option<Json>, StepFailure> {
+pub(crate) async fn read_previous_proxy(kube: &KubeClient) -> Result<Option<Json>, OperationError> {
     let map = kube
         .config_map("kube-system", DocumentKind::Proxy.config_map().0)
         .await?;
@@ -93,7 +93,7 @@ pub(crate) async fn try_etcd_flags(
     remote: &RemoteHost,
     program: &str,
     flags: &[String],
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let mut words = vec![quote(program)];
     words.extend(flags.iter().map(|flag| quote(flag)));
     let script = format!("{} --version 2>&1 | head -n 1", words.join(" "));

@@ -5,7 +5,7 @@ use super::changes::SettingChange;
 use super::documents::SettingDocuments;
 use super::installed::InstalledSettings;
 use super::kubeadm;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::ComponentKind;
@@ -58,7 +58,7 @@ impl KubeadmPreview {
         remote: &RemoteHost,
         is_control_plane: bool,
         documents: &SettingDocuments,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let installed = InstalledSettings::read(remote, is_control_plane, &[]).await?;
         let patches = installed.list_patches();
         let SettingDocuments {

@@ -3,7 +3,7 @@
 //! The member that an alarm names may have correct data, because the leader compares the others
 //! with itself (<https://etcd.io/docs/v3.6/op-guide/data_corruption/>).
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::hint::suggest_command;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,10 @@ pub(crate) enum DataAgreement {
 }
 
 impl DataAgreement {
-    pub(crate) async fn read(etcd: &EtcdCluster, view: &ClusterView) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(
+        etcd: &EtcdCluster,
+        view: &ClusterView,
+    ) -> Result<Self, OperationError> {
         let comparison = etcd.compare_voters(view).await?;
         Ok(match comparison.list_outliers(view.voters().quorum()) {
             Some(outliers) if outliers.is_empty() => Self::Equal,
@@ -32,7 +35,10 @@ impl DataAgreement {
 
     /// Returns the members whose data differ from the quorum's. Refuses if no quorum has the same
     /// data.
-    pub(crate) fn select_outliers(&self, view: &ClusterView) -> Result<&[EtcdMember], StepFailure> {
+    pub(crate) fn select_outliers(
+        &self,
+        view: &ClusterView,
+    ) -> Result<&[EtcdMember], OperationError> {
         match self {
             Self::Equal => Ok(&[]),
             Self::Outliers(members) => Ok(members),
@@ -44,14 +50,14 @@ impl DataAgreement {
     ///
     /// This matters before a membership change: a new member copies the leader's data, and a removed
     /// one no longer counts in the comparison.
-    pub(crate) fn require_equal(&self, view: &ClusterView) -> Result<(), StepFailure> {
+    pub(crate) fn require_equal(&self, view: &ClusterView) -> Result<(), OperationError> {
         let outliers = self.select_outliers(view)?;
         if outliers.is_empty() {
             return Ok(());
         }
 
         let names: Vec<&str> = outliers.iter().map(EtcdMember::label).collect();
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
             "the etcd data of {} differs from the quorum's",
             names.join(", ")
         ))
@@ -64,8 +70,8 @@ impl DataAgreement {
 
 /// Returns the failure for the case that no quorum has the same data. Only the operator can decide
 /// whose data are right.
-pub(crate) fn refuse_without_majority(difference: &str, view: &ClusterView) -> StepFailure {
-    let mut failure = StepFailure::new(format!("no quorum has the same data: {difference}"));
+pub(crate) fn refuse_without_majority(difference: &str, view: &ClusterView) -> OperationError {
+    let mut failure = OperationError::new(format!("no quorum has the same data: {difference}"));
     if view.voters().dead() > 0 {
         failure = failure.hint(
             "if a stopped member still has its data, start it: it may give one side the quorum",
@@ -88,7 +94,7 @@ pub(crate) fn refuse_without_majority(difference: &str, view: &ClusterView) -> S
 pub(crate) fn list_silent_voters(
     view: &ClusterView,
     alarmed: &[u64],
-) -> Result<Vec<u64>, StepFailure> {
+) -> Result<Vec<u64>, OperationError> {
     let mut ids = Vec::new();
     for seen in &view.members {
         let member = &seen.member;
@@ -96,7 +102,7 @@ pub(crate) fn list_silent_voters(
             continue;
         }
         if !alarmed.contains(&member.id) {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "etcd member {} doesn't answer, so its data can't be compared",
                 member.label()
             ))

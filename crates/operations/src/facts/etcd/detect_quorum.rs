@@ -1,7 +1,7 @@
 //! Detects whether etcd has a quorum, or may be about to get one.
 
 use crate::engine;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::require_etcd_hosts;
 use crate::facts::etcd::status;
@@ -42,7 +42,7 @@ pub(crate) struct MemberCensus {
 pub(crate) async fn majority(
     site: &ClusterSite,
     remotes: &[RemoteHost],
-) -> Result<MemberCensus, StepFailure> {
+) -> Result<MemberCensus, OperationError> {
     let begin = Instant::now();
     let mut census = MemberCensus::default();
     let mut first = None;
@@ -102,8 +102,8 @@ async fn open_view(remotes: &[RemoteHost]) -> Result<(EtcdCluster, ClusterView),
     Ok((etcd, view))
 }
 
-fn refuse_silent_members(hosts: &[&str], why: &EtcdError) -> StepFailure {
-    StepFailure::new(format!(
+fn refuse_silent_members(hosts: &[&str], why: &EtcdError) -> OperationError {
+    OperationError::new(format!(
         "etcd runs on {}, but no member answers: {why}. It may have quorum and newer data",
         hosts.join(", ")
     ))

@@ -1,7 +1,7 @@
 //! The facts that operations need to stop, start and copy an etcd member, however it is
 //! supervised. The tasks that act on the host are in the role `etcd_service`.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::tagged_playbook::vars;
 use crate::facts::machine::refuse_obstacles;
 use indexmap::IndexMap;
@@ -22,9 +22,9 @@ pub(crate) struct EtcdService {
 
 pub(crate) async fn read_instances(
     host_access: &dyn HostAccess,
-) -> Result<EtcdInstances, StepFailure> {
+) -> Result<EtcdInstances, OperationError> {
     let instances = EtcdInstances::read(host_access).await;
-    instances.map_err(|error| StepFailure::from_host_io(host_access.host(), error))
+    instances.map_err(|error| OperationError::from_host_io(host_access.host(), error))
 }
 
 impl EtcdService {
@@ -36,7 +36,7 @@ impl EtcdService {
     }
 
     /// Reads the host's etcd service. Returns `None` if no etcd was set up on the host.
-    pub(crate) async fn read(host_access: &dyn HostAccess) -> Result<Option<Self>, StepFailure> {
+    pub(crate) async fn read(host_access: &dyn HostAccess) -> Result<Option<Self>, OperationError> {
         Self::from_instances(host_access.host(), read_instances(host_access).await?)
     }
 
@@ -44,9 +44,9 @@ impl EtcdService {
     pub(crate) fn from_instances(
         host: &str,
         instances: EtcdInstances,
-    ) -> Result<Option<Self>, StepFailure> {
+    ) -> Result<Option<Self>, OperationError> {
         let member = instances.into_member();
-        let member = member.map_err(|error| StepFailure::from_host_io(host, error))?;
+        let member = member.map_err(|error| OperationError::from_host_io(host, error))?;
         Ok(member.map(Self::new))
     }
 
@@ -124,7 +124,7 @@ impl EtcdService {
         host: &str,
         files: Vec<(String, String)>,
         settings: impl IntoIterator<Item = (&'a str, &'a str)>,
-    ) -> Result<Vec<(String, String)>, StepFailure> {
+    ) -> Result<Vec<(String, String)>, OperationError> {
         let set = settings.into_iter().map(|(name, value)| {
             (
                 name.trim_start_matches("ETCD_").to_owned(),
@@ -138,7 +138,7 @@ impl EtcdService {
         let wanted: Vec<_> = set.chain(removed).collect();
 
         self.instance.edit_files(files, &wanted).map_err(|flag| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{host}: etcd's setting {flag} can't be changed where it is set"
             ))
             .hint(format!(
@@ -149,18 +149,18 @@ impl EtcdService {
     }
 
     /// Refuses a member that can't be stopped and started safely, and names the obstacle.
-    pub(crate) fn check_restart(&self, host: &str) -> Result<(), StepFailure> {
+    pub(crate) fn check_restart(&self, host: &str) -> Result<(), OperationError> {
         refuse_obstacles(host, self.instance.obstacles())
     }
 
     /// Refuses a member that can't be the template for a new member, and names the obstacle.
-    pub(crate) fn check_copy(&self, host: &str) -> Result<(), StepFailure> {
+    pub(crate) fn check_copy(&self, host: &str) -> Result<(), OperationError> {
         let all = self.instance.obstacles().into_iter();
         refuse_obstacles(host, all.filter(|obstacle| obstacle.spoils_copy).collect())
     }
 
     /// Refuses a member that can't be stopped permanently, and names the obstacle.
-    pub(crate) fn check_stop(&self, host: &str) -> Result<(), StepFailure> {
+    pub(crate) fn check_stop(&self, host: &str) -> Result<(), OperationError> {
         let all = self.instance.obstacles().into_iter();
         refuse_obstacles(
             host,
@@ -195,7 +195,11 @@ impl EtcdService {
     }
 
     /// Adds hints to `failure`: where to find etcd's log, and its last lines on the host.
-    pub(crate) async fn add_log(&self, remote: &RemoteHost, failure: StepFailure) -> StepFailure {
+    pub(crate) async fn add_log(
+        &self,
+        remote: &RemoteHost,
+        failure: OperationError,
+    ) -> OperationError {
         let log = if self.pod {
             read_pod_log(remote).await
         } else {
@@ -214,7 +218,7 @@ impl EtcdService {
 
         let log = log.unwrap_or_default();
         let hints = log.lines().map(|line| format!("etcd log: {line:.500}"));
-        hints.fold(failure.hint(self.advice()), StepFailure::hint)
+        hints.fold(failure.hint(self.advice()), OperationError::hint)
     }
 
     /// Returns a hint on where to look if etcd doesn't start or stop.
@@ -229,9 +233,9 @@ impl EtcdService {
     }
 
     /// Returns the failure for a host that lacks the Docker or the kubelet that this etcd needs.
-    pub(crate) fn refuse_missing_runtime(&self, host: &str) -> StepFailure {
+    pub(crate) fn refuse_missing_runtime(&self, host: &str) -> OperationError {
         if self.is_in_docker() {
-            return StepFailure::new(format!("{host} has no Docker to run etcd"))
+            return OperationError::new(format!("{host} has no Docker to run etcd"))
                 .hint("install Docker as the member had it, then run this command again");
         }
         no_kubelet(host)
@@ -258,8 +262,8 @@ async fn read_pod_log(remote: &RemoteHost) -> Option<String> {
 }
 
 /// Returns the failure for a host that has no kubelet to run etcd's static pod.
-pub(crate) fn no_kubelet(host: &str) -> StepFailure {
-    StepFailure::new(format!(
+pub(crate) fn no_kubelet(host: &str) -> OperationError {
+    OperationError::new(format!(
         "{host} has no kubelet to run etcd as a static pod"
     ))
     .hint("install the container runtime and the kubelet as on the other control-plane nodes, then run this command again")

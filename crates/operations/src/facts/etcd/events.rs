@@ -5,7 +5,7 @@
 //! replacement of a main member.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{OperationStep, PlanPart, SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, OperationStep, PlanPart, SharedStep, StepCheck};
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::status;
 use futures::future::{LocalBoxFuture, join_all};
@@ -42,7 +42,7 @@ pub(crate) fn find_member(instances: &EtcdInstances) -> Option<&EtcdInstance> {
 /// Connects to the etcd for events. Returns `None` if none of these hosts has a member of it.
 pub(crate) async fn open_through(
     remotes: &[RemoteHost],
-) -> Result<Option<EtcdCluster>, StepFailure> {
+) -> Result<Option<EtcdCluster>, OperationError> {
     let remotes: Vec<RemoteHost> = remotes.iter().map(select_host).collect();
     let per_host = join_all(remotes.iter().map(|remote| read_instances(remote))).await;
     if per_host
@@ -58,8 +58,8 @@ pub(crate) async fn open_through(
 
 /// Marks a failure as one of the etcd for events. Replaces its hints, because the commands that
 /// they name act on the main etcd.
-pub(crate) fn label_failure(why: StepFailure) -> StepFailure {
-    StepFailure::new(format!("{NAME}: {}", why.message))
+pub(crate) fn label_failure(why: OperationError) -> OperationError {
+    OperationError::new(format!("{NAME}: {}", why.message))
         .hint("read its log on the etcd hosts: journalctl -u 'etcd*events*'")
 }
 
@@ -120,15 +120,15 @@ impl OperationStep for EventsStep {
         self.step.point_of_no_return()
     }
 
-    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, StepFailure>> {
+    fn check(&self) -> LocalBoxFuture<'_, Result<StepCheck, OperationError>> {
         self.step.check()
     }
 
-    fn run(&self) -> LocalBoxFuture<'_, Result<(), StepFailure>> {
+    fn run(&self) -> LocalBoxFuture<'_, Result<(), OperationError>> {
         self.step.run()
     }
 
-    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, StepFailure>>> {
+    fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, OperationError>>> {
         self.step.undo()
     }
 }

@@ -1,7 +1,7 @@
 //! Matches etcd members with the hosts of the inventory.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::urls::short_name;
 use crate::hint::suggest_command;
 use kopsrun_cluster::etcd::etcd_settings::host_of;
@@ -107,7 +107,7 @@ pub fn identify_member<'a>(
     site: &ClusterSite,
     view: &'a ClusterView,
     host: &str,
-) -> Result<Option<&'a ObservedMember>, StepFailure> {
+) -> Result<Option<&'a ObservedMember>, OperationError> {
     identify(&match_group(site, view, Some(host)), view, host)
 }
 
@@ -115,7 +115,7 @@ fn identify<'a>(
     ids: &BTreeMap<String, u64>,
     view: &'a ClusterView,
     host: &str,
-) -> Result<Option<&'a ObservedMember>, StepFailure> {
+) -> Result<Option<&'a ObservedMember>, OperationError> {
     if let Some(id) = ids.get(host) {
         return Ok(view.by_id(*id));
     }
@@ -125,7 +125,7 @@ fn identify<'a>(
         return Ok(None);
     };
     let address = stray.peer_urls.first().map_or("", |url| host_of(url));
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the etcd member of {host} is unknown: it may be {}, which matches no host of the inventory",
         stray.label()
     ))
@@ -165,7 +165,7 @@ mod tests {
         hosts: &[DeclaredMember],
         view: &ClusterView,
         host: &str,
-    ) -> Result<Option<u64>, StepFailure> {
+    ) -> Result<Option<u64>, OperationError> {
         let member = identify(&match_members(hosts, view), view, host)?;
         Ok(member.map(|seen| seen.member.id))
     }

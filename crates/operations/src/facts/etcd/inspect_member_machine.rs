@@ -1,6 +1,6 @@
 //! Inspects the machine of an etcd member: its process, programs and data directory.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
 use base64::Engine as _;
 use kopsrun_cluster::etcd::etcd_instance::EtcdInstances;
@@ -73,7 +73,7 @@ impl MachineInspection {
 pub(crate) async fn inspect_machine(
     remote: &RemoteHost,
     service: &EtcdService,
-) -> Result<MachineInspection, StepFailure> {
+) -> Result<MachineInspection, OperationError> {
     let instances = read_instances(remote).await?;
     let files = MemberPaths::new(&instances, service).read(remote).await?;
     Ok(MachineInspection::new(&instances, service, files))
@@ -111,7 +111,7 @@ impl MemberPaths {
         }
     }
 
-    pub(crate) async fn read(&self, remote: &RemoteHost) -> Result<MemberFiles, StepFailure> {
+    pub(crate) async fn read(&self, remote: &RemoteHost) -> Result<MemberFiles, OperationError> {
         let script = format!(
             r#"d={}; w={}; p={}
 [ -x "$p" ] && echo "program $("$p" --version 2>/dev/null | head -n 1)"
@@ -157,7 +157,7 @@ fn parse_files(text: &str) -> MemberFiles {
 /// The observed state of an etcd member's machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MachineState {
-    Unreachable(StepFailure),
+    Unreachable(OperationError),
     /// The machine presents an SSH host key that nobody has confirmed yet.
     NewKey,
     Reachable {

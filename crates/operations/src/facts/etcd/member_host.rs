@@ -1,7 +1,7 @@
 //! Inspects a host on which an etcd member is to be restored: its processes, programs and data.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::control_plane;
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
 use crate::facts::etcd::inspect_member_machine::{self, DataDirState, MachineInspection};
@@ -154,13 +154,13 @@ impl RestoreHost {
         source: SettingsSource,
         inspection: &MachineInspection,
         tools: &RestoreTools,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let settings = service.instance.settings.clone();
         let peer_urls = settings.peer_urls();
         if peer_urls.is_empty() {
             // If etcd can't be restarted at all, that is the more useful error.
             service.check_restart(name)?;
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{name}: {} doesn't set ETCD_INITIAL_ADVERTISE_PEER_URLS",
                 settings.file
             )));
@@ -218,7 +218,10 @@ impl RestoreHost {
 
     /// Reads the current state of the data directory. One with only unrelated files counts as
     /// empty, because they don't hinder a restore.
-    pub(crate) async fn data_now(&self, site: &ClusterSite) -> Result<DataDirState, StepFailure> {
+    pub(crate) async fn data_now(
+        &self,
+        site: &ClusterSite,
+    ) -> Result<DataDirState, OperationError> {
         let remote = site.host(&self.name).await?;
         let inspection = inspect_member_machine::inspect_machine(&remote, &self.service).await?;
         Ok(if inspection.has_only_other_files {
@@ -228,13 +231,16 @@ impl RestoreHost {
         })
     }
 
-    pub(crate) async fn may_run_etcd(&self, site: &ClusterSite) -> Result<bool, StepFailure> {
+    pub(crate) async fn may_run_etcd(&self, site: &ClusterSite) -> Result<bool, OperationError> {
         let remote = site.host(&self.name).await?;
         Ok(read_instances(&remote).await?.may_run())
     }
 
     /// Returns the member's client and peer URLs that still accept connections from this host.
-    pub(crate) async fn open_ports(&self, site: &ClusterSite) -> Result<Vec<String>, StepFailure> {
+    pub(crate) async fn open_ports(
+        &self,
+        site: &ClusterSite,
+    ) -> Result<Vec<String>, OperationError> {
         use kopsrun_cluster::host_access::HostAccess;
 
         let remote = site.host(&self.name).await?;
@@ -265,7 +271,7 @@ impl RestoreHost {
 pub(crate) async fn check_control_plane(
     site: &ClusterSite,
     hosts: &[String],
-) -> Result<StepCheck, StepFailure> {
+) -> Result<StepCheck, OperationError> {
     for remote in &super::connect_all(site, hosts).await? {
         if has_stopped_components(remote).await?
             || control_plane::why_not_serving(remote).await?.is_some()
@@ -286,7 +292,7 @@ pub(crate) fn all_hosts(hosts: &[RestoreHost], control_plane_hosts: &[String]) -
 
 /// Returns whether a restore has stopped components on the host, and their manifest or unit name is
 /// still in `MANIFESTS_ASIDE`.
-async fn has_stopped_components(remote: &RemoteHost) -> Result<bool, StepFailure> {
+async fn has_stopped_components(remote: &RemoteHost) -> Result<bool, OperationError> {
     for path in list_matching(remote, MANIFESTS_ASIDE, "*").await? {
         let name = path.rsplit('/').next().unwrap_or_default();
         let is_manifest = name.starts_with("kube-") && name.strip_suffix(".yaml").is_some();
@@ -300,9 +306,11 @@ async fn has_stopped_components(remote: &RemoteHost) -> Result<bool, StepFailure
 }
 
 /// Returns the path and size in bytes of each old data directory that a restore has moved aside.
-pub(crate) async fn list_old_data(remote: &RemoteHost) -> Result<Vec<(String, u64)>, StepFailure> {
+pub(crate) async fn list_old_data(
+    remote: &RemoteHost,
+) -> Result<Vec<(String, u64)>, OperationError> {
     let settings = etcd_settings::settings(remote).await;
-    let settings = settings.map_err(|e| StepFailure::from_host_io(&remote.name, e))?;
+    let settings = settings.map_err(|e| OperationError::from_host_io(&remote.name, e))?;
     let data_dir = settings.as_ref().and_then(EtcdSettings::data_dir);
     let paths = list_matching(
         remote,

@@ -15,7 +15,7 @@ pub(crate) mod stored_members;
 pub(crate) mod upgrade_inputs;
 pub(crate) mod v2_data;
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use futures::future::{join_all, try_join_all};
 use kopsrun_cluster::RemoteHost;
@@ -24,7 +24,7 @@ use kopsrun_cluster::RemoteHost;
 pub(crate) async fn connect_all(
     site: &ClusterSite,
     names: &[String],
-) -> Result<Vec<RemoteHost>, StepFailure> {
+) -> Result<Vec<RemoteHost>, OperationError> {
     Ok(try_join_all(names.iter().map(|name| site.host(name))).await?)
 }
 
@@ -32,7 +32,7 @@ pub(crate) async fn connect_all(
 pub(crate) async fn connect_hosts(
     site: &ClusterSite,
     names: Vec<String>,
-) -> (Vec<RemoteHost>, Vec<(String, StepFailure)>) {
+) -> (Vec<RemoteHost>, Vec<(String, OperationError)>) {
     let connected = join_all(names.iter().map(|name| site.host(name))).await;
     let mut remotes = Vec::new();
     let mut unreachable = Vec::new();

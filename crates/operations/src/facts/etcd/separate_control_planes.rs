@@ -1,7 +1,7 @@
 //! Control-plane nodes that have no etcd member. A restore stops and starts them too, because their
 //! caches hold the cluster's state from before the restore.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
@@ -21,7 +21,7 @@ pub(crate) async fn run_part(
     file: StepFileRun<'_>,
     hosts: &[String],
     part: &str,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let variables = vars([
         ("etcd_is_member", json!(false)),
         ("etcd_manifests_aside", json!(MANIFESTS_ASIDE)),

@@ -1,7 +1,7 @@
 //! Connects to etcd, and reads the status that `etcd status` shows.
 
 use crate::engine;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::first_answers::collect_answers;
 use crate::facts::unrecorded::NOT_RECORDED;
@@ -44,9 +44,9 @@ pub fn advise_on_split() -> OperatorHint {
 }
 
 /// Refuses if there is a description of a split. Needed before a membership change.
-pub(crate) fn refuse_split(split: Option<&str>) -> Result<(), StepFailure> {
+pub(crate) fn refuse_split(split: Option<&str>) -> Result<(), OperationError> {
     split.map_or(Ok(()), |split| {
-        Err(StepFailure::new(split).hint(advise_on_split()))
+        Err(OperationError::new(split).hint(advise_on_split()))
     })
 }
 
@@ -157,7 +157,7 @@ impl EarlyView {
 pub(crate) async fn read_view(
     etcd: &EtcdCluster,
     early: Option<EarlyView>,
-) -> Result<ClusterView, StepFailure> {
+) -> Result<ClusterView, OperationError> {
     match early {
         Some(early) if early.hosts == etcd.gates().count() => Ok(early.view),
         _ => after_election(etcd).await,
@@ -175,7 +175,7 @@ pub(crate) async fn read_lock_holder(etcd: &EtcdCluster, view: &ClusterView) -> 
 
 /// Reads a view through a new client. A step that waits for a member needs that: the run's client
 /// knows neither the hosts that have come back, nor new certificates.
-pub(crate) async fn read_view_anew(site: &ClusterSite) -> Result<ClusterView, StepFailure> {
+pub(crate) async fn read_view_anew(site: &ClusterSite) -> Result<ClusterView, OperationError> {
     let (early, opened) = tokio::join!(EarlyView::read(site), open(site));
     let (etcd, _) = opened?;
     read_view(&etcd, early).await
@@ -202,7 +202,7 @@ pub(crate) fn quota(etcd: &EtcdCluster) -> i64 {
 
 /// Returns a view of the cluster. If a quorum runs but has no leader, waits for one for up to two
 /// election timeouts: Raft starts an election after one to two.
-pub(crate) async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, StepFailure> {
+pub(crate) async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, OperationError> {
     // etcd itself allows no more than 50 s.
     let milliseconds = setting(etcd, "ELECTION_TIMEOUT", 1000)
         .max()
@@ -236,7 +236,9 @@ pub(crate) async fn open_through(remotes: &[RemoteHost]) -> Result<EtcdCluster, 
 
 /// Connects to etcd through the hosts of the group `etcd`. Also returns the hosts that gave no
 /// access, each with the reason.
-pub async fn open(site: &ClusterSite) -> Result<(EtcdCluster, Vec<(String, String)>), StepFailure> {
+pub async fn open(
+    site: &ClusterSite,
+) -> Result<(EtcdCluster, Vec<(String, String)>), OperationError> {
     open_within(site, Duration::MAX).await
 }
 
@@ -261,7 +263,7 @@ pub async fn connect_shared(site: ClusterSite) -> Result<Arc<EtcdCluster>, Strin
 pub async fn open_within(
     site: &ClusterSite,
     each: Duration,
-) -> Result<(EtcdCluster, Vec<(String, String)>), StepFailure> {
+) -> Result<(EtcdCluster, Vec<(String, String)>), OperationError> {
     let group = crate::engine::groups::require_etcd_hosts(site)?;
     let etcd = open_through_hosts(site, group, each).await?;
     let closed = EtcdAccess::new(&etcd).list_closed();
@@ -273,7 +275,7 @@ pub(crate) async fn open_through_hosts(
     site: &ClusterSite,
     hosts: Vec<String>,
     each: Duration,
-) -> Result<EtcdCluster, StepFailure> {
+) -> Result<EtcdCluster, OperationError> {
     let connected = join_all(hosts.iter().map(|name| site.host_within(name, each))).await;
     let mut remotes = Vec::new();
     let mut unreachable = Vec::new();
@@ -281,12 +283,12 @@ pub(crate) async fn open_through_hosts(
         match result {
             Some(Ok(remote)) => remotes.push(remote),
             Some(Err(why)) => unreachable.push((name, why.into())),
-            None => unreachable.push((name, StepFailure::new("the host didn't answer in time"))),
+            None => unreachable.push((name, OperationError::new("the host didn't answer in time"))),
         }
     }
 
     let etcd = open_through(&remotes).await;
-    let mut etcd = etcd.map_err(|error| StepFailure::from_etcd(error, &unreachable))?;
+    let mut etcd = etcd.map_err(|error| OperationError::from_etcd(error, &unreachable))?;
     etcd.skips_silent_members = site.is_for_report && !unreachable.is_empty();
 
     let unreachable = unreachable.into_iter();

@@ -5,7 +5,7 @@ use super::inspect_member_machine::{DataDirState, inspect_machine};
 use super::member_host::RestoreHost;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::ETCD;
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use crate::facts::host::list_matching;
 use crate::facts::urls::host_and_port;
 use crate::hint::suggest_command;
@@ -16,7 +16,9 @@ use kopsrun_cluster::etcd::wal::{self, WalIdentity, WalPosition};
 use kopsrun_cluster::{ObservedMember, RemoteHost};
 
 /// Returns the member that wrote the host's data, or `None` if it has no identifiable member data.
-pub(crate) async fn read_identity(remote: &RemoteHost) -> Result<Option<WalIdentity>, StepFailure> {
+pub(crate) async fn read_identity(
+    remote: &RemoteHost,
+) -> Result<Option<WalIdentity>, OperationError> {
     let Some(service) = EtcdService::read(remote).await? else {
         return Ok(None);
     };
@@ -31,7 +33,7 @@ pub(crate) async fn read_identity(remote: &RemoteHost) -> Result<Option<WalIdent
 pub(crate) async fn position(
     remote: &RemoteHost,
     host: &RestoreHost,
-) -> Result<WalPosition, StepFailure> {
+) -> Result<WalPosition, OperationError> {
     read_log(remote, host, wal::position).await
 }
 
@@ -40,7 +42,7 @@ pub(crate) async fn read_log<T>(
     remote: &RemoteHost,
     host: &RestoreHost,
     read: fn(&[&[u8]]) -> T,
-) -> Result<T, StepFailure> {
+) -> Result<T, OperationError> {
     let names = list_matching(remote, &host.service.wal_dir(), "*.wal").await?;
     let names: Vec<_> = names
         .iter()
@@ -52,7 +54,7 @@ pub(crate) async fn read_log<T>(
     let fetched = host_files::fetch(remote, &names).await?;
     let tar = fetched.expose();
     let unreadable = |error: std::io::Error| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the write-ahead log on {} can't be read: {error}",
             host.name
         ))
@@ -81,7 +83,7 @@ pub(crate) async fn read_log<T>(
 pub(crate) async fn database(
     site: &ClusterSite,
     host: &RestoreHost,
-) -> Result<Result<StoredDatabase, String>, StepFailure> {
+) -> Result<Result<StoredDatabase, String>, OperationError> {
     let remote = site.host(&host.name).await?;
     let path = host.database_path();
     if remote.stat(&path).await?.is_none() {
@@ -96,7 +98,7 @@ pub(crate) async fn database(
 
     let read = tokio::task::spawn_blocking(move || snapshot::read_database(copy.path())).await;
     Ok(read
-        .map_err(|error| StepFailure::new(error.to_string()))?
+        .map_err(|error| OperationError::new(error.to_string()))?
         .map_err(|damage| damage.to_string()))
 }
 
@@ -189,8 +191,8 @@ pub(crate) fn listen_addresses(settings: &EtcdSettings) -> Vec<String> {
 
 /// Returns the failure for a host that no longer has its member's address, if the cluster can't do
 /// without it or would stop with it.
-pub(crate) fn refuse_moved_host(host: &str) -> StepFailure {
-    StepFailure::new(format!(
+pub(crate) fn refuse_moved_host(host: &str) -> OperationError {
+    OperationError::new(format!(
         "{host} no longer has the address of its etcd member, so etcd can't start there"
     ))
     .hint("give the machine its old address again, also in the inventory, then run this command again")

@@ -1,6 +1,6 @@
 //! Finds the members that an etcd database has stored as learners.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 
@@ -9,7 +9,7 @@ use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 pub(crate) async fn list_stored_learners(
     remote: &RemoteHost,
     settings: &EtcdSettings,
-) -> Result<Vec<u64>, StepFailure> {
+) -> Result<Vec<u64>, OperationError> {
     let Some(directory) = settings.data_dir() else {
         return Ok(Vec::new());
     };

@@ -1,7 +1,7 @@
 //! The member list in a member's database. etcd 3.5 serves the list of its v2 store; from 3.6 on,
 //! etcd uses the list in the database.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use kopsrun_backup::PlainFile;
 use kopsrun_cluster::EtcdCluster;
@@ -23,9 +23,9 @@ pub(crate) async fn read(
     etcd: &EtcdCluster,
     id: u64,
     host: &str,
-) -> Result<StoredMemberList, StepFailure> {
+) -> Result<StoredMemberList, OperationError> {
     let failed = |why: &dyn std::fmt::Display| {
-        StepFailure::new(format!("the database of {host} can't be read: {why}"))
+        OperationError::new(format!("the database of {host} can't be read: {why}"))
     };
     let live = etcd.members().await?;
     let own = live

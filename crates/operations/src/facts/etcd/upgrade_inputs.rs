@@ -1,6 +1,6 @@
 //! Reads what an upgrade of etcd replaces, and what it takes from the controller.
 
-use crate::engine::{StepFailure, host_files};
+use crate::engine::{OperationError, host_files};
 use kopsrun_backup::find_certificates::FileRights;
 use kopsrun_cluster::etcd::temporary_etcd::EtcdBinaries;
 use kopsrun_cluster::{ReleaseVersion, RemoteHost};
@@ -19,7 +19,7 @@ pub(crate) async fn find_release(dir: &Path) -> Option<ReleaseVersion> {
 pub(crate) async fn is_etcd_binary(
     remote: &RemoteHost,
     program: &str,
-) -> Result<bool, StepFailure> {
+) -> Result<bool, OperationError> {
     // Only an ELF binary is asked for its version: a script may start etcd, whatever its arguments.
     let magic = remote
         .query(&["od", "-An", "-tx1", "-N4", "--", program])
@@ -36,10 +36,10 @@ pub(crate) async fn is_etcd_binary(
 pub(crate) async fn read_settings_file(
     remote: &RemoteHost,
     path: &str,
-) -> Result<(String, FileRights), StepFailure> {
+) -> Result<(String, FileRights), OperationError> {
     let Some(file) = host_files::files(remote, &[path]).await?.remove(path) else {
         let host = &remote.name;
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host}: {path} is not a regular file"
         )));
     };

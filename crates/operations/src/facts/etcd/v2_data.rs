@@ -1,6 +1,6 @@
 //! Finds keys that were written through etcd's v2 API. etcd 3.6 doesn't start with them.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::etcd::member_host::RestoreHost;
 use kopsrun_cluster::machine::programs::find_programs_script;
 use kopsrun_cluster::{RemoteHost, quote};
@@ -22,7 +22,10 @@ pub(crate) enum V2Data {
 /// Checks for v2 data with the host's `etcdutl`. If that is too old, searches the files for keys
 /// below `/1/`. The raft snapshot has them as JSON. In the log they follow the request's method and
 /// a length, whose byte may look like the end of a line.
-pub(crate) async fn find(remote: &RemoteHost, host: &RestoreHost) -> Result<V2Data, StepFailure> {
+pub(crate) async fn find(
+    remote: &RemoteHost,
+    host: &RestoreHost,
+) -> Result<V2Data, OperationError> {
     let data = quote(&host.data_dir);
     let (wal, wal_flag) = match host.settings.get("WAL_DIR").map(quote) {
         Some(dir) => (dir.to_string(), format!("--wal-dir {dir}")),

@@ -1,7 +1,7 @@
 //! Access to the API server of one specific host, as opposed to any API server that answers.
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, WaitControl};
+use crate::engine::{OperationError, WaitControl};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::kube::KubeClient;
@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub async fn connect_control_plane(
     site: &ClusterSite,
     host: &str,
-) -> Result<KubeClient, StepFailure> {
+) -> Result<KubeClient, OperationError> {
     let remote = site.host(host).await?;
     Ok(KubeClient::open(vec![Arc::new(remote) as Arc<dyn HostAccess>]).await?)
 }
@@ -28,7 +28,7 @@ pub async fn answers(site: &ClusterSite, host: &str) -> bool {
 pub(crate) async fn read_version(
     site: &ClusterSite,
     host: &str,
-) -> Result<Option<ReleaseVersion>, StepFailure> {
+) -> Result<Option<ReleaseVersion>, OperationError> {
     let version = connect_control_plane(site, host).await?.version().await?;
     Ok(ReleaseVersion::parse(&version))
 }
@@ -64,10 +64,10 @@ pub(crate) async fn wait_for_apiserver(
     host: &str,
     limit: Duration,
     wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let probe = async || Ok(readiness(site, host).await);
     let on_timeout = |why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the API server on {host} isn't ready after {} s: {why}",
             limit.as_secs()
         ))
@@ -84,7 +84,9 @@ pub(crate) async fn wait_for_apiserver(
 }
 
 /// Returns the addresses of the running API servers, from the EndpointSlice of their Service.
-pub(crate) async fn list_server_addresses(kube: &KubeClient) -> Result<Vec<String>, StepFailure> {
+pub(crate) async fn list_server_addresses(
+    kube: &KubeClient,
+) -> Result<Vec<String>, OperationError> {
     let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
     let slice = kube.object(path).await?.unwrap_or_default();
     let servers = slice["endpoints"].as_array().into_iter().flatten();

@@ -1,6 +1,6 @@
 //! The record of the labels and taints that the last `apply` found in the inventory.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::kube::KubeClient;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ pub(crate) struct AppliedMarks {
 /// Reads the labels and taints that the last `apply` recorded, by node name.
 pub(crate) async fn read_applied(
     kube: &KubeClient,
-) -> Result<BTreeMap<String, AppliedMarks>, StepFailure> {
+) -> Result<BTreeMap<String, AppliedMarks>, OperationError> {
     let map = kube.config_map("kube-system", CONFIG_MAP).await?;
     let data = map.and_then(|map| map.data).unwrap_or_default();
     let parse = |(node, text): (String, String)| Some((node, serde_json::from_str(&text).ok()?));

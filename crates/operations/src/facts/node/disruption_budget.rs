@@ -3,7 +3,7 @@
 //! The pods on these nodes are protected by their own PodDisruptionBudgets, which evictions
 //! respect.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::wording::list_some;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -106,12 +106,12 @@ impl DisruptionLimit {
     }
 
     /// Returns all waves until no node waits, assuming that a node is in service after its wave.
-    pub fn waves(&self, mut nodes: Vec<BudgetNode>) -> Result<Vec<Vec<String>>, StepFailure> {
+    pub fn waves(&self, mut nodes: Vec<BudgetNode>) -> Result<Vec<Vec<String>>, OperationError> {
         let mut waves = Vec::new();
         while nodes.iter().any(|node| node.waits) {
             let wave = self.wave(&nodes);
             if wave.is_empty() {
-                return Err(StepFailure::new(describe_exhausted(&nodes)).hint(
+                return Err(OperationError::new(describe_exhausted(&nodes)).hint(
                     "repair or uncordon them first, or raise --max-unavailable or --max-per-zone",
                 ));
             }

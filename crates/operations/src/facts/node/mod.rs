@@ -14,7 +14,7 @@ pub mod parse_labels;
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{CONTROL_PLANE, control_plane_hosts};
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::hint::suggest_command;
 use crate::wording::list_some;
 use futures::future::join_all;
@@ -40,7 +40,7 @@ const KUBELET_TRACES: [&str; 3] = [
     "/var/lib/kubelet/pods",
 ];
 
-impl From<KubeError> for StepFailure {
+impl From<KubeError> for OperationError {
     fn from(error: KubeError) -> Self {
         Self::from_kube(error, &[])
     }
@@ -49,10 +49,10 @@ impl From<KubeError> for StepFailure {
 /// Connects to the control-plane hosts. Returns the reachable ones, and the others with the reason.
 pub async fn accesses(
     site: &ClusterSite,
-) -> Result<(Vec<Arc<dyn HostAccess>>, Vec<(String, StepFailure)>), StepFailure> {
+) -> Result<(Vec<Arc<dyn HostAccess>>, Vec<(String, OperationError)>), OperationError> {
     let control_plane_hosts = control_plane_hosts(site);
     if control_plane_hosts.is_empty() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the inventory group '{}' is missing or empty",
             CONTROL_PLANE[0]
         ))
@@ -73,18 +73,18 @@ pub async fn accesses(
 }
 
 /// Connects to any API server that answers.
-pub async fn open(site: &ClusterSite) -> Result<KubeClient, StepFailure> {
+pub async fn open(site: &ClusterSite) -> Result<KubeClient, OperationError> {
     if let Some(path) = &site.kubeconfig {
         return Ok(KubeClient::direct(path).await?);
     }
     let (accesses, closed) = accesses(site).await?;
     let opened = KubeClient::open(accesses).await;
-    opened.map_err(|error| StepFailure::from_kube(error, &closed))
+    opened.map_err(|error| OperationError::from_kube(error, &closed))
 }
 
 /// Connects like [`open`], but returns `None` if the hosts don't seem to run Kubernetes: the
 /// inventory has no control-plane host, or none of them provides a kubeconfig.
-pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, StepFailure> {
+pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, OperationError> {
     if site.kubeconfig.is_some() {
         return open(site).await.map(Some);
     }
@@ -124,11 +124,11 @@ pub fn check_inventory_groups(
     site: &ClusterSite,
     node: &Node,
     host: &str,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if !is_control_plane(node) || control_plane_hosts(site).iter().any(|other| other == host) {
         return Ok(());
     }
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{host} has a control-plane label or taint, but is not in the inventory group '{}'",
         CONTROL_PLANE[0]
     ))
@@ -202,12 +202,12 @@ pub(crate) fn refuse_contested(
     site: &ClusterSite,
     nodes: &[Node],
     host: &str,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let candidates = list_candidates(site, nodes, host);
     if candidates.len() < 2 {
         return Ok(());
     }
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "it is unknown which node {host} is: {} report its address",
         list_some(candidates.into_iter().map(name))
     ))
@@ -239,7 +239,7 @@ pub(crate) fn require_absent(
     site: &ClusterSite,
     nodes: &[Node],
     host: &str,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     refuse_contested(site, nodes, host)?;
     let hosts = crate::engine::groups::control_planes_and_workers(site);
     if !hosts.iter().any(|listed| listed == host)
@@ -273,7 +273,7 @@ pub(crate) fn require_absent(
                 .unwrap_or("no address")
         )
     });
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "it is unknown which node {host} is: none has its name or its address"
     ))
     .hint(format!(
@@ -292,7 +292,7 @@ pub(crate) fn require_absent(
 pub(crate) fn map_all_hosts(
     site: &ClusterSite,
     nodes: &[Node],
-) -> Result<BTreeMap<String, String>, StepFailure> {
+) -> Result<BTreeMap<String, String>, OperationError> {
     let control_plane_hosts = control_plane_hosts(site);
     let hosts = crate::engine::groups::control_planes_and_workers(site);
     let node_names: BTreeMap<_, _> = hosts
@@ -314,7 +314,7 @@ pub(crate) fn map_all_hosts(
     if others.is_empty() {
         return Ok(node_names);
     }
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "these nodes are not in their group of the inventory, and would lose the cluster: {}",
         list_some(others)
     ))
@@ -351,21 +351,21 @@ pub fn host(site: &ClusterSite, nodes: &[Node], node: &str) -> Option<String> {
 pub(crate) async fn has_kubeconfig(
     remote: &RemoteHost,
     machine: &MachineModel,
-) -> Result<bool, StepFailure> {
+) -> Result<bool, OperationError> {
     Ok(remote.stat(&machine.kubelet_kubeconfig()).await?.is_some())
 }
 
 /// Returns the machine ID, or `None` if the machine has none of the [`KUBELET_TRACES`].
 pub(crate) async fn read_kubelet_machine_id(
     machine: &RemoteHost,
-) -> Result<Option<String>, StepFailure> {
+) -> Result<Option<String>, OperationError> {
     let read_id = async { Ok(machine.query(&["cat", "/etc/machine-id"]).await?.output) };
     let (id, has_kubelet) = tokio::try_join!(read_id, has_kubelet_traces(machine))?;
     Ok(has_kubelet.then(|| id.trim().to_owned()))
 }
 
 /// Returns true if a kubelet has left files on the machine.
-pub(crate) async fn has_kubelet_traces(machine: &RemoteHost) -> Result<bool, StepFailure> {
+pub(crate) async fn has_kubelet_traces(machine: &RemoteHost) -> Result<bool, OperationError> {
     let argv = [&["ls", "-d"][..], &KUBELET_TRACES].concat();
     Ok(!machine.query(&argv).await?.output.is_empty())
 }
@@ -375,11 +375,11 @@ pub fn require_node<'a>(
     site: &ClusterSite,
     nodes: &'a [Node],
     host: &str,
-) -> Result<&'a Node, StepFailure> {
+) -> Result<&'a Node, OperationError> {
     refuse_contested(site, nodes, host)?;
     find(site, nodes, host).ok_or_else(|| {
         let all: Vec<&str> = nodes.iter().map(name).collect();
-        StepFailure::new(format!("there is no node {host}"))
+        OperationError::new(format!("there is no node {host}"))
             .suggest(host, &all)
             .hint(format!("the cluster's nodes: {}", list_some(&all)))
     })
@@ -387,11 +387,11 @@ pub fn require_node<'a>(
 
 /// # Errors
 /// The kubelet reports something that is no version.
-pub(crate) fn parse_kubelet_version(node: &Node) -> Result<ReleaseVersion, StepFailure> {
+pub(crate) fn parse_kubelet_version(node: &Node) -> Result<ReleaseVersion, OperationError> {
     let name = name(node);
     let reported = kube::kubelet_version(node).use_to_refuse_or_wait();
     ReleaseVersion::parse(reported).ok_or_else(|| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{name}: '{reported}' is not a valid kubelet version"
         ))
         .hint(

@@ -1,7 +1,7 @@
 //! Reads all that the cluster knows about the labels, annotations and taints of one node.
 
 use super::{HEALING_CONFIG_MAP, HEALING_KEY, name};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::settings::items;
 use kopsrun_cluster::kube::{KubeClient, Node, Redacted};
 use serde::{Deserialize, Serialize, Serializer};
@@ -27,7 +27,7 @@ fn record_node<S: Serializer>(node: &Node, record: S) -> Result<S::Ok, S::Error>
 
 impl NodeDetails {
     /// Reads the node `listed` again. If it has just been deleted, `listed` stands for it.
-    pub(crate) async fn read(kube: &KubeClient, listed: Node) -> Result<Self, StepFailure> {
+    pub(crate) async fn read(kube: &KubeClient, listed: Node) -> Result<Self, OperationError> {
         let path = format!("/apis/storage.k8s.io/v1/csinodes/{}", name(&listed));
         // Trust only kube-system: a tenant may be able to write in another namespace.
         let healing = kube.config_map("kube-system", HEALING_CONFIG_MAP);

@@ -2,7 +2,7 @@
 //! its name, but the machine by the address in the inventory.
 
 use super::{internal_addresses, name};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::kube::{Node, is_on, machine_id};
 
 /// The node to which a machine belongs, relative to the node that is expected on it.
@@ -17,7 +17,7 @@ pub(crate) enum MachineOwner<'a> {
 
 impl MachineOwner<'_> {
     /// Refuses if the machine at the address of `host` is that of another node than `own`.
-    pub(crate) fn refuse_other_node(&self, own: &Node, host: &str) -> Result<(), StepFailure> {
+    pub(crate) fn refuse_other_node(&self, own: &Node, host: &str) -> Result<(), OperationError> {
         let Self::OtherNode(other) = self else {
             return Ok(());
         };
@@ -70,12 +70,12 @@ fn has_any_address(node: &Node, addresses: &[String]) -> bool {
 }
 
 /// Builds the refusal of a host whose address leads to `whose` machine.
-pub(crate) fn refuse_address(own: &Node, host: &str, whose: &str) -> StepFailure {
+pub(crate) fn refuse_address(own: &Node, host: &str, whose: &str) -> OperationError {
     let address = internal_addresses(own)
         .use_for_display()
         .next()
         .unwrap_or("no address");
-    StepFailure::new(format!(
+    OperationError::new(format!(
         "the inventory's address of {host} leads to {whose}"
     ))
     .hint(format!(

@@ -1,26 +1,28 @@
 //! Parses labels and taints in kubectl's syntax: `key=value`, `key=value:NoSchedule`, and a
 //! trailing `-` for removal.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::kube::NodeTaint;
 use std::collections::BTreeMap;
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
 /// Parses label arguments into a map from key to new value. `None` removes the label.
-pub fn labels(words: &[String]) -> Result<BTreeMap<String, Option<String>>, StepFailure> {
+pub fn labels(words: &[String]) -> Result<BTreeMap<String, Option<String>>, OperationError> {
     let mut labels = BTreeMap::new();
     for word in words {
         let (key, value) = match (word.split_once('='), word.strip_suffix('-')) {
             (Some((key, value)), _) => (key, Some(value.to_owned())),
             (None, Some(key)) => (key, None),
             (None, None) => {
-                return Err(StepFailure::new(format!("'{word}' is not a valid label"))
-                    .hint("key=value sets a label, key- removes it"));
+                return Err(
+                    OperationError::new(format!("'{word}' is not a valid label"))
+                        .hint("key=value sets a label, key- removes it"),
+                );
             }
         };
         if key.is_empty() {
-            return Err(StepFailure::new(format!("'{word}' has no key")));
+            return Err(OperationError::new(format!("'{word}' has no key")));
         }
         labels.insert(key.to_owned(), value);
     }
@@ -47,7 +49,7 @@ pub(crate) fn is_valid(key: &str, value: &str) -> bool {
 
 /// Returns the taints `now` after the changes in `words`. A new taint replaces one with the same
 /// key and effect.
-pub fn taints(now: &[NodeTaint], words: &[String]) -> Result<Vec<NodeTaint>, StepFailure> {
+pub fn taints(now: &[NodeTaint], words: &[String]) -> Result<Vec<NodeTaint>, OperationError> {
     let mut taints = now.to_vec();
     for word in words {
         let (word, is_removal) = match word.strip_suffix('-') {
@@ -58,9 +60,11 @@ pub fn taints(now: &[NodeTaint], words: &[String]) -> Result<Vec<NodeTaint>, Ste
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         let known = EFFECTS.contains(&effect) || is_removal && effect.is_empty();
         if key.is_empty() || !known {
-            return Err(StepFailure::new(format!("'{word}' is not a valid taint"))
-                .hint("key=value:NoSchedule sets a taint, key- or key:NoSchedule- removes it")
-                .hint(format!("valid effects: {}", EFFECTS.join(", "))));
+            return Err(
+                OperationError::new(format!("'{word}' is not a valid taint"))
+                    .hint("key=value:NoSchedule sets a taint, key- or key:NoSchedule- removes it")
+                    .hint(format!("valid effects: {}", EFFECTS.join(", "))),
+            );
         }
 
         taints.retain(|taint| taint.key != key || !effect.is_empty() && taint.effect != effect);

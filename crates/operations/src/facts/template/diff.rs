@@ -4,7 +4,7 @@ pub use super::compare_nodes::NodeDifference;
 use super::compare_nodes::NodeSoftware;
 use super::node_system::ProgramCheck;
 use super::template_node::TemplateNode;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::addresses;
@@ -21,7 +21,7 @@ const READS_AT_ONCE: usize = 32;
 pub async fn diff_nodes(
     site: &ClusterSite,
     hosts: [&str; 2],
-) -> Result<Vec<NodeDifference>, StepFailure> {
+) -> Result<Vec<NodeDifference>, OperationError> {
     let all = addresses::list_nodes(site, &node::open(site).await?).await?;
     let control_plane_hosts = groups::control_plane_hosts(site);
     let is_control_plane = hosts
@@ -29,7 +29,7 @@ pub async fn diff_nodes(
         .all(|host| control_plane_hosts.iter().any(|other| other == host));
 
     let [one, other] =
-        hosts.map(|host| Ok::<_, StepFailure>((host, node::require_node(site, &all, host)?)));
+        hosts.map(|host| Ok::<_, OperationError>((host, node::require_node(site, &all, host)?)));
     compare_hosts(
         site,
         [one?, other?],
@@ -44,7 +44,7 @@ pub(crate) async fn compare_hosts(
     hosts: [(&str, &Node); 2],
     is_control_plane: bool,
     check: ProgramCheck,
-) -> Result<Vec<NodeDifference>, StepFailure> {
+) -> Result<Vec<NodeDifference>, OperationError> {
     let [one, other] =
         hosts.map(|(host, node)| read_host(site, host, node, is_control_plane, check));
     let (one, other) = tokio::try_join!(one, other)?;
@@ -57,7 +57,7 @@ async fn read_host(
     node: &Node,
     is_control_plane: bool,
     check: ProgramCheck,
-) -> Result<TemplateNode, StepFailure> {
+) -> Result<TemplateNode, OperationError> {
     let read = TemplateNode::read(site, host, node, is_control_plane, check);
     let template = Box::pin(read).await?;
     template.map_err(|obstacle| obstacle.to_failure(host))

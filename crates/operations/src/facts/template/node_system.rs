@@ -1,7 +1,7 @@
 //! The system below a node's components: programs, the packages that own them, and kernel settings.
 //! All values are reported by the host and are not trusted.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::new_machine::USUAL_MODULES;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_safe_types::foreign::HostPath;
@@ -149,7 +149,7 @@ impl NodeSystem {
     pub(crate) async fn read(
         remote: &RemoteHost,
         query: &SystemQuery,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let [files, programs, named, commands] =
             [&query.files, &query.programs, &query.named, &query.commands].map(|words| {
                 let words: Vec<_> = words

@@ -1,6 +1,6 @@
 //! Finds the package sources from which a template node can get its packages again.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::proxy;
 use kopsrun_cluster::quote;
@@ -23,7 +23,7 @@ impl PackageOffers {
         site: &ClusterSite,
         host: &str,
         packages: &str,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let script = format!(
             "packages={}\n{}",
             quote(packages),

@@ -1,6 +1,6 @@
 //! Reads the files of a replaced node, and those of its template, from one backup set.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::cluster_identity::sets_of_this_cluster;
 use kopsrun_backup::BackupSet;
@@ -44,7 +44,7 @@ impl SavedFiles {
         site: &ClusterSite,
         old_node: &WantedArchive,
         template: &WantedArchive,
-    ) -> Result<Option<Self>, StepFailure> {
+    ) -> Result<Option<Self>, OperationError> {
         let mut sets = kopsrun_backup::list(&site.backups)?.sets;
         sets.retain(|set| old_node.is_in(set) && template.is_in(set));
         if !sets.is_empty() {
@@ -58,7 +58,7 @@ impl SavedFiles {
             let (tar, _) = set.read_verified_archive(host, &site.backup_keys)?;
             std::fs::read(tar.path())
                 .and_then(|tar| find_certificates::files(&tar))
-                .map_err(|error| StepFailure::new(format!("{}: {error}", set.manifest.set)))
+                .map_err(|error| OperationError::new(format!("{}: {error}", set.manifest.set)))
         };
         Ok(Some(Self {
             set: set.manifest.set.to_string(),

@@ -8,7 +8,7 @@ use super::container_runtime::{
 use super::node_system::{NodeSystem, ProgramCheck, SystemQuery};
 use super::settings_summary::{SettingsSummary, record_kubeconfig};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups, host_files};
+use crate::engine::{OperationError, groups, host_files};
 use crate::facts::api_route::endpoint_change::EndpointChange;
 use crate::facts::certs::credential_file::{
     JWT_START, PemBlock, has_kubeconfig_token, parse_sections,
@@ -108,11 +108,11 @@ pub(crate) enum TemplateObstacle {
 }
 
 impl TemplateObstacle {
-    pub(crate) fn to_failure(&self, host: &str) -> StepFailure {
+    pub(crate) fn to_failure(&self, host: &str) -> OperationError {
         match self {
             Self::UnusualLayout(obstacles) => describe_obstacles(host, obstacles),
             Self::StoppedKubelet => {
-                StepFailure::new(format!("the kubelet is not running on {host}"))
+                OperationError::new(format!("the kubelet is not running on {host}"))
             }
         }
     }
@@ -154,7 +154,7 @@ impl TemplateNode {
         node: &Node,
         is_control_plane: bool,
         check: ProgramCheck,
-    ) -> Result<Result<Self, TemplateObstacle>, StepFailure> {
+    ) -> Result<Result<Self, TemplateObstacle>, OperationError> {
         let remote = site.host(host).await?;
         let services: Vec<&str> = if is_control_plane {
             CONTROL_PLANE_SERVICES.iter().chain(NODE).copied().collect()
@@ -163,7 +163,7 @@ impl TemplateNode {
         };
         let machine = MachineModel::read_with_runtime(&remote)
             .await
-            .map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
+            .map_err(|error| OperationError::from_host_io(&remote.name, error))?;
         let obstacles = list_node_obstacles(&machine, is_control_plane);
         if !obstacles.is_empty() {
             return Ok(Err(TemplateObstacle::UnusualLayout(obstacles)));
@@ -211,7 +211,7 @@ impl TemplateNode {
         let mut files = read_template_files(&remote, &machine, &system, is_control_plane).await?;
         // Each node has its own kubelet kubeconfig, so it is not copied with the other files.
         let kubeconfig = files.remove(&kubeconfig_path).ok_or_else(|| {
-            StepFailure::new(format!("{}: {kubeconfig_path} can't be read", remote.name))
+            OperationError::new(format!("{}: {kubeconfig_path} can't be read", remote.name))
         })?;
         let has_same_role =
             groups::control_plane_hosts(site).contains(&remote.name) == is_control_plane;
@@ -273,7 +273,7 @@ async fn read_template_files(
     machine: &MachineModel,
     system: &NodeSystem,
     is_control_plane: bool,
-) -> Result<BTreeMap<String, HostFile>, StepFailure> {
+) -> Result<BTreeMap<String, HostFile>, OperationError> {
     let mut paths = system.settings.clone();
     // The first worker node copies the kubelet of a control-plane node, but gets neither its static
     // pods nor the files that they name.
@@ -374,7 +374,7 @@ pub(crate) fn belongs_to_control_plane(path: &str) -> bool {
 async fn fetch(
     remote: &RemoteHost,
     paths: &BTreeSet<String>,
-) -> Result<BTreeMap<String, HostFile>, StepFailure> {
+) -> Result<BTreeMap<String, HostFile>, OperationError> {
     let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
     host_files::files(remote, &paths).await
 }
@@ -466,7 +466,7 @@ fn build_query<'a>(
 async fn add_endpoint_services(
     remote: &RemoteHost,
     query: &mut SystemQuery,
-) -> Result<Option<String>, StepFailure> {
+) -> Result<Option<String>, OperationError> {
     let haproxy = remote.query(&["systemctl", "is-active", "haproxy"]).await?;
     // keepalived counts also while it is only enabled: a new node is compared with the others before it starts there.
     let mut keepalived = host_files::files(remote, &[KEEPALIVED_CONFIG]).await?;
@@ -514,7 +514,7 @@ async fn add_runtime(
     runtime: ContainerRuntime,
     services: &[&ComponentState],
     query: &mut SystemQuery,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let mut paths: BTreeSet<_> = runtime
         .settings()
         .iter()

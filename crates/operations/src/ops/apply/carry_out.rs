@@ -8,7 +8,7 @@ use super::{ApplyOptions, collect_facts, leaving_hosts};
 use crate::OperationRequest;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::configuration::CLUSTER;
 use crate::facts::controllers;
 use crate::facts::node;
@@ -53,7 +53,7 @@ pub(crate) struct Reconciliation {
     pub(super) notes: Vec<String>,
     pub(super) actions: Vec<ApplyAction>,
     /// The note about the backup that the actions need, or the refusal if there is no such backup.
-    pub(super) backup: Result<Option<String>, StepFailure>,
+    pub(super) backup: Result<Option<String>, OperationError>,
     /// The report of a refused plan, or of the action that failed.
     pub(super) failure: OnceLock<OperationReport>,
 }
@@ -143,15 +143,15 @@ struct ActionStep {
     index: usize,
 }
 
-async fn run_action(step: &ActionStep) -> Result<String, StepFailure> {
+async fn run_action(step: &ActionStep) -> Result<String, OperationError> {
     let reconciliation = &step.reconciliation;
     let context = &reconciliation.context;
     let ended = context
         .run_first_action(&reconciliation.facts, &reconciliation.actions[step.index..])
         .await;
-    let report = ended
-        .or_else(OperationStop::into_report)
-        .map_err(|error| StepFailure::new(format!("the run record can't be written: {error}")))?;
+    let report = ended.or_else(OperationStop::into_report).map_err(|error| {
+        OperationError::new(format!("the run record can't be written: {error}"))
+    })?;
 
     if report.end == RunEnd::Done {
         return Ok(report.message.unwrap_or_default());
@@ -182,7 +182,7 @@ impl ApplyContext {
         &self,
         facts: &DriftFacts,
         actions: &[ApplyAction],
-    ) -> Result<RunContext, StepFailure> {
+    ) -> Result<RunContext, OperationError> {
         let mut site = leaving_hosts::include_hosts(&self.cx.site, &list_leaving(facts, actions))?;
         site.shown_plan = None;
         Ok(self.cx.with_site(site))
@@ -271,9 +271,11 @@ impl ApplyContext {
         // `upgrade` checks the window for each node, and finishes a half-upgraded node at any time.
         if let Some(window) = &self.options.rolling.window
             && action.kind != DifferenceKind::Upgrade
-            && !window.is_open(Timestamp::now()).map_err(StepFailure::new)?
+            && !window
+                .is_open(Timestamp::now())
+                .map_err(OperationError::new)?
         {
-            return Err(StepFailure::new("the maintenance window is closed")
+            return Err(OperationError::new("the maintenance window is closed")
                 .hint("run the same command in the next window to continue")
                 .into());
         }
@@ -282,7 +284,7 @@ impl ApplyContext {
         {
             kopsrun_health::prometheus::gate(url, query)
                 .await
-                .map_err(StepFailure::new)?;
+                .map_err(OperationError::new)?;
         }
 
         if action.kind == DifferenceKind::Remove {
@@ -335,7 +337,7 @@ impl ApplyContext {
                     live.marks.put_on(&kube, name).await?;
                 }
             }
-            Ok::<_, StepFailure>(())
+            Ok::<_, OperationError>(())
         };
         let result = relabel.await;
 
@@ -346,7 +348,7 @@ impl ApplyContext {
 
     /// Compares the cluster with the inventory again. Returns the final message, or fails if
     /// differences remain.
-    async fn verify_result(&self, has_restarted: bool) -> Result<String, StepFailure> {
+    async fn verify_result(&self, has_restarted: bool) -> Result<String, OperationError> {
         let context = self.with_new_clients();
         let facts = StateReader::new(&context.cx)
             .decide(|state| context.describe_cluster(state))
@@ -366,7 +368,7 @@ impl ApplyContext {
         let left = drift.describe_differences();
         if !left.is_empty() || !drift.problems.is_empty() {
             let why = "all steps are done, but the cluster still differs from the inventory";
-            return Err(StepFailure::new(why).hints(left).hints(drift.problems));
+            return Err(OperationError::new(why).hints(left).hints(drift.problems));
         }
 
         self.options.record_or_warn(&self.cx).await;

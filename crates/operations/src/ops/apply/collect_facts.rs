@@ -7,7 +7,7 @@ use super::node_marks::{self, MarkChanges};
 use super::{ApplyOptions, declared_settings, leaving_hosts};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::host_members;
 use crate::facts::node;
 use crate::facts::node::applied_marks::AppliedMarks;
@@ -104,7 +104,7 @@ pub(super) fn member_standing(seen: &ObservedMember) -> MemberStanding {
 fn require_quorum(state: &ClusterState) -> PlanResult<&ClusterView> {
     let view = state.etcd()?;
     if view.stale || !view.voters().has_quorum() {
-        return Err(StepFailure::new("etcd has lost its quorum")
+        return Err(OperationError::new("etcd has lost its quorum")
             .hint(suggest_command(
                 "recover it with the least data loss",
                 "kopsrun recover",
@@ -145,7 +145,7 @@ impl<'a> LiveCluster<'a> {
             .collect();
         if declared_nodes.is_empty() && !nodes.is_empty() {
             return Err(
-                StepFailure::new("no host of the inventory is a node of this cluster")
+                OperationError::new("no host of the inventory is a node of this cluster")
                     .hint("check --inventory and --kubeconfig")
                     .hint("if the nodes have other names than their hosts, set `ip` for each host")
                     .into(),

@@ -4,7 +4,7 @@ use super::ApplyOptions;
 use super::collect_facts::LiveCluster;
 use super::compare::{DifferenceKind, HostDifference};
 use super::facts::{DeclaredHost, MachineFinding, SettingsFindings};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::facts::api_route::declared_endpoint::compare_endpoint;
@@ -117,7 +117,7 @@ fn add_inventory_notes(
     spec: &ClusterSpec,
     hosts: &[String],
     found: &mut SettingsFindings,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     found
         .notes
         .extend(crate::facts::inventory_names::warn_of_ignored(site));

@@ -5,7 +5,7 @@
 
 use super::collect_facts::{LiveCluster, member_standing};
 use super::facts::{MemberStanding, SurplusHost};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::tagged_playbook::vars;
@@ -151,7 +151,7 @@ fn find_recorded_host<'a>(
 pub(super) fn include_hosts(
     site: &ClusterSite,
     hosts: &[&SurplusHost],
-) -> Result<ClusterSite, StepFailure> {
+) -> Result<ClusterSite, OperationError> {
     let mut inventory = (*site.inventory).clone();
     for host in hosts {
         let name = &host.name;
@@ -213,8 +213,8 @@ pub(super) fn check_way(host: &SurplusHost, is_group: bool) -> Result<IpAddr, &'
         .ok_or("the cluster has no IP address for it")
 }
 
-fn advise_listing(name: &str, why: &str) -> StepFailure {
-    StepFailure::new(why)
+fn advise_listing(name: &str, why: &str) -> OperationError {
+    OperationError::new(why)
         .hint(format!(
             "keep {name} in the inventory, but in none of the cluster's groups, until it is removed"
         ))
@@ -263,7 +263,11 @@ pub(super) fn verify_machine(
     Ok(())
 }
 
-fn refuse_unreachable(host: &SurplusHost, address: &str, mut why: StepFailure) -> StepFailure {
+fn refuse_unreachable(
+    host: &SurplusHost,
+    address: &str,
+    mut why: OperationError,
+) -> OperationError {
     let name = &host.name;
     why.message = format!(
         "{name} can't be removed without SSH to {address}: {}",

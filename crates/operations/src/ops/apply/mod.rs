@@ -21,7 +21,7 @@ pub use compare::{ClusterDrift, DifferenceKind, HostDifference};
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationPlan, RunContext, StepFailure, StepsEnd, locks};
+use crate::engine::{OperationError, OperationPlan, RunContext, StepsEnd, locks};
 use crate::facts::addresses;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
@@ -112,7 +112,7 @@ impl ApplyOptions {
 
 /// Returns the differences between the cluster and the inventory. Changes nothing and records no
 /// run.
-pub async fn find_drift(site: &ClusterSite) -> Result<ClusterDrift, StepFailure> {
+pub async fn find_drift(site: &ClusterSite) -> Result<ClusterDrift, OperationError> {
     let spec = ClusterSpec::read(site)?;
     let mut reader = StateReader::without_run(site);
     if !reader.decide(|state| has_cluster(site, state)).await? {
@@ -275,7 +275,7 @@ impl ApplyOptions {
         state: &ClusterState,
     ) -> PlanResult<ClusterCreation> {
         let refusal = |why| {
-            StepFailure::new(format!("the hosts have no complete cluster, and {why}"))
+            OperationError::new(format!("the hosts have no complete cluster, and {why}"))
                 .hint(suggest_command("to create a new cluster", "kopsrun apply"))
                 .hint(suggest_command(
                     "to bring a lost cluster back from a backup set instead",

@@ -6,7 +6,7 @@
 //! removed.
 
 use super::ApplyOptions;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::variables;
@@ -75,7 +75,7 @@ impl MarkChanges {
         self.labels.is_empty() && self.taints.is_empty()
     }
 
-    pub(super) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), StepFailure> {
+    pub(super) async fn put_on(&self, kube: &KubeClient, name: &str) -> Result<(), OperationError> {
         if !self.taints.is_empty() {
             retaint(kube, name, |current| {
                 parse_labels::taints(current, &self.taints)
@@ -105,13 +105,13 @@ impl fmt::Display for MarkChanges {
 
 /// Reads the host's labels and taints from the inventory. Refuses a variable of the wrong shape: if
 /// it counted as empty, labels would be removed.
-pub(super) fn read_declared(site: &ClusterSite, host: &str) -> Result<NodeMarks, StepFailure> {
+pub(super) fn read_declared(site: &ClusterSite, host: &str) -> Result<NodeMarks, OperationError> {
     let wrong = |name, expected| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{host}: `{name}` in the inventory must be {expected}"
         ))
     };
-    let read = |name| Ok::<_, StepFailure>(site.variable(host, name)?.unwrap_or(Json::Null));
+    let read = |name| Ok::<_, OperationError>(site.variable(host, name)?.unwrap_or(Json::Null));
     if !matches!(read(variables::NODE_LABELS)?, Json::Null | Json::Object(_)) {
         return Err(wrong("node_labels", "a mapping such as {disk: ssd}"));
     }
@@ -130,7 +130,7 @@ pub(super) async fn record(
     site: &ClusterSite,
     kube: &KubeClient,
     options: &ApplyOptions,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let nodes = kube.nodes().await?;
     let change = |map: &mut ConfigMap| {
         let before = map.data.clone().unwrap_or_default();

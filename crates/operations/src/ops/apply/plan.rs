@@ -8,7 +8,7 @@ use super::ApplyOptions;
 use super::action::ApplyAction;
 use super::compare::{ClusterDrift, DifferenceKind};
 use super::facts::{DeclaredHost, DriftFacts, MemberStanding, SurplusHost};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::configuration::CLUSTER;
 use crate::hint::{suggest_command, suggest_options};
 use crate::wording::count_of;
@@ -29,9 +29,9 @@ pub(super) fn plan(
     facts: &DriftFacts,
     drift: &ClusterDrift,
     options: &ApplyOptions,
-) -> Result<ApplyPlan, StepFailure> {
+) -> Result<ApplyPlan, OperationError> {
     if let Some((first, others)) = drift.problems.split_first() {
-        return Err(StepFailure::new(first.to_string()).hints(others.iter().cloned()));
+        return Err(OperationError::new(first.to_string()).hints(others.iter().cloned()));
     }
 
     let mut plan = ApplyPlan {
@@ -114,7 +114,7 @@ impl ApplyPlan {
         &mut self,
         facts: &'a DriftFacts,
         options: &ApplyOptions,
-    ) -> Result<Vec<&'a SurplusHost>, StepFailure> {
+    ) -> Result<Vec<&'a SurplusHost>, OperationError> {
         let mut leaving: Vec<&SurplusHost> = facts.surplus.iter().collect();
         let names = leaving
             .iter()
@@ -130,10 +130,10 @@ impl ApplyPlan {
                 leaving.clear();
             }
             Some(_) if options.is_limited => {
-                return Err(StepFailure::new("--prune can't be used with --limit"));
+                return Err(OperationError::new("--prune can't be used with --limit"));
             }
             Some(most) if count > most => {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{} would be removed, but --max-prune is {most}: {names}",
                     count_of(count, "host")
                 ))
@@ -161,13 +161,13 @@ impl ApplyPlan {
 
     fn change_voters(
         &mut self,
-        change: impl FnOnce(VoterCount) -> Result<VoterCount, StepFailure>,
-    ) -> Result<(), StepFailure> {
+        change: impl FnOnce(VoterCount) -> Result<VoterCount, OperationError>,
+    ) -> Result<(), OperationError> {
         self.voters = self.voters.map(change).transpose()?;
         Ok(())
     }
 
-    fn remove_host(&mut self, host: &SurplusHost) -> Result<(), StepFailure> {
+    fn remove_host(&mut self, host: &SurplusHost) -> Result<(), OperationError> {
         let name = &host.name;
         self.change_voters(|current| {
             let after = match host.member {
@@ -175,7 +175,7 @@ impl ApplyPlan {
                 Some(MemberStanding::Learner) => current.step(MembershipChange::RemoveLearner),
                 Some(MemberStanding::Dead) => may_remove(current, true),
                 Some(MemberStanding::Healthy) if current.total <= MIN_VOTERS => {
-                    return Err(StepFailure::new(format!(
+                    return Err(OperationError::new(format!(
                         "{name} can't be removed: etcd would have {}, with a failure tolerance of 0",
                         count_of(current.total.saturating_sub(1), "voter")
                     ))
@@ -183,19 +183,19 @@ impl ApplyPlan {
                 }
                 Some(MemberStanding::Healthy) => may_remove(current, false),
             };
-            after.map_err(|why| StepFailure::new(format!("{name} can't be removed: {why}")))
+            after.map_err(|why| OperationError::new(format!("{name} can't be removed: {why}")))
         })?;
         let needs_backup = host.member.is_some() && !host.is_down;
         self.add(DifferenceKind::Remove, vec![name.clone()], needs_backup);
         Ok(())
     }
 
-    fn join_server(&mut self, host: &DeclaredHost) -> Result<(), StepFailure> {
+    fn join_server(&mut self, host: &DeclaredHost) -> Result<(), OperationError> {
         let name = &host.name;
         self.change_voters(|current| {
             let after = match host.member {
                 None if host.wants_member && (current.dead() > 0 || current.learners > 0) => {
-                    return Err(StepFailure::new(format!(
+                    return Err(OperationError::new(format!(
                         "{name} can't join etcd while a member is unhealthy or a learner"
                     ))
                     .hint(suggest_command("see which", "kopsrun etcd status")));
@@ -206,7 +206,7 @@ impl ApplyPlan {
                 Some(MemberStanding::Learner) => current.step(MembershipChange::Promote),
                 _ => Ok(current),
             };
-            after.map_err(|why| StepFailure::new(format!("{name} can't join etcd: {why}")))
+            after.map_err(|why| OperationError::new(format!("{name} can't join etcd: {why}")))
         })?;
         self.add(DifferenceKind::Join, vec![name.clone()], host.wants_member);
         Ok(())
@@ -217,7 +217,7 @@ impl ApplyPlan {
         facts: &DriftFacts,
         drift: &ClusterDrift,
         options: &ApplyOptions,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let outdated = drift.hosts_with(DifferenceKind::Upgrade);
         if outdated.is_empty() {
             return Ok(());
@@ -234,7 +234,7 @@ impl ApplyPlan {
         if let Some(server) = facts.surplus.iter().find(|host| host.is_control_plane)
             && options.prune.is_none()
         {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "the control-plane node {} is not in the inventory's groups, so it would keep its old version",
                 server.name
             ))
@@ -249,7 +249,7 @@ impl ApplyPlan {
         if let Some(oldest) = oldest.filter(|oldest| oldest.minor + 1 < version.minor)
             && options.via.is_empty()
         {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "the control plane runs v{oldest}, and can't skip a minor version on its way to v{version}"
             ))
             .hint("raise `kube_version` by one minor version at a time, or name the releases in between with --via"));

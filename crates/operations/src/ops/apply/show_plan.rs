@@ -6,7 +6,7 @@ use super::carry_out::{ApplyContext, Reconciliation, RequestPurpose};
 use super::compare::{self, DifferenceKind};
 use super::facts::DriftFacts;
 use super::{collect_facts, leaving_hosts, plan};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::ops::upgrade::EDITS_IN_THE_WAY;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, StateReader, collect_all};
@@ -40,7 +40,7 @@ impl Reconciliation {
     }
 
     /// Drops all actions. The notes stay, so the differences are shown even if the plan is refused.
-    fn refuse_plan(&mut self, why: StepFailure) {
+    fn refuse_plan(&mut self, why: OperationError) {
         self.actions.clear();
         self.failure = OnceLock::from(OperationReport::from_refusal(why));
     }
@@ -176,7 +176,7 @@ impl ApplyContext {
         &self,
         facts: &DriftFacts,
         actions: &[ApplyAction],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let leaving = super::carry_out::list_leaving(facts, actions);
         if leaving.is_empty() {
             return Ok(());

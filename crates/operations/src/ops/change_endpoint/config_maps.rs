@@ -2,7 +2,7 @@
 
 use super::nodes::replace_servers;
 use super::{EndpointContext, format_address};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::api_route::declared_endpoint::ENDPOINTS_IN_USE;
 use crate::facts::settings::{self, CLUSTER_CONFIGURATION, items, to_text};
 use crate::ops::configure::config_maps::{NAMESPACE, edit, edit_in};
@@ -16,7 +16,7 @@ const KUBE_PROXY: &str = "/apis/apps/v1/namespaces/kube-system/daemonsets/kube-p
 
 impl EndpointContext {
     /// Annotates kubeadm's ConfigMap with all endpoints that nodes may use during the change.
-    pub(super) async fn note_endpoints(&self) -> Result<String, StepFailure> {
+    pub(super) async fn note_endpoints(&self) -> Result<String, OperationError> {
         let all = self
             .former
             .iter()
@@ -38,7 +38,7 @@ impl EndpointContext {
 
     /// Writes the new endpoint to `cluster-info` and kube-proxy's ConfigMap, and restarts
     /// kube-proxy.
-    pub(super) async fn update_clients(&self) -> Result<String, StepFailure> {
+    pub(super) async fn update_clients(&self) -> Result<String, OperationError> {
         let kube = self.cx.kube().await?;
         let replace = |map: &mut ConfigMap| {
             for (_, text) in map.data.iter_mut().flatten() {
@@ -71,7 +71,7 @@ impl EndpointContext {
                 .ok_or(format!("{done} of {all} pods are new and ready")))
         };
         let on_timeout = |why| {
-            StepFailure::new(format!("kube-proxy has not restarted: {why}"))
+            OperationError::new(format!("kube-proxy has not restarted: {why}"))
                 .hint("check its pods: kubectl -n kube-system describe daemonset kube-proxy")
         };
         let limit = Duration::from_secs(300 + 30 * self.nodes.len() as u64);
@@ -87,7 +87,7 @@ impl EndpointContext {
             .await
     }
 
-    pub(super) async fn update_kubeadm(&self) -> Result<String, StepFailure> {
+    pub(super) async fn update_kubeadm(&self) -> Result<String, OperationError> {
         let (name, key) = CLUSTER_CONFIGURATION;
         let write = |map: &mut ConfigMap| {
             map.metadata

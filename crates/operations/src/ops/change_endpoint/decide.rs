@@ -2,7 +2,7 @@
 
 use super::{EndpointContext, EndpointFindings, format_address};
 use crate::engine::report::OperationReport;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::address_mentions::mentions_any;
 use crate::facts::api_route::declared_endpoint::{ServerAddress, compare_endpoint, parse_endpoint};
 use crate::facts::certs::host_credentials::HostCredentials;
@@ -68,10 +68,10 @@ pub(super) fn decide(cx: &RunContext, state: &ClusterState) -> PlanResult<Endpoi
     })
 }
 
-fn require_endpoint(wanted: &str) -> Result<ServerAddress, StepFailure> {
+fn require_endpoint(wanted: &str) -> Result<ServerAddress, OperationError> {
     let new = parse_endpoint(wanted).filter(|new| format_address(new) == wanted);
     new.ok_or_else(|| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the inventory's API endpoint {wanted} must be a name or an address, with a port"
         ))
     })
@@ -87,7 +87,7 @@ struct ServingApiServer<'a> {
 
 fn require_api_server(host: ClusterHost<'_>) -> PlanResult<ServingApiServer<'_>> {
     let Some((address, port)) = control_plane::api_address(host.machine()?) else {
-        let why = StepFailure::new(format!("the API server on {} is not running", host.name));
+        let why = OperationError::new(format!("the API server on {} is not running", host.name));
         return Err(why
             .hint(suggest_command("see what to do", "kopsrun doctor"))
             .into());
@@ -100,7 +100,7 @@ fn require_api_server(host: ClusterHost<'_>) -> PlanResult<ServingApiServer<'_>>
 }
 
 /// Refuses a kubelet's kubeconfig in which the server can't be replaced.
-fn require_server_line(name: &str, credentials: &HostCredentials) -> Result<(), StepFailure> {
+fn require_server_line(name: &str, credentials: &HostCredentials) -> Result<(), OperationError> {
     let kubeconfig = credentials.machine.kubelet_kubeconfig();
     let has_line = credentials
         .find_named(&kubeconfig)
@@ -111,7 +111,7 @@ fn require_server_line(name: &str, credentials: &HostCredentials) -> Result<(), 
     if has_line {
         return Ok(());
     }
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{name}: {kubeconfig} has no line that begins with `server:`"
     )))
 }
@@ -166,7 +166,7 @@ impl EndpointContext {
         let new = format_address(&self.new);
         let refusal = match host.certificate_of_server(&self.new.0, self.new.1)? {
             Some(shown) if served.contains(&shown) => return Ok(()),
-            Some(_) => StepFailure::new(format!(
+            Some(_) => OperationError::new(format!(
                 "{name} finds another certificate at {new} than those of this cluster's API servers"
             ))
             .hint("the load balancer must pass TCP through, and not end TLS"),
@@ -174,7 +174,7 @@ impl EndpointContext {
                 self.list_backends()?;
                 return local_balancer::refuse_other_nginx(host);
             }
-            None => StepFailure::new(format!("{name} reaches no API server at {new}"))
+            None => OperationError::new(format!("{name} reaches no API server at {new}"))
                 .hint("set up the load balancer, its name and the firewall first"),
         };
         Err(refusal.into())

@@ -3,7 +3,7 @@
 use super::{EndpointContext, format_address};
 use crate::engine::fan_out::try_join_hosts;
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanPart, StepCheck, StepFailure};
+use crate::engine::{OperationError, PlanPart, StepCheck};
 use crate::facts::api_route::declared_endpoint::ServerAddress;
 use crate::facts::api_route::is_ready;
 use crate::facts::certs::host_credentials::HostCredentials;
@@ -70,12 +70,12 @@ pub(super) fn plan_nodes(context: &Arc<EndpointContext>) -> PlanPart {
     }))
 }
 
-async fn check(step: &HostsToMove) -> Result<StepCheck, StepFailure> {
+async fn check(step: &HostsToMove) -> Result<StepCheck, OperationError> {
     let HostsToMove { context, hosts } = step;
     let checks = hosts.iter().map(async |name| {
         let host = Box::pin(HostCredentials::read(&context.cx.site, name)).await?;
         let remote = context.cx.site.host(name).await?;
-        Ok::<_, StepFailure>(
+        Ok::<_, OperationError>(
             !context.list_updates(&host).0.is_empty()
                 || RestartMark::NewEndpoint.is_set(&remote).await?,
         )
@@ -86,7 +86,7 @@ async fn check(step: &HostsToMove) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-async fn run(step: &HostsToMove) -> Result<(), StepFailure> {
+async fn run(step: &HostsToMove) -> Result<(), OperationError> {
     let HostsToMove { context, hosts } = step;
     change_in_waves(
         hosts,
@@ -177,14 +177,14 @@ impl EndpointContext {
         }
     }
 
-    pub(super) fn list_backends(&self) -> Result<Vec<String>, StepFailure> {
+    pub(super) fn list_backends(&self) -> Result<Vec<String>, OperationError> {
         let address = |(host, port): (&String, &u16)| {
             let why = format!(
                 "the local load balancers need `ip` for {host} in the inventory, and its API server at port {PORT}"
             );
             match node::address(&self.cx.site, host) {
                 Some(address) if *port == PORT => Ok(address),
-                _ => Err(StepFailure::new(why)),
+                _ => Err(OperationError::new(why)),
             }
         };
         self.control_plane_ports.iter().map(address).collect()
@@ -209,7 +209,7 @@ impl EndpointContext {
         (!has_names).then_some(path.as_str())
     }
 
-    pub(super) async fn check_names(&self) -> Result<StepCheck, StepFailure> {
+    pub(super) async fn check_names(&self) -> Result<StepCheck, OperationError> {
         for host in self.control_plane_ports.keys() {
             let remote = self.cx.site.host(host).await?;
             let served =
@@ -226,7 +226,7 @@ impl EndpointContext {
         )))
     }
 
-    pub(super) async fn add_names(&self) -> Result<(), StepFailure> {
+    pub(super) async fn add_names(&self) -> Result<(), OperationError> {
         for name in self.control_plane_ports.keys() {
             let host = Box::pin(HostCredentials::read(&self.cx.site, name)).await?;
             if let Some(path) = self.find_outdated_certificate(&host) {
@@ -246,7 +246,7 @@ impl EndpointContext {
             })
         };
         let on_timeout = |_| {
-            StepFailure::new("an API server has not loaded its new certificate").hint(
+            OperationError::new("an API server has not loaded its new certificate").hint(
                 suggest_command("see which, and restart it", "kopsrun certs list"),
             )
         };
@@ -262,7 +262,7 @@ impl EndpointContext {
             .await
     }
 
-    async fn move_node(&self, name: &str) -> Result<(), StepFailure> {
+    async fn move_node(&self, name: &str) -> Result<(), OperationError> {
         let host = HostCredentials::read(&self.cx.site, name).await?;
         let remote = &self.cx.site.host(name).await?;
         let new = format_address(&self.new);
@@ -280,7 +280,7 @@ impl EndpointContext {
             let hint = self
                 .find_balancer_image(name)
                 .map(|image| format!("check that the node can pull {image}"));
-            StepFailure::new(format!("{name} reaches no ready API server at {new}")).hints(hint)
+            OperationError::new(format!("{name} reaches no ready API server at {new}")).hints(hint)
         };
         self.cx
             .wait()

@@ -1,7 +1,7 @@
 //! Finds the programs that are still connected to the old address.
 
 use super::{EndpointContext, format_address};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::fan_out::try_join_hosts;
 use crate::facts::urls::is_loopback;
 use crate::wording::list_some;
@@ -19,7 +19,7 @@ for address in $(resolve "$old"); do
 done"#;
 
 impl EndpointContext {
-    async fn list_clients(&self, host: &str) -> Result<BTreeSet<String>, StepFailure> {
+    async fn list_clients(&self, host: &str) -> Result<BTreeSet<String>, OperationError> {
         let remote = self.cx.site.host(host).await?;
         let mut programs = BTreeSet::new();
         for old in &self.former {
@@ -54,7 +54,7 @@ impl EndpointContext {
 
     /// Reports which programs are still connected to the old address. Fails if one of them is a
     /// component of the cluster.
-    pub(super) async fn prove_unused(&self) -> Result<String, StepFailure> {
+    pub(super) async fn prove_unused(&self) -> Result<String, OperationError> {
         let old = list_some(self.former.iter().map(format_address));
         let all = try_join_hosts(
             self.nodes
@@ -73,7 +73,7 @@ impl EndpointContext {
                     .iter()
                     .any(|kind| format!("{:.15}", kind.program()) == program)
                 {
-                    return Err(StepFailure::new(format!(
+                    return Err(OperationError::new(format!(
                         "{program} on {host} is still connected to {old}"
                     ))
                     .hint("look for that address in its flags, such as --master"));

@@ -3,7 +3,7 @@
 use super::{ConfigureContext, config_maps};
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{PlanPart, StepFailure};
+use crate::engine::{OperationError, PlanPart};
 use crate::facts::manifests::{ManifestText, read_manifests};
 use crate::steps::change_settings::STEP_FILE;
 use serde_json::json;
@@ -28,7 +28,7 @@ pub(super) fn plan_part(context: &Arc<ConfigureContext>) -> PlanPart {
     }))
 }
 
-async fn run(upload: &ManifestUpload) -> Result<String, StepFailure> {
+async fn run(upload: &ManifestUpload) -> Result<String, OperationError> {
     let ManifestUpload { context, file } = upload;
     let kube = context.cx.kube().await?;
     let host = kube

@@ -3,7 +3,7 @@
 use super::ConfigureContext;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::configuration::documents::{
     APPLIED, AppliedSettings, DocumentKind, SettingDocuments,
 };
@@ -28,8 +28,8 @@ struct DocumentUpload {
 pub(crate) async fn edit(
     kube: &KubeClient,
     name: &str,
-    change: impl FnOnce(&mut ConfigMap) -> Result<(), StepFailure>,
-) -> Result<(), StepFailure> {
+    change: impl FnOnce(&mut ConfigMap) -> Result<(), OperationError>,
+) -> Result<(), OperationError> {
     edit_in(kube, NAMESPACE, name, change).await
 }
 
@@ -38,8 +38,8 @@ pub(crate) async fn edit_in(
     kube: &KubeClient,
     namespace: &str,
     name: &str,
-    change: impl FnOnce(&mut ConfigMap) -> Result<(), StepFailure>,
-) -> Result<(), StepFailure> {
+    change: impl FnOnce(&mut ConfigMap) -> Result<(), OperationError>,
+) -> Result<(), OperationError> {
     let stored = kube.config_map(namespace, name).await?;
     let before = stored.clone().unwrap_or_default();
     let mut map = before.clone();
@@ -60,8 +60,8 @@ pub(crate) async fn edit_in(
     }
 }
 
-fn changed_meanwhile(name: &str) -> StepFailure {
-    StepFailure::new(format!(
+fn changed_meanwhile(name: &str) -> OperationError {
+    OperationError::new(format!(
         "somebody else has just changed the ConfigMap {name}"
     ))
 }
@@ -70,7 +70,7 @@ fn changed_meanwhile(name: &str) -> StepFailure {
 pub(super) async fn record(
     kube: &KubeClient,
     change: impl FnOnce(&mut AppliedSettings),
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let mut applied = AppliedSettings::read(kube).await?;
     change(&mut applied);
     let write = |map: &mut ConfigMap| {
@@ -88,7 +88,7 @@ pub(super) async fn record(
 pub(crate) async fn record_inventory(
     site: &ClusterSite,
     kube: &KubeClient,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let spec = ClusterSpec::read(site)?;
     let (name, key) = settings::CLUSTER_CONFIGURATION;
     let cluster = settings::read_config_map(kube, name, key).await?;
@@ -111,7 +111,7 @@ impl ConfigureContext {
         &self,
         kind: DocumentKind,
         map: &mut ConfigMap,
-    ) -> Result<String, StepFailure> {
+    ) -> Result<String, OperationError> {
         let (name, key) = kind.config_map();
         let desired = self.drift.desired.get(kind);
         let text = map
@@ -127,7 +127,7 @@ impl ConfigureContext {
         Ok(std::mem::replace(text, settings::format_document(desired)))
     }
 
-    pub(super) async fn record_document(&self, kind: DocumentKind) -> Result<(), StepFailure> {
+    pub(super) async fn record_document(&self, kind: DocumentKind) -> Result<(), OperationError> {
         let declared = SettingDocuments::from_overrides(&self.spec)
             .get(kind)
             .clone();
@@ -149,7 +149,7 @@ pub(super) fn step(context: &Arc<ConfigureContext>, kind: DocumentKind) -> Optio
     })
 }
 
-async fn check(upload: &DocumentUpload) -> Result<StepCheck, StepFailure> {
+async fn check(upload: &DocumentUpload) -> Result<StepCheck, OperationError> {
     let DocumentUpload { context, kind } = upload;
     let (name, key) = kind.config_map();
     let live = settings::read_config_map(context.cx.kube().await?, name, key).await?;
@@ -157,7 +157,7 @@ async fn check(upload: &DocumentUpload) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::done_if(is_done, "it has the new settings"))
 }
 
-async fn run(upload: &DocumentUpload) -> Result<(), StepFailure> {
+async fn run(upload: &DocumentUpload) -> Result<(), OperationError> {
     let DocumentUpload { context, kind } = upload;
     let write = |map: &mut ConfigMap| context.set_document(*kind, map).map(drop);
     edit(context.cx.kube().await?, kind.config_map().0, write).await?;

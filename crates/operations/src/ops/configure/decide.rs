@@ -4,7 +4,7 @@ use super::{
     COMMAND, ComponentGroup, ConfigureContext, ConfigureFindings, ConfigureOptions, select_updates,
 };
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::engine::{OperationError, PlanPart, RunContext};
 use crate::facts::configuration::{self, pod, rules};
 use crate::facts::spec::ClusterSpec;
 use crate::facts::{concurrent_maintenance, control_plane, node};
@@ -110,11 +110,11 @@ fn compare_settings(
 }
 
 /// Refuses a change that is not safe, or that would overwrite a manual edit.
-fn refuse_changes(drift: &SettingsDrift) -> Result<(), StepFailure> {
+fn refuse_changes(drift: &SettingsDrift) -> Result<(), OperationError> {
     if let Some((first, others)) = drift.refusals.split_first() {
         return Err(others
             .iter()
-            .fold(StepFailure::new(first), StepFailure::hint));
+            .fold(OperationError::new(first), OperationError::hint));
     }
 
     let edited = || drift.nodes.iter().filter(|node| node.has_edit_in_the_way);
@@ -131,7 +131,7 @@ fn refuse_changes(drift: &SettingsDrift) -> Result<(), StepFailure> {
     let discard = suggest_options("to lose them, add", "--discard-edits");
     let message =
         "the new settings would undo changes that were made by hand on the nodes".to_owned();
-    Err(StepFailure::new(message).hints(hints).hint(discard))
+    Err(OperationError::new(message).hints(hints).hint(discard))
 }
 
 /// Refuses a node whose components would not take their updates. If its API server's certificate

@@ -6,7 +6,7 @@
 use super::ConfigureContext;
 use super::config_maps::{self, NAMESPACE};
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepFailure, WaitControl};
+use crate::engine::{OperationError, SharedStep, WaitControl};
 use crate::facts::configuration::PREVIOUS_PROXY_CONFIGURATION as PREVIOUS;
 use crate::facts::configuration::documents::DocumentKind;
 use crate::facts::node;
@@ -43,7 +43,7 @@ fn path_of(pod: &Pod) -> String {
     )
 }
 
-async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
+async fn run(context: &ConfigureContext) -> Result<String, OperationError> {
     let kube = context.cx.kube().await?;
     let (name, key) = KIND.config_map();
     let nodes = kube.nodes().await?;
@@ -144,7 +144,7 @@ async fn run(context: &ConfigureContext) -> Result<String, StepFailure> {
 }
 
 /// Lists the node's kube-proxy pods, only in `kube-system`: a tenant can give pods the same label.
-async fn list_proxy_pods(kube: &KubeClient, node: &str) -> Result<Vec<Pod>, StepFailure> {
+async fn list_proxy_pods(kube: &KubeClient, node: &str) -> Result<Vec<Pod>, OperationError> {
     Ok(kube
         .pods_on(node, SELECTOR)
         .await?
@@ -158,7 +158,7 @@ async fn replace_pod(
     node: &str,
     watch: Duration,
     wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let kube = context.cx.kube().await?;
     let old = list_proxy_pods(kube, node).await?;
     for pod in &old {
@@ -180,7 +180,7 @@ async fn replace_pod(
     let mut since = None;
     while since.is_none_or(|since: Instant| since.elapsed() < watch) {
         if since.is_none() && wait.duration() > START_LIMIT {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "kube-proxy on {node} isn't ready after {} s",
                 START_LIMIT.as_secs()
             )));
@@ -208,7 +208,7 @@ async fn replace_pod(
                 .text(&format!("{}/log?tailLines=1000", path_of(pod)))
                 .await;
             let why = describe_last_error(&log.unwrap_or_default());
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "kube-proxy on {node} ends after its start: {why}"
             )));
         }

@@ -2,7 +2,7 @@
 
 use super::oval;
 use super::packages::is_plain;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::system_packages::HostPackages;
 use kopsrun_cluster::quote;
 use serde::Deserialize;
@@ -51,10 +51,10 @@ impl FixState {
     }
 }
 
-pub(super) fn read(file: &Path) -> Result<Vec<ScannerFinding>, StepFailure> {
+pub(super) fn read(file: &Path) -> Result<Vec<ScannerFinding>, OperationError> {
     let text = std::fs::read_to_string(file).map_err(|error| error.to_string());
     text.and_then(|text| parse(&text)).map_err(|why| {
-        StepFailure::new(format!("{}: {why}", file.display()))
+        OperationError::new(format!("{}: {why}", file.display()))
             .hint("--advisory takes the output of `trivy rootfs --format json /`, OVAL results, or one CVE ID per line")
     })
 }
@@ -112,7 +112,7 @@ fn parse(text: &str) -> Result<Vec<ScannerFinding>, String> {
 pub(super) async fn check(
     host: &HostPackages,
     findings: &[ScannerFinding],
-) -> Result<BTreeMap<String, FixState>, StepFailure> {
+) -> Result<BTreeMap<String, FixState>, OperationError> {
     let packages: BTreeSet<_> = findings
         .iter()
         .filter_map(|finding| finding.package.as_ref())

@@ -4,7 +4,7 @@ use super::advisory::{self, ScannerFinding};
 use super::system_change::SystemChange;
 use super::{COMMAND, PatchFindings, PatchOptions, RebootPolicy, packages, report};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::etcd::host_members;
 use crate::facts::system_packages::SystemState;
 use crate::facts::{concurrent_maintenance, machine, node};
@@ -62,10 +62,10 @@ pub(super) fn decide(
     })
 }
 
-fn check_package_names(names: &[String]) -> Result<(), StepFailure> {
+fn check_package_names(names: &[String]) -> Result<(), OperationError> {
     let is_odd = |name: &&String| name.is_empty() || !packages::is_plain(name);
     match names.iter().find(is_odd) {
-        Some(odd) => Err(StepFailure::new(format!(
+        Some(odd) => Err(OperationError::new(format!(
             "'{odd}' is not a valid package name"
         ))),
         None => Ok(()),
@@ -135,7 +135,9 @@ fn select_hosts<'a>(
     checks.finish()?;
 
     if hosts.is_empty() {
-        return Err(StepFailure::new("none of the selected hosts belongs to the cluster").into());
+        return Err(
+            OperationError::new("none of the selected hosts belongs to the cluster").into(),
+        );
     }
     Ok(hosts)
 }
@@ -185,10 +187,10 @@ fn find_updates(
 }
 
 /// Refuses a name in `--packages` that no host has.
-fn require_installed(names: &[String], systems: &[&SystemState]) -> Result<(), StepFailure> {
+fn require_installed(names: &[String], systems: &[&SystemState]) -> Result<(), OperationError> {
     let is_missing = |name: &&String| !systems.iter().any(|system| system.has.contains(name));
     match names.iter().find(is_missing) {
-        Some(name) => Err(StepFailure::new(format!(
+        Some(name) => Err(OperationError::new(format!(
             "the package {name} is not installed on any selected host"
         ))),
         None => Ok(()),
@@ -395,7 +397,7 @@ fn check_swap(host: ClusterHost<'_>) -> PlanResult<()> {
     }
 
     let name = host.name;
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "after a reboot, {name} would have swap, and its kubelet would not start"
     ))
     .hint(format!(

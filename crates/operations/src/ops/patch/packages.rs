@@ -1,7 +1,7 @@
 //! Changes the packages and services of one host, through `playbooks/patch.yml`.
 
+use crate::engine::OperationError;
 use crate::engine::RunContext;
-use crate::engine::StepFailure;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::variables::KOPSRUN_RESTART_SERVICES;
@@ -39,7 +39,10 @@ const RESTARTABLE: &str = "ssh sshd cron crond atd rsyslog systemd-journald syst
     containerd crio etcd kubelet kube-proxy kube-apiserver kube-controller-manager kube-scheduler";
 
 /// Returns [`RESTARTABLE`] and the inventory's additions, as shell patterns separated by spaces.
-pub(super) fn restartable_services(site: &ClusterSite, host: &str) -> Result<String, StepFailure> {
+pub(super) fn restartable_services(
+    site: &ClusterSite,
+    host: &str,
+) -> Result<String, OperationError> {
     let Some(value) = site.variable(host, KOPSRUN_RESTART_SERVICES)? else {
         return Ok(RESTARTABLE.to_owned());
     };
@@ -48,7 +51,7 @@ pub(super) fn restartable_services(site: &ClusterSite, host: &str) -> Result<Str
         Ok(names) if names.iter().all(is_pattern) => {
             Ok(format!("{RESTARTABLE} {}", names.join(" ")))
         }
-        _ => Err(StepFailure::new(format!(
+        _ => Err(OperationError::new(format!(
             "{host}: {KOPSRUN_RESTART_SERVICES} is not a list of service names"
         ))
         .hint(format!(
@@ -63,7 +66,7 @@ impl HostPackages {
     pub(super) async fn restart_services(
         &self,
         cx: &RunContext,
-    ) -> Result<[Vec<String>; 2], StepFailure> {
+    ) -> Result<[Vec<String>; 2], OperationError> {
         let processes = self
             .remote
             .select_processes(ProcessSelector::ReplacedCode, None)
@@ -89,7 +92,7 @@ impl HostPackages {
         &self,
         cx: &RunContext,
         updates: &[PackageUpdate],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let installed = self.run_tag(cx, "install", updates).await;
         installed
             .map_err(|why| why.hint("the full output is on the node in /var/lib/kopsrun/patch/log"))
@@ -100,7 +103,7 @@ impl HostPackages {
         cx: &RunContext,
         tag: &str,
         updates: &[PackageUpdate],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let names: Vec<_> = updates.iter().map(|update| &update.name).collect();
         let variables = vars([
             proxy::step_variable(&cx.site, [&*self.remote.name])?,

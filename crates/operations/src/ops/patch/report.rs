@@ -3,7 +3,7 @@
 
 use super::advisory::FixState;
 use crate::engine::intents::read_intent;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::system_packages::PackageUpdate;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_journal::{RunEnd, RunState};
@@ -44,7 +44,7 @@ pub(super) struct PatchedHost {
 /// that are still out of service are returned in any case.
 pub(super) fn find_unfinished_report(
     cx: &RunContext,
-) -> Result<BTreeMap<String, PatchedHost>, StepFailure> {
+) -> Result<BTreeMap<String, PatchedHost>, OperationError> {
     let since = Timestamp::now() - SignedDuration::from_hours(30 * 24);
     let tries = cx.list_tries(&[super::COMMAND], since)?;
     let written = tries.into_iter().find_map(|run| {

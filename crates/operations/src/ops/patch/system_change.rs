@@ -6,7 +6,7 @@ use super::report::{self, PatchedHost};
 use super::{PatchOptions, RebootPolicy};
 use crate::engine::fan_out::join_hosts;
 use crate::engine::groups::FEW_WORKERS;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::system_packages::{HostPackages, SystemState};
@@ -46,7 +46,7 @@ impl SystemChange {
         &self,
         cx: &RunContext,
         host: &str,
-    ) -> Result<HostPackages, StepFailure> {
+    ) -> Result<HostPackages, OperationError> {
         HostPackages::open(&cx.site, host, &self.options.to_selection()).await
     }
 
@@ -80,7 +80,7 @@ impl SystemChange {
         run: &RecordedRun,
         host: &str,
         change: impl FnOnce(&mut PatchedHost),
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let mut report = self.report();
         change(report.entry(host.to_owned()).or_default());
         if !self.is_report_saved.load(Ordering::Relaxed) {
@@ -110,7 +110,7 @@ impl SystemChange {
         &self,
         rollout: &RollingContext,
         target: &RollingTarget,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let host = &target.host;
         let packages = &self.open_packages(&rollout.cx, host).await?;
         let is_member = crate::engine::groups::is_member(&rollout.cx.site, host);
@@ -143,7 +143,7 @@ impl SystemChange {
                 )
                 .is_some_and(ObservedMember::healthy)
             {
-                return Err(StepFailure::new("its etcd member isn't healthy"));
+                return Err(OperationError::new("its etcd member isn't healthy"));
             }
             // Until the kubelet reports the new boot ID, the Ready condition is from before the
             // reboot.
@@ -154,7 +154,7 @@ impl SystemChange {
             if seen.is_none_or(|seen| seen.boot_id == boot_id) {
                 Ok(())
             } else {
-                Err(StepFailure::new(
+                Err(OperationError::new(
                     "its kubelet has not reported the current boot ID yet",
                 ))
             }
@@ -168,14 +168,14 @@ impl SystemChange {
         &self,
         cx: &RunContext,
         findings: &[ScannerFinding],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let run = &cx.run;
         let reads: Vec<_> = self
             .hosts
             .keys()
             .map(async |host| {
                 let packages = &self.open_packages(cx, host).await?;
-                Ok::<_, StepFailure>((
+                Ok::<_, OperationError>((
                     packages.state("updates").await?,
                     advisory::check(packages, findings).await?,
                 ))
@@ -214,28 +214,32 @@ impl SystemChange {
     }
 }
 
-fn save(run: &RecordedRun, file: &str, content: &impl serde::Serialize) -> Result<(), StepFailure> {
+fn save(
+    run: &RecordedRun,
+    file: &str,
+    content: &impl serde::Serialize,
+) -> Result<(), OperationError> {
     run.write_file(
         file,
         &serde_json::to_vec_pretty(content).unwrap_or_default(),
     )
-    .map_err(|error| StepFailure::new(format!("the report can't be written: {error}")))
+    .map_err(|error| OperationError::new(format!("the report can't be written: {error}")))
 }
 
 async fn reboot(
     rollout: &RollingContext,
     packages: &HostPackages,
     boot_id: &str,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let remote = &packages.remote;
     rollout.cx.progress(format!("rebooting {}", remote.name));
     packages.run_tag(&rollout.cx, "reboot", &[]).await?;
     wait(rollout, &remote.name, async || {
         let now = tokio::time::timeout(ANSWER_LIMIT, remote.read_kernel())
             .await
-            .map_err(|_| StepFailure::new("it is unreachable"))??;
+            .map_err(|_| OperationError::new("it is unreachable"))??;
         if now.boot_id == boot_id {
-            Err(StepFailure::new("it hasn't rebooted"))
+            Err(OperationError::new("it hasn't rebooted"))
         } else {
             Ok(())
         }
@@ -244,15 +248,15 @@ async fn reboot(
 }
 
 /// Waits until `is_back` succeeds, for at most the ready timeout. The wait can't be interrupted.
-async fn wait<F: Future<Output = Result<(), StepFailure>>>(
+async fn wait<F: Future<Output = Result<(), OperationError>>>(
     rollout: &RollingContext,
     host: &str,
     is_back: impl Fn() -> F,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let limit = rollout.options.ready_timeout.0;
     let probe = || async { Ok(is_back().await.map_err(|why| why.message)) };
     let on_timeout = |why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{host} isn't back after {} s: {why}",
             limit.as_secs()
         ))
@@ -315,7 +319,7 @@ impl NodeChange for SystemChange {
         rollout: &RollingContext,
         host: &str,
         availability: NodeAvailability,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         self.record(&rollout.cx.run, host, |done| {
             let since = done
                 .out_of_service_since

@@ -12,7 +12,7 @@ mod set_contents;
 mod steps;
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::spec::ClusterSpec;
 use crate::hint::suggest_command;
 use crate::ops::Operation;
@@ -158,8 +158,8 @@ impl Operation for RebuildOptions {
 
 /// Builds the refusal for machines that already have a cluster. A partly created cluster of another
 /// origin is refused by the creation code instead.
-fn refuse_existing_cluster(evidence: &str) -> StepFailure {
-    StepFailure::new(format!("a rebuild needs empty machines, but {evidence}"))
+fn refuse_existing_cluster(evidence: &str) -> OperationError {
+    OperationError::new(format!("a rebuild needs empty machines, but {evidence}"))
         .hint(suggest_command(
             "if the cluster is down, bring it back with the least data loss",
             "kopsrun recover",

@@ -2,7 +2,7 @@
 //! both run its jobs and use its volumes.
 
 use super::set_contents::SetContents;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;
@@ -60,7 +60,7 @@ pub(super) fn require_silence(
         return Ok(());
     };
 
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the cluster of {} is still running: {evidence}",
         contents.set.manifest.set
     ))

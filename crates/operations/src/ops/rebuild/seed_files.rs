@@ -3,7 +3,7 @@
 
 use super::configuration::{RecordedCluster, StaticPod};
 use super::set_contents::SetContents;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::spec::ClusterSpec;
 use crate::hint::suggest_command;
@@ -134,7 +134,7 @@ pub(super) fn missing_key(node: &NodeArchive) -> Option<String> {
 pub(super) fn require_same_keys(
     source: ControlPlaneArchive<'_>,
     control_plane_hosts: &[ControlPlaneArchive<'_>],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let key = |node: &NodeArchive, path: &str| {
         let file = node.file(path).filter(|file| !file.sha256.is_empty())?;
         let certified = file.certificate.as_ref().map(|ca| &ca.spki_sha256);
@@ -147,7 +147,7 @@ pub(super) fn require_same_keys(
             .iter()
             .filter(|other| key(other, &path).is_some());
         if let Some(other) = others.find(|other| key(other, &path) != ours) {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "the control-plane nodes {} and {} have different keys in {path}",
                 source.node, other.node
             ))
@@ -181,9 +181,9 @@ pub(super) fn describe_outside(files: &[SeedFile]) -> Vec<String> {
 pub(super) fn require_keys(
     node: ControlPlaneArchive<'_>,
     now: Timestamp,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if let Some(path) = missing_key(&node) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "no control-plane node in the backup set has all CAs and keys: {} lacks {path}",
             node.node
         ))
@@ -202,7 +202,7 @@ pub(super) fn require_keys(
             .as_ref()
             .is_some_and(|ca| ca.not_after < now)
         {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "the CA {} in the backup set has expired",
                 file.path
             ))
@@ -250,7 +250,7 @@ pub(super) fn require_named_files(
         let Some((host, _)) = hosts.iter().zip(answers).find(|(_, has_file)| !has_file) else {
             return Ok(());
         };
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
             "the API server needs {path} for --{flag}, but neither the backup set nor {host} has it"
         ))
         .hint("copy the file to all new control-plane machines, then run this command again")

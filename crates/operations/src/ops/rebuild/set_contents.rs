@@ -2,7 +2,7 @@
 
 use super::configuration::{RecordedCluster, StaticPod};
 use super::seed_files;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanResult};
 use crate::tools::backup::unpacked_set::{ArchivedFiles, UnpackedSet, parse_mapping};
@@ -65,10 +65,10 @@ impl SetContents {
 }
 
 /// Refuses a set that lacks the snapshot or the archives of the nodes.
-fn require_snapshot(set: &BackupSet) -> Result<&SnapshotManifest, StepFailure> {
+fn require_snapshot(set: &BackupSet) -> Result<&SnapshotManifest, OperationError> {
     match &set.manifest.snapshot {
         Some(snapshot) if !set.manifest.nodes.is_empty() => Ok(snapshot),
-        _ => Err(StepFailure::new(format!(
+        _ => Err(OperationError::new(format!(
             "a rebuild needs an etcd snapshot and the nodes' keys, but {} has only one of them",
             set.manifest.set
         ))
@@ -84,7 +84,7 @@ fn describe_cluster(
     set: &BackupSet,
     snapshot_manifest: &SnapshotManifest,
     unpacked: &UnpackedSet,
-) -> Result<RecordedCluster, StepFailure> {
+) -> Result<RecordedCluster, OperationError> {
     let [configuration, kubelet, proxy] = unpacked.documents.clone();
     let configuration = configuration
         .ok_or_else(|| refuse_layout(set, "it has no readable ConfigMap kubeadm-config"))?;
@@ -122,9 +122,9 @@ fn describe_cluster(
     })
 }
 
-fn refuse_layout(set: &BackupSet, why: &str) -> StepFailure {
+fn refuse_layout(set: &BackupSet, why: &str) -> OperationError {
     let name = &set.manifest.set;
-    StepFailure::new(format!(
+    OperationError::new(format!(
         "a rebuild needs a kubeadm cluster with stacked etcd, and {name} is not from one: {why}"
     ))
     .hint(
@@ -141,7 +141,7 @@ fn refuse_layout(set: &BackupSet, why: &str) -> StepFailure {
 fn choose_source<'a>(
     set: &'a BackupSet,
     control_plane_hosts: &[String],
-) -> Result<ControlPlaneArchive<'a>, StepFailure> {
+) -> Result<ControlPlaneArchive<'a>, OperationError> {
     let runs_static_pod = |node: &ControlPlaneArchive<'_>| {
         let has_pod = |dir| node.file(&format!("{dir}/kube-apiserver.yaml")).is_some();
         has_pod(MANIFESTS) || has_pod(MANIFESTS_ASIDE)
@@ -159,7 +159,7 @@ fn choose_source<'a>(
 }
 
 /// Reads the manifest of a static pod. The result holds `null` if the archive has no such manifest.
-fn read_static_pod(files: &ArchivedFiles, name: &str) -> Result<StaticPod, StepFailure> {
+fn read_static_pod(files: &ArchivedFiles, name: &str) -> Result<StaticPod, OperationError> {
     let file = [MANIFESTS, MANIFESTS_ASIDE].map(|dir| files.get(&format!("{dir}/{name}.yaml")));
     let Some(file) = file.into_iter().flatten().next() else {
         return Ok(StaticPod(Json::Null));

@@ -2,7 +2,7 @@
 
 use super::RecoverEtcdOptions;
 use super::select_survivor::SurvivingData;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::stored_data::read_log;
 use crate::hint::suggest_command;
@@ -32,11 +32,11 @@ pub(super) async fn rescue(
     cx: &RunContext,
     options: &RecoverEtcdOptions,
     survivor: &SurvivingData,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let name = &survivor.host.name;
     let remote = &cx.site.host(name).await?;
     let version = survivor.host.version.ok_or_else(|| {
-        StepFailure::new(format!("the etcd version of the data on {name} is unknown")).hint(
+        OperationError::new(format!("the etcd version of the data on {name} is unknown")).hint(
             "start etcd on that host, or reinstall the etcd binary, then run this command again",
         )
     })?;
@@ -59,7 +59,7 @@ pub(super) async fn rescue(
         && instances.may_run()
     {
         if wait.duration() > STOP_LIMIT {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "etcd is still running on {name} {} s after it was stopped",
                 STOP_LIMIT.as_secs()
             ))
@@ -71,7 +71,7 @@ pub(super) async fn rescue(
     drop(wait);
 
     let failed = |error: &dyn std::fmt::Display| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "etcd doesn't start from the data on {name}: {error}"
         ))
         .hint(suggest_command(
@@ -144,7 +144,7 @@ pub(super) async fn rescue(
 pub(super) async fn start_again(
     cx: &RunContext,
     survivor: &SurvivingData,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let name = &survivor.host.name;
     run_playbook_tag(cx, survivor, "start").await?;
     run_playbook_tag(cx, survivor, "control-plane").await?;
@@ -155,7 +155,7 @@ async fn run_playbook_tag(
     cx: &RunContext,
     survivor: &SurvivingData,
     part: &str,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let parts = cx.step_file(STEP_FILE);
     let host = &survivor.host;
     parts.run(&host.name, part, host.service.vars()).await
@@ -163,10 +163,13 @@ async fn run_playbook_tag(
 
 /// Copies the member's data directory to `data` in a new work directory on the controller, which
 /// other users cannot read.
-async fn copy(cx: &RunContext, survivor: &SurvivingData) -> Result<EtcdWorkDirectory, StepFailure> {
+async fn copy(
+    cx: &RunContext,
+    survivor: &SurvivingData,
+) -> Result<EtcdWorkDirectory, OperationError> {
     let remote = &cx.site.host(&survivor.host.name).await?;
     let io = |error: std::io::Error| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the etcd data on {} can't be copied: {error}",
             remote.name
         ))
@@ -230,7 +233,7 @@ async fn copy(cx: &RunContext, survivor: &SurvivingData) -> Result<EtcdWorkDirec
 
     tokio::task::spawn_blocking(unpack)
         .await
-        .map_err(|error| StepFailure::new(error.to_string()))?
+        .map_err(|error| OperationError::new(error.to_string()))?
         .map_err(io)?;
     Ok(directory)
 }
@@ -241,13 +244,13 @@ async fn describe(
     etcd: &mut TrialResult,
     path: &Path,
     version: ReleaseVersion,
-) -> Result<SnapshotManifest, StepFailure> {
+) -> Result<SnapshotManifest, OperationError> {
     let file = path.to_owned();
     let checked = tokio::task::spawn_blocking(move || check(&file))
         .await
-        .map_err(|error| StepFailure::new(error.to_string()))?
+        .map_err(|error| OperationError::new(error.to_string()))?
         .map_err(|why| {
-            StepFailure::new(format!("the snapshot of the copied data is damaged: {why}"))
+            OperationError::new(format!("the snapshot of the copied data is damaged: {why}"))
         })?;
     let hash = etcd.hash_kv(checked.summary.revision).await.ok();
 

@@ -14,7 +14,7 @@ use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{
-    OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepFailure, StepsEnd,
+    OperationError, OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepsEnd,
 };
 use crate::hint::suggest_command;
 use crate::ops::Operation;
@@ -128,10 +128,10 @@ impl Operation for RecoverEtcdOptions {
 }
 
 /// Returns the name of the backup set that the finished run `run_id` created.
-pub(super) fn read_set_name(cx: &RunContext, run_id: &str) -> Result<String, StepFailure> {
+pub(super) fn read_set_name(cx: &RunContext, run_id: &str) -> Result<String, OperationError> {
     let rescued = read_intent::<RescuedSet>(&cx.site, run_id, RESCUED)?;
     rescued.map(|rescued| rescued.set).ok_or_else(|| {
-        StepFailure::new("the run record doesn't have the name of the new backup set")
+        OperationError::new("the run record doesn't have the name of the new backup set")
     })
 }
 
@@ -159,7 +159,7 @@ pub(super) fn find_earlier_set(
     if options.from.is_none() {
         for (host, end) in list_log_ends(site, state)? {
             let end = end.map_err(|why| {
-                StepFailure::new(format!("{host} may have newer etcd data than the backup set {}, and they can't be read: {why}", rescued.set))
+                OperationError::new(format!("{host} may have newer etcd data than the backup set {}, and they can't be read: {why}", rescued.set))
                     .hint(suggest_command("try again, or restore the data of that set", "kopsrun recover --from").value(&rescued.host))
             })?;
             if end.cluster == rescued.cluster && end.index > rescued.index {
@@ -183,15 +183,15 @@ struct RescuedSet {
     index: u64,
 }
 
-fn note_rescued_set(run: &RecordedRun, rescued: &RescuedSet) -> Result<(), StepFailure> {
+fn note_rescued_set(run: &RecordedRun, rescued: &RescuedSet) -> Result<(), OperationError> {
     let text = serde_json::to_vec(rescued).unwrap_or_default();
     run.write_file(RESCUED, &text)
-        .map_err(|error| StepFailure::new(error.to_string()))
+        .map_err(|error| OperationError::new(error.to_string()))
 }
 
 /// Returns the newest rescue. Returns `None` if there is none, or if a restore has completed since:
 /// a failure after that restore is a new incident.
-fn find_earlier_rescue(cx: &RunContext) -> Result<Option<RescuedSet>, StepFailure> {
+fn find_earlier_rescue(cx: &RunContext) -> Result<Option<RescuedSet>, OperationError> {
     let tries = cx.list_tries(
         &[COMMAND, restore_etcd::COMMAND],
         jiff::Timestamp::UNIX_EPOCH,
@@ -231,7 +231,7 @@ impl RecoverEtcdStep {
             .bind_context(self)
     }
 
-    fn check(&self) -> std::future::Ready<Result<StepCheck, StepFailure>> {
+    fn check(&self) -> std::future::Ready<Result<StepCheck, OperationError>> {
         // A resumed run may have created a set from other data before.
         let rescued_set = read_intent::<RescuedSet>(&self.cx.site, self.cx.run.id(), RESCUED);
         std::future::ready(rescued_set.map(|rescued_set| match rescued_set {
@@ -242,12 +242,12 @@ impl RecoverEtcdStep {
         }))
     }
 
-    async fn run(&self) -> Result<(), StepFailure> {
+    async fn run(&self) -> Result<(), OperationError> {
         let set = back_up_survivor::rescue(&self.cx, &self.options, &self.survivor).await?;
         note_rescued_set(&self.cx.run, &self.to_rescued_set(set))
     }
 
-    async fn undo(&self) -> Result<String, StepFailure> {
+    async fn undo(&self) -> Result<String, OperationError> {
         back_up_survivor::start_again(&self.cx, &self.survivor).await
     }
 }

@@ -3,7 +3,7 @@
 
 use super::{RecoverEtcdOptions, RescuedSet};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::stored_data::KnownMembers;
 use crate::hint::{suggest_command, suggest_options};
@@ -122,7 +122,7 @@ fn require_no_quorum<'a>(
     let Some(quorum) = &census.quorum else {
         return Ok(&census.members);
     };
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "etcd has quorum: {} of {} voters are healthy, so there is nothing to recover",
         quorum.healthy, quorum.voters
     ))
@@ -213,7 +213,7 @@ fn choose_voter<'a>(
                 "recover from a voter's data or from a backup",
                 "kopsrun recover",
             );
-            return Err(StepFailure::new(why).hint(hint).into());
+            return Err(OperationError::new(why).hint(hint).into());
         }
         notes.push(why);
     }
@@ -224,13 +224,13 @@ fn require_too_few_disks(
     known: &KnownMembers,
     logs: &[MemberLog<'_>],
     best_host: &str,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if known.count_voters(logs.iter().map(|log| log.identity)) < quorum(known.voters()) {
         return Ok(());
     }
 
     let names: Vec<&str> = logs.iter().map(|log| log.host).collect();
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "enough members for quorum still have their data ({}): starting them together loses nothing",
         names.join(", ")
     ))
@@ -240,11 +240,11 @@ fn require_too_few_disks(
 
 /// Refuses if a host is unreachable and not fenced.
 fn require_fenced(
-    unreachable: &[(String, StepFailure)],
+    unreachable: &[(String, OperationError)],
     fenced: &[String],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if let Some((name, why)) = unreachable.iter().find(|(name, _)| !fenced.contains(name)) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{name} is unreachable, and its etcd may still be running: {why}"
         ))
         .hint("it may have newer data than the other members")
@@ -266,7 +266,7 @@ fn require_hosts_for_members(
     members: &[MemberThen],
     hosts_with_data: &[RestoreHost],
     fenced: &[String],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let group_addresses: Vec<String> = group
         .iter()
         .flat_map(|host| addresses(site, host))
@@ -295,7 +295,7 @@ fn require_hosts_for_members(
         .find(|host| has_member(host));
     let host = host.map_or("its host".to_owned(), |host| host.to_string());
 
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "etcd member {} is on no host of the inventory group 'etcd', and may still be running",
         member.name
     ))
@@ -343,7 +343,7 @@ pub(crate) struct LogEnd {
 pub(crate) fn list_log_ends(
     site: &ClusterSite,
     state: &ClusterState,
-) -> PlanResult<BTreeMap<String, Result<LogEnd, StepFailure>>> {
+) -> PlanResult<BTreeMap<String, Result<LogEnd, OperationError>>> {
     let find_end = |host: ClusterHost<'_>| -> PlanResult<Option<LogEnd>> {
         let Some((member, identity)) = host.member_with_data(site.etcd_cluster)? else {
             return Ok(None);
@@ -412,15 +412,19 @@ pub(super) fn has_all_data(
 
 /// Returns the log of the host `named`, or else the most advanced log. Without a name, refuses if
 /// the hosts have data of different clusters.
-fn furthest<'a>(logs: &[MemberLog<'a>], named: Option<&str>) -> Result<MemberLog<'a>, StepFailure> {
+fn furthest<'a>(
+    logs: &[MemberLog<'a>],
+    named: Option<&str>,
+) -> Result<MemberLog<'a>, OperationError> {
     if let Some(named) = named {
         let log = logs.iter().find(|log| log.host == named).copied();
-        return log.ok_or_else(|| StepFailure::new(format!("{named} has no readable etcd data")));
+        return log
+            .ok_or_else(|| OperationError::new(format!("{named} has no readable etcd data")));
     }
 
     let Some(best) = logs.iter().max_by_key(|log| log.position) else {
         return Err(
-            StepFailure::new("no host has readable etcd data").hint(suggest_command(
+            OperationError::new("no host has readable etcd data").hint(suggest_command(
                 "restore the newest verified backup",
                 "kopsrun recover",
             )),
@@ -429,7 +433,7 @@ fn furthest<'a>(logs: &[MemberLog<'a>], named: Option<&str>) -> Result<MemberLog
 
     let cluster = best.identity.cluster;
     match logs.iter().find(|log| log.identity.cluster != cluster) {
-        Some(other) => Err(StepFailure::new(format!(
+        Some(other) => Err(OperationError::new(format!(
             "{} has data of etcd cluster {cluster:x}, but {} has data of cluster {:x}",
             best.host, other.host, other.identity.cluster
         ))
@@ -519,7 +523,8 @@ mod tests {
                     lists,
                 ))
             });
-            best.map(|log| (log.host, notes)).map_err(StepFailure::from)
+            best.map(|log| (log.host, notes))
+                .map_err(OperationError::from)
         };
 
         let (host, notes) = choose(&all, None).expect("a voter");

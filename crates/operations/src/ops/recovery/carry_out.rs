@@ -4,7 +4,7 @@ use super::{RecoverOptions, RecoveryAction, RecoveryPlan, assess, certificates};
 use crate::OperationRequest;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{RunContext, StepFailure, WaitControl, groups};
+use crate::engine::{OperationError, RunContext, WaitControl, groups};
 use crate::facts::workloads::WorkloadSet;
 use crate::facts::{addresses, controllers, node};
 use crate::hint::{OperatorHint, suggest_command};
@@ -140,8 +140,8 @@ impl RecoverOptions {
             );
             if done.actions.contains(&action) || replaces_data && has_begun {
                 let why = "the cluster is still failing, or has failed again, after the last recovery operation";
-                let why =
-                    StepFailure::new(why).hint(suggest_command("find the cause", "kopsrun doctor"));
+                let why = OperationError::new(why)
+                    .hint(suggest_command("find the cause", "kopsrun doctor"));
                 return Ok(OperationReport::failed(why));
             }
 
@@ -278,7 +278,7 @@ impl RecoverOptions {
             let why = format!(
                 "{host} may have newer etcd data than when this run began, and they can't be read: {why}"
             );
-            return Err(StepFailure::new(why)
+            return Err(OperationError::new(why)
                 .hint(suggest_command(
                     "try again, or see what a new recovery would keep",
                     "kopsrun recover --plan",
@@ -300,7 +300,7 @@ impl RecoverOptions {
         };
         let why =
             format!("this run can't be resumed: {host} has newer etcd data than when it began");
-        Err(StepFailure::new(why)
+        Err(OperationError::new(why)
             .hint(suggest_command(
                 "see what a new recovery would keep",
                 "kopsrun recover --plan",
@@ -330,9 +330,9 @@ pub(super) fn show_whole(request: &OperationRequest) -> ChildRun<'_> {
 
 /// Returns true if this run finished an action before it was resumed. A rescue does not count,
 /// because it is only half an action. Nor does a certificate renewal, which only prepares one.
-fn has_finished_action(cx: &RunContext) -> Result<bool, StepFailure> {
+fn has_finished_action(cx: &RunContext) -> Result<bool, OperationError> {
     let runs = kopsrun_journal::list_since(&cx.site.runs, cx.run.meta().started)
-        .map_err(|error| StepFailure::new(format!("earlier runs can't be read: {error}")))?;
+        .map_err(|error| OperationError::new(format!("earlier runs can't be read: {error}")))?;
     Ok(runs.iter().any(|run| {
         run.meta.parent.as_deref() == Some(cx.run.id())
             && ![recover_etcd::COMMAND, renew_certs::COMMAND].contains(&run.meta.command.as_str())
@@ -355,7 +355,7 @@ fn show_assessment(cx: &RunContext, plan: &RecoveryPlan) -> std::io::Result<()> 
 }
 
 /// Waits until the nodes are Ready, for at most [`READY_LIMIT`]. Returns those that are Ready then.
-async fn wait_for_nodes(cx: &RunContext, names: &[String]) -> Result<Vec<String>, StepFailure> {
+async fn wait_for_nodes(cx: &RunContext, names: &[String]) -> Result<Vec<String>, OperationError> {
     let kube = cx.kube().await?;
     let wait = WaitControl {
         sink: &NullSink,
@@ -365,7 +365,7 @@ async fn wait_for_nodes(cx: &RunContext, names: &[String]) -> Result<Vec<String>
     let waits = names.iter().map(async |name| {
         let probe = async || Ok(kube.node(name).await?.filter(is_ready).ok_or(String::new()));
         let what = format!("{name} to be Ready");
-        let waited = wait.until(&what, PAUSE, READY_LIMIT, probe, StepFailure::new);
+        let waited = wait.until(&what, PAUSE, READY_LIMIT, probe, OperationError::new);
         waited.await.is_ok().then(|| name.clone())
     });
     Ok(join_all(waits).await.into_iter().flatten().collect())
@@ -379,7 +379,7 @@ async fn check_workloads(
     node: &str,
     fenced: &[String],
     has_changed: bool,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let kube = node::open(&cx.site).await?;
     cx.progress("checking the control plane and the workloads".to_owned());
 
@@ -395,13 +395,13 @@ async fn check_workloads(
         .first()
     {
         let why = controllers::describe_stalled(program).message;
-        return Err(StepFailure::new(why).hint(controllers::advise_log(program)));
+        return Err(OperationError::new(why).hint(controllers::advise_log(program)));
     }
 
     if has_changed {
         let proof = drain::prove_scheduler(&kube, node, cx.wait()).await;
         proof.map_err(|why| {
-            StepFailure::new(why.message).hint(controllers::advise_log("kube-scheduler"))
+            OperationError::new(why.message).hint(controllers::advise_log("kube-scheduler"))
         })?;
     }
 
@@ -462,5 +462,5 @@ fn describe_end(
             ));
     }
     let why = format!("the cluster is not whole, and the rest needs you{unchanged}");
-    OperationReport::failed(StepFailure::new(why)).hints(problems)
+    OperationReport::failed(OperationError::new(why)).hints(problems)
 }

@@ -4,7 +4,7 @@
 use super::RecoverOptions;
 use super::carry_out::show_whole;
 use crate::engine::report::OperationStop;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::addresses;
 use crate::facts::etcd::{self, detect_quorum};
 use crate::facts::{fence, node};
@@ -45,7 +45,7 @@ impl RecoverOptions {
 
         for (node, _) in closed {
             if fence::has_running_sshd(site, &node).await {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{node} is running, but kopsrun can't log in, so it is not powered off"
                 ))
                 .hint(suggest_command("see why", "kopsrun doctor"))
@@ -68,7 +68,7 @@ impl RecoverOptions {
 
     /// Taints the nodes of the fenced hosts as out of service. The restored data contains their
     /// Node objects, and a StatefulSet's pod would otherwise wait for them forever.
-    pub(super) async fn taint_fenced_nodes(&self, cx: &RunContext) -> Result<(), StepFailure> {
+    pub(super) async fn taint_fenced_nodes(&self, cx: &RunContext) -> Result<(), OperationError> {
         let hosts: Vec<_> = self
             .fenced
             .iter()

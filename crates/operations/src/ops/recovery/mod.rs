@@ -10,7 +10,7 @@ mod with_quorum;
 mod without_quorum;
 
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::fence;
 use crate::hint::{OperatorHint, suggest_command};
@@ -207,7 +207,7 @@ fn assess(
     Ok(plan)
 }
 
-fn refuse_unreachable(mut hosts: Vec<(String, StepFailure)>) -> Option<StepFailure> {
+fn refuse_unreachable(mut hosts: Vec<(String, OperationError)>) -> Option<OperationError> {
     let options: Vec<String> = hosts
         .iter()
         .map(|(host, _)| format!("--fenced {host}"))
@@ -218,7 +218,7 @@ fn refuse_unreachable(mut hosts: Vec<(String, StepFailure)>) -> Option<StepFailu
         1 => hosts.remove(0).1.hint(format!(
             "it may have the newest data; to confirm that it is lost or powered off: {options}"
         )),
-        count => StepFailure::new(format!("{count} etcd hosts are unreachable"))
+        count => OperationError::new(format!("{count} etcd hosts are unreachable"))
             .with_causes(&hosts)
             .hint(format!(
                 "they may have the newest data; to confirm that they are lost or powered off: {options}"

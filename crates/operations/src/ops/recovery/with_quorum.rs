@@ -2,7 +2,7 @@
 //! which alarms are cleared.
 
 use super::{DisasterFacts, RecoveryAction, RecoveryPlan};
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::{host_members, status};
 use crate::hint::{OperatorHint, suggest_command};
@@ -43,13 +43,13 @@ impl DisasterFacts<'_> {
         let failure = match self.state.host(name).stored_database(host)? {
             Ok(stored) if listed.is_some() || stored.revision <= revision => return Ok(()),
             Ok(stored) if stored.removed.contains(&identity.member) => return Ok(()),
-            Ok(stored) => StepFailure::new(format!(
+            Ok(stored) => OperationError::new(format!(
                 "{name} has data up to revision {}, but the running etcd is only at revision {revision}",
                 stored.revision
             ))
             .hint("if its member was removed because its data differed, that revision is wrong: discard the data")
             .hint(suggest_command("to keep the newer data, stop the running etcd, then", "kopsrun recover --from").value(&name)),
-            Err(why) => StepFailure::new(format!("the etcd data on {name} is damaged: {why}")),
+            Err(why) => OperationError::new(format!("the etcd data on {name} is damaged: {why}")),
         };
         let hint = self.advise_discarding(&format!("to discard the data on {name}"), view, name);
         Err(failure.hint(hint).into())
@@ -77,11 +77,15 @@ impl DisasterFacts<'_> {
     }
 
     /// Checks that the running etcd is the cluster that the disks and the controller know.
-    fn check_running_cluster(&self, view: &ClusterView, revision: i64) -> Result<(), StepFailure> {
+    fn check_running_cluster(
+        &self,
+        view: &ClusterView,
+        revision: i64,
+    ) -> Result<(), OperationError> {
         // With an empty disk, kubeadm's first member starts a new cluster of its own. No other
         // member may join that cluster.
         if let Some(seen) = self.known.filter(|seen| seen.revision > revision) {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "the running etcd has restarted empty or from older data: it is at revision {revision}, but the cluster had reached {}",
                 seen.revision
             ))
@@ -94,7 +98,7 @@ impl DisasterFacts<'_> {
             .find(|(_, identity)| identity.cluster != view.cluster_id)
         {
             let host = &host.name;
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{host} has data of a different etcd cluster than the running one"
             ))
             .hint(self.advise_discarding(
@@ -317,11 +321,11 @@ impl DisasterFacts<'_> {
 
 /// Refuses if a member is unhealthy. `etcd reclaim` needs all members, and its own refusal would
 /// only refer back to `recover`.
-fn check_can_reclaim(view: &ClusterView) -> Result<(), StepFailure> {
+fn check_can_reclaim(view: &ClusterView) -> Result<(), OperationError> {
     let Some(seen) = view.members.iter().find(|seen| !seen.healthy()) else {
         return Ok(());
     };
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the NOSPACE alarm can't be cleared while etcd member {} is unhealthy",
         seen.member.label()
     ))

@@ -2,7 +2,7 @@
 //! backup set has the best data.
 
 use super::{DisasterFacts, RecoveryAction};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::stored_data::KnownMembers;
 use crate::hint::suggest_command;
@@ -42,7 +42,7 @@ impl DisasterFacts<'_> {
             return Ok(RecoveryAction::Restore(set));
         }
         let Some((stored, host, _)) = best else {
-            return Err(StepFailure::new("no voter has usable data, and this controller has no verified backup of the cluster").hint(suggest_command("look for a backup, also in the stores", "kopsrun backup list").followed_by(suggest_command("then", "kopsrun restore etcd SET"))).into());
+            return Err(OperationError::new("no voter has usable data, and this controller has no verified backup of the cluster").hint(suggest_command("look for a backup, also in the stores", "kopsrun backup list").followed_by(suggest_command("then", "kopsrun restore etcd SET"))).into());
         };
 
         let voters = known.voters();
@@ -63,7 +63,7 @@ impl DisasterFacts<'_> {
                 .any(|two| two[0].1.cluster != two[1].1.cluster)
             {
                 return Err(
-                    StepFailure::new("the hosts have data of different etcd clusters")
+                    OperationError::new("the hosts have data of different etcd clusters")
                         .hint(suggest_command(
                             "choose the host whose data to keep",
                             "kopsrun recover --from NODE",
@@ -113,7 +113,7 @@ impl DisasterFacts<'_> {
         let name = &set.name;
 
         // If no voter has data, do not suggest `--from`: it would only refer back to `recover`.
-        let offer_disks = |why: StepFailure| match on_disk {
+        let offer_disks = |why: OperationError| match on_disk {
             Some(_) => why.hint(suggest_command(
                 "or keep the data on a disk",
                 "kopsrun recover --from NODE --plan",
@@ -121,7 +121,7 @@ impl DisasterFacts<'_> {
             None => why,
         };
         if set.verification.is_none() {
-            let why = StepFailure::new(format!(
+            let why = OperationError::new(format!(
                 "backup set {name} has the newest data, but is not verified"
             ))
             .hint(
@@ -149,7 +149,7 @@ impl DisasterFacts<'_> {
                 }
                 _ => continue,
             };
-            let why = StepFailure::new(format!(
+            let why = OperationError::new(format!(
                 "the data on {host} can't be compared with backup set {name}: {why}"
             ))
             .hint(

@@ -2,7 +2,7 @@
 
 use super::facts::{CertificateLocation, LeafCertificate, RenewOptions, SigningAuthority};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::certs::certificate_summary::CertificateSummary;
 use crate::facts::certs::credential_file::CLIENT_CERTIFICATE;
 use crate::facts::certs::host_certificates::{CertificateFile, HostCertificates};
@@ -66,8 +66,8 @@ pub(super) fn collect_certificates(
 fn refuse_unread(
     site: &ClusterSite,
     options: &RenewOptions,
-    unread: &[(String, StepFailure)],
-) -> StepFailure {
+    unread: &[(String, OperationError)],
+) -> OperationError {
     let hosts: Vec<&str> = unread.iter().map(|(host, _)| host.as_str()).collect();
     let names = hosts.join(", ");
     let limit = groups::advise_limit(
@@ -76,7 +76,7 @@ fn refuse_unread(
         &options.hosts,
         &hosts,
     );
-    StepFailure::new(format!(
+    OperationError::new(format!(
         "{names} can't be read, so old certificates would stay"
     ))
     .with_causes(unread)

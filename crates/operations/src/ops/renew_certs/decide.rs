@@ -7,7 +7,7 @@ use super::renew_context::RenewContext;
 use super::{COMMAND, INTENT, RenewFindings, processes};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::ETCD;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::machine::refuse_obstacles;
 use crate::hint::OperatorHint;
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult, collect_all};
@@ -124,13 +124,13 @@ pub(super) fn list_members(site: &ClusterSite) -> Vec<String> {
     group.iter().map(ToString::to_string).collect()
 }
 
-fn require_signing_hosts(site: &ClusterSite) -> Result<(), StepFailure> {
+fn require_signing_hosts(site: &ClusterSite) -> Result<(), OperationError> {
     let roles = site.roles();
     let hosts = site.inventory.hosts();
     if hosts.iter().all(|host| roles(host).is_worker()) {
         let why = "the inventory has no control-plane node and no etcd member, and only their CAs may sign";
         let hint = "put those hosts into the groups kube_control_plane and etcd";
-        return Err(StepFailure::new(why).hint(hint));
+        return Err(OperationError::new(why).hint(hint));
     }
     Ok(())
 }
@@ -184,13 +184,13 @@ fn choose_certificates(
 
 /// Returns the failure to report for due certificates that kopsrun cannot renew, or `None` if there
 /// are none or they don't count.
-fn describe_unrenewed(options: &RenewOptions, plan: &RenewPlan) -> Option<StepFailure> {
+fn describe_unrenewed(options: &RenewOptions, plan: &RenewPlan) -> Option<OperationError> {
     let due = plan.remaining.count_due();
     if options.is_best_effort || due == 0 {
         return None;
     }
     let count = count_of(due, "certificate");
-    Some(StepFailure {
+    Some(OperationError {
         message: format!("{count} due for renewal can't be renewed here"),
         hints: plan.remaining.hints(),
     })

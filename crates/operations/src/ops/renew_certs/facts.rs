@@ -2,7 +2,7 @@
 
 use super::remaining::{RemainingCertificates, signing_request_hint};
 use super::{kubelet, subjects};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::certs::certificate_summary::CertificateSummary;
 use crate::facts::certs::credential_paths::is_in_trust_store;
 use crate::facts::certs::kubelet_files::{has_rotated_name, is_client_certificate, is_rotated};
@@ -199,7 +199,7 @@ pub(super) fn plan(
     authorities: &[SigningAuthority],
     intent: &RenewIntent,
     now: Timestamp,
-) -> Result<RenewPlan, StepFailure> {
+) -> Result<RenewPlan, OperationError> {
     let options = &intent.options;
     let mut notes = Vec::new();
     let mut groups = CertificateGroups::new();
@@ -340,7 +340,7 @@ fn build_targets(
     authorities: &[SigningAuthority],
     intent: &RenewIntent,
     now: Timestamp,
-) -> Result<Vec<RenewTarget>, StepFailure> {
+) -> Result<Vec<RenewTarget>, OperationError> {
     let mut targets = Vec::new();
     for ((signer, _), (newest, places)) in groups {
         if places.is_empty() {
@@ -375,10 +375,10 @@ fn end(
     authority: &SigningAuthority,
     intent: &RenewIntent,
     now: Timestamp,
-) -> Result<Timestamp, StepFailure> {
+) -> Result<Timestamp, OperationError> {
     let last = authority.issued.not_after;
     if last <= now {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the CA '{}' expired on {}: certificates that it signs are not accepted",
             authority.issued.subject,
             last.strftime("%F")

@@ -23,7 +23,7 @@ fn plan(
     authorities: &[SigningAuthority],
     intent: &RenewIntent,
     now: Timestamp,
-) -> Result<RenewPlan, StepFailure> {
+) -> Result<RenewPlan, OperationError> {
     let whole = |summary: &CertificateSummary| summary.require_whole().expect("a certificate");
     for leaf in &mut leaves {
         let issued = whole(&leaf.issued);

@@ -4,7 +4,7 @@
 use super::facts::RenewTarget;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationStop;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::{detect_quorum, status};
 use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanOutcome, PlanResult};
@@ -57,7 +57,7 @@ impl HealthBefore {
             if targets.iter().any(has_expired) {
                 return Ok(Self::Ended);
             }
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "etcd has no quorum: {} of {} voters are healthy, so the effect of new certificates can't be checked",
                 voters.healthy, voters.total
             ))
@@ -77,7 +77,7 @@ impl HealthBefore {
     }
 
     /// Takes the cluster lock if etcd serves, and got its quorum only after [`lock_if_serving`].
-    pub(super) async fn require_lock(&self, cx: &RunContext) -> Result<(), StepFailure> {
+    pub(super) async fn require_lock(&self, cx: &RunContext) -> Result<(), OperationError> {
         if matches!(self, Self::Known { .. }) && !cx.has_cluster_lock().await {
             let (etcd, _) = status::open(&cx.site).await?;
             cx.lock_etcd_in_step(etcd).await?;
@@ -112,7 +112,7 @@ impl HealthBefore {
 
     /// Waits until all members that were healthy before are healthy again. Connects with the
     /// certificates that are on the hosts now.
-    pub(super) async fn gate(&self, cx: &RunContext) -> Result<String, StepFailure> {
+    pub(super) async fn gate(&self, cx: &RunContext) -> Result<String, OperationError> {
         let before = match self {
             Self::Apart => return Ok("etcd is not affected".to_owned()),
             Self::Ended => return Ok("etcd is checked at the end".to_owned()),
@@ -128,7 +128,7 @@ impl HealthBefore {
         };
         let on_timeout = |why| {
             let waited = HEALTHY_LIMIT.as_secs();
-            StepFailure::new(format!("etcd is still unhealthy after {waited} s: {why}"))
+            OperationError::new(format!("etcd is still unhealthy after {waited} s: {why}"))
                 .hint(suggest_command("check the members", "kopsrun etcd status"))
         };
 
@@ -166,7 +166,9 @@ pub(super) async fn lock_if_serving(cx: &RunContext) -> Result<(), OperationStop
 /// Waits for an etcd that was down to come back with its new certificates. Returns the count of its
 /// voters, or `None` if it does not answer. Members that do not come back are no error, because
 /// they may be stopped or lost for other reasons.
-pub(super) async fn wait_for_members(cx: &RunContext) -> Result<Option<VoterCount>, StepFailure> {
+pub(super) async fn wait_for_members(
+    cx: &RunContext,
+) -> Result<Option<VoterCount>, OperationError> {
     let remotes = status::remotes(&cx.site).await;
     let running = join_all(remotes.iter().map(detect_quorum::may_run_etcd)).await;
     let running = running.into_iter().filter(|runs| *runs).count();
@@ -186,7 +188,7 @@ pub(super) async fn wait_for_members(cx: &RunContext) -> Result<Option<VoterCoun
 }
 
 /// Opens new connections to etcd, and reads the state of its members.
-async fn connect_etcd(site: &ClusterSite) -> Result<(EtcdCluster, ClusterView), StepFailure> {
+async fn connect_etcd(site: &ClusterSite) -> Result<(EtcdCluster, ClusterView), OperationError> {
     let (etcd, _) = status::open(site).await?;
     let view = etcd.cluster_view().await?;
     Ok((etcd, view))

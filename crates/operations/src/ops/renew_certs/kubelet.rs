@@ -3,7 +3,7 @@
 
 use super::facts::RenewTarget;
 use super::renew_context::RenewContext;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::certs::certificate_summary::CertificateSummary;
 use crate::facts::certs::kubelet_files::is_rotated;
 use crate::facts::machine::read_machine;
@@ -41,12 +41,12 @@ impl RenewContext {
         self.kubelet_target(host).is_some() && !self.restarted_kubelets.lock().await.contains(host)
     }
 
-    pub(super) async fn restart_kubelet(&self, host: &str) -> Result<(), StepFailure> {
+    pub(super) async fn restart_kubelet(&self, host: &str) -> Result<(), OperationError> {
         if self.needs_kubelet_restart(host).await {
             let remote = &self.cx.site.host(host).await?;
             let machine = read_machine(remote).await?;
             let unit = machine.kubelet_unit().ok_or_else(|| {
-                StepFailure::new(format!(
+                OperationError::new(format!(
                     "{host}: no systemd unit starts the kubelet, so it can't be restarted"
                 ))
                 .hint("restart it yourself: it still uses the old certificate")
@@ -57,7 +57,7 @@ impl RenewContext {
         Ok(())
     }
 
-    pub(super) async fn wait_for_kubelet(&self, host: &str) -> Result<(), StepFailure> {
+    pub(super) async fn wait_for_kubelet(&self, host: &str) -> Result<(), OperationError> {
         let Some(name) = self.kubelet_target(host).and_then(node_name) else {
             return Ok(());
         };
@@ -65,7 +65,7 @@ impl RenewContext {
         let probe = || async {
             let node = async {
                 let kube = crate::facts::node::open(&self.cx.site).await?;
-                Ok::<_, StepFailure>(kube.node(name).await?)
+                Ok::<_, OperationError>(kube.node(name).await?)
             };
             Ok(match node.await {
                 Ok(Some(node)) if is_ready(&node) => Ok(()),
@@ -74,7 +74,7 @@ impl RenewContext {
             })
         };
         let on_timeout = |why| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "the kubelet on {host} has had a new certificate for {} s, but {why}",
                 READY_LIMIT.as_secs()
             ))

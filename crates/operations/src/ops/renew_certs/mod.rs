@@ -21,7 +21,7 @@ pub(crate) use decide::find_due_certificates;
 pub use facts::{CertificateUse, RenewOptions};
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
@@ -37,7 +37,7 @@ pub(crate) struct RenewFindings {
     context: Option<Arc<renew_context::RenewContext>>,
     notes: Vec<String>,
     /// The failure to report for due certificates that kopsrun cannot renew, with hints.
-    unrenewed: Option<StepFailure>,
+    unrenewed: Option<OperationError>,
     /// True if the notes name certificates that are not renewed.
     is_incomplete: bool,
 }
@@ -100,7 +100,7 @@ impl Operation for RenewOptions {
                     "some certificates were not renewed: the plan's notes name them".to_owned()
                 })),
             None if facts.unrenewed.is_some() => OperationReport::done("nothing was changed"),
-            None if facts.is_incomplete => OperationReport::failed(StepFailure::new(
+            None if facts.is_incomplete => OperationReport::failed(OperationError::new(
                 "the certificates in the notes were not renewed; nothing was changed",
             )),
             None => OperationReport::done("no certificate needs renewal; nothing was changed"),

@@ -5,7 +5,7 @@ use super::facts::{CertificateLocation, RenewTarget};
 use super::file_content::certificate;
 use super::processes;
 use super::renew_context::RenewContext;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::certs::list_certs::tls_address;
 use crate::facts::control_plane;
 use crate::facts::machine::read_machine;
@@ -37,19 +37,19 @@ impl RenewContext {
     pub(super) async fn content(
         &self,
         place: &CertificateLocation,
-    ) -> Result<Secret<Vec<u8>>, StepFailure> {
+    ) -> Result<Secret<Vec<u8>>, OperationError> {
         let remote = self.cx.site.host(&place.host).await?;
         let content = remote.read(&place.path).await;
         content
-            .map_err(|error| StepFailure::new(format!("{}: {error}", place.host)))?
+            .map_err(|error| OperationError::new(format!("{}: {error}", place.host)))?
             .ok_or_else(|| {
-                StepFailure::new(format!("{}: {} has disappeared", place.host, place.path))
+                OperationError::new(format!("{}: {} has disappeared", place.host, place.path))
                     .hint("check whether another tool or person is changing these files")
             })
     }
 
     /// Describes the first thing that is not finished on a node, or returns `None` if all is done.
-    pub(super) async fn unfinished_on(&self, host: &str) -> Result<Option<String>, StepFailure> {
+    pub(super) async fn unfinished_on(&self, host: &str) -> Result<Option<String>, OperationError> {
         let remote = &self.cx.site.host(host).await?;
         for (_, place) in self.places(host) {
             let content = self.content(place).await?;
@@ -103,7 +103,7 @@ impl RenewContext {
     }
 
     /// Waits until the control plane of this node is healthy with its new certificates.
-    pub(super) async fn wait_for_control_plane(&self, host: &str) -> Result<(), StepFailure> {
+    pub(super) async fn wait_for_control_plane(&self, host: &str) -> Result<(), OperationError> {
         let remote = self.cx.site.host(host).await?;
         if self.has_control_plane(host, &read_machine(&remote).await?) {
             supervise::start_and_wait(&remote, supervise::START_LIMIT, self.cx.wait()).await
@@ -117,8 +117,8 @@ impl RenewContext {
     pub(super) async fn stale_endpoint(
         &self,
         remote: &RemoteHost,
-    ) -> Result<Option<String>, StepFailure> {
-        let failed = |error| StepFailure::from_host_io(&remote.name, error);
+    ) -> Result<Option<String>, OperationError> {
+        let failed = |error| OperationError::from_host_io(&remote.name, error);
         let Some(settings) = etcd_settings::settings(remote).await.map_err(failed)? else {
             return Ok(None);
         };

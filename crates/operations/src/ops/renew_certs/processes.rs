@@ -2,8 +2,8 @@
 //! when they start. systemd units are restarted. Static pods are stopped, and their kubelet starts
 //! them again. Start times show which processes are older than their files, so no record is needed.
 
+use crate::engine::OperationError;
 use crate::engine::RunContext;
-use crate::engine::StepFailure;
 use crate::facts::control_plane::API_SERVER;
 use crate::facts::machine::{
     TIME_TOLERANCE_SECONDS, find_node_kubeconfig, list_named_files, read_machine,
@@ -53,12 +53,12 @@ pub(super) async fn find_stale_processes(
     remote: &RemoteHost,
     machine: &MachineModel,
     paths: &[&str],
-) -> Result<Vec<ComponentState>, StepFailure> {
+) -> Result<Vec<ComponentState>, OperationError> {
     let read = paths
         .iter()
         .filter(|path| is_read_by_control_plane(machine, path));
     let times = read.map(async |path| {
-        Ok::<_, StepFailure>(
+        Ok::<_, OperationError>(
             remote
                 .stat(path)
                 .await?
@@ -82,7 +82,7 @@ pub(super) async fn restart_mounting_pods(
     cx: &RunContext,
     remote: &RemoteHost,
     paths: &[&str],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if paths.is_empty() {
         return Ok(());
     }
@@ -128,7 +128,7 @@ pub(super) async fn prepare_restart(
     cx: &RunContext,
     remote: &RemoteHost,
     paths: &[&str],
-) -> Result<Vec<ComponentState>, StepFailure> {
+) -> Result<Vec<ComponentState>, OperationError> {
     let stale = find_stale_processes(remote, &read_machine(remote).await?, paths).await?;
     if stale.is_empty() {
         return Ok(stale);

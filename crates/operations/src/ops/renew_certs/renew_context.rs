@@ -3,7 +3,7 @@
 
 use super::facts::{RenewIntent, RenewTarget};
 use super::health::HealthBefore;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::tools::sign_certs;
 use jiff::Timestamp;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
@@ -41,7 +41,7 @@ impl RenewContext {
     pub(super) async fn successor(
         &self,
         target: &RenewTarget,
-    ) -> Result<IssuedCertificate, StepFailure> {
+    ) -> Result<IssuedCertificate, OperationError> {
         if target.made {
             return Ok(Arc::unwrap_or_clone(target.issued.require_whole()?));
         }
@@ -55,14 +55,14 @@ impl RenewContext {
     }
 
     /// Signs the new certificate with openssl on the host that has the CA's key, which stays there.
-    async fn sign(&self, target: &RenewTarget) -> Result<IssuedCertificate, StepFailure> {
+    async fn sign(&self, target: &RenewTarget) -> Result<IssuedCertificate, OperationError> {
         let authority = &target.authority;
         let issuer = authority.issued.require_whole()?;
         let renewal = target
             .issued
             .require_whole()?
             .renewal(&issuer, self.intent.begin, target.not_after)
-            .map_err(StepFailure::new)?;
+            .map_err(OperationError::new)?;
         let remote = self.cx.site.host(&authority.host).await?;
         sign_certs::sign(&remote, &authority.key, &renewal, &issuer).await
     }

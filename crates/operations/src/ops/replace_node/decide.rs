@@ -3,7 +3,7 @@
 use super::{COMMAND, NewMachine, NodeReplacement, ReplaceOptions, is_control_plane_host};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::hooks::HookFiles;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::{fence, node};
 use crate::hint::suggest_command;
@@ -22,7 +22,7 @@ enum AddressOccupant {
     /// A machine whose host key is not confirmed. The plan assumes that it is a new one.
     Unconfirmed,
     /// No machine is reachable, for this reason.
-    Nobody(StepFailure),
+    Nobody(OperationError),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -198,7 +198,7 @@ impl NodeExchange<'_> {
         &self,
         node: &Node,
         occupant: AddressOccupant,
-    ) -> Result<ReplacementCase, StepFailure> {
+    ) -> Result<ReplacementCase, OperationError> {
         use AddressOccupant::{Nobody, OtherMachine, SameMachine, Unconfirmed};
         let host = &self.options.node;
 
@@ -282,15 +282,15 @@ fn build_remove_options(
     }
 }
 
-fn refuse_lost_address(host: &str, address: &str) -> StepFailure {
-    StepFailure::new(format!(
+fn refuse_lost_address(host: &str, address: &str) -> OperationError {
+    OperationError::new(format!(
         "the control plane on {host} is configured for {address}, but the machine no longer has that address"
     ))
     .hint(suggest_command(format!("assign {address} to the machine again, or reinstall its operating system and then run"), "kopsrun replace-node").value(&host).words("--accept-new-host-key").value(&host))
 }
 
-fn refuse_healthy(host: &str) -> StepFailure {
-    StepFailure::new(format!("{host} is healthy (Ready); nothing was changed"))
+fn refuse_healthy(host: &str) -> OperationError {
+    OperationError::new(format!("{host} is healthy (Ready); nothing was changed"))
         .hint(
             suggest_command("to replace it with another machine", "kopsrun replace-node")
                 .value(&host)
@@ -304,8 +304,8 @@ fn refuse_healthy(host: &str) -> StepFailure {
 }
 
 /// Builds the refusal for a dead node at whose address no machine is reachable.
-fn refuse_without_machine(site: &ClusterSite, host: &str, why: StepFailure) -> StepFailure {
-    let failure = StepFailure {
+fn refuse_without_machine(site: &ClusterSite, host: &str, why: OperationError) -> OperationError {
+    let failure = OperationError {
         message: format!("{host} has no machine that could replace it: {why}"),
         hints: why.hints,
     };
@@ -378,7 +378,7 @@ mod tests {
             Ok(exchange.compare_with_occupant(&node, occupant())?)
         }));
         case.map_or_else(
-            |stop| StepFailure::from(stop).message,
+            |stop| OperationError::from(stop).message,
             |case| format!("{case:?}"),
         )
     }
@@ -387,7 +387,7 @@ mod tests {
     fn the_machine_at_the_address_decides_the_case() {
         let same = || AddressOccupant::SameMachine;
         let other = || AddressOccupant::OtherMachine;
-        let nobody = || AddressOccupant::Nobody(StepFailure::new("no route"));
+        let nobody = || AddressOccupant::Nobody(OperationError::new("no route"));
 
         assert!(choose("True", same).contains("is healthy"));
         assert_eq!(choose("False", same), "SameMachine");

@@ -14,7 +14,7 @@ use crate::engine::hooks::HookFiles;
 use crate::engine::intents;
 use crate::engine::playbook_path;
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationPlan, PlanEffects, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, OperationPlan, PlanEffects, RunContext, StepsEnd};
 use crate::facts::node;
 use crate::hint::{OperatorHint, suggest_command};
 use crate::ops::Operation;
@@ -112,8 +112,8 @@ impl ReplaceOptions {
 
 /// Builds the refusal for a name that is not in the inventory. It may be the name of an etcd
 /// member, as `etcd status` shows it: kubespray does not name members after their hosts.
-fn describe_unknown_host(site: &ClusterSite, name: &str) -> StepFailure {
-    let failure = StepFailure::new(format!("{name} is not in the inventory"))
+fn describe_unknown_host(site: &ClusterSite, name: &str) -> OperationError {
+    let failure = OperationError::new(format!("{name} is not in the inventory"))
         .suggest(name, &site.inventory.hosts());
     if !failure.hints.is_empty() {
         return failure;

@@ -6,7 +6,7 @@
 
 use crate::engine::shown_plan::WAIT_FOR_KUBELET;
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanEffects, PlanPart, RunContext, StepCheck, StepFailure};
+use crate::engine::{OperationError, PlanEffects, PlanPart, RunContext, StepCheck};
 use kopsrun_cluster::kube::is_unreachable;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,13 +39,13 @@ pub(super) fn plan_part(cx: &RunContext, node: &str) -> PlanPart {
 }
 
 impl AwaitedNode {
-    async fn is_unreachable(&self) -> Result<bool, StepFailure> {
+    async fn is_unreachable(&self) -> Result<bool, OperationError> {
         let node = self.cx.kube().await?.node(&self.name).await?;
         Ok(node.as_ref().is_none_or(is_unreachable))
     }
 }
 
-async fn check(node: &AwaitedNode) -> Result<StepCheck, StepFailure> {
+async fn check(node: &AwaitedNode) -> Result<StepCheck, OperationError> {
     let is_done = node.is_unreachable().await?;
     Ok(StepCheck::done_if(
         is_done,
@@ -53,7 +53,7 @@ async fn check(node: &AwaitedNode) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-async fn run(node: &AwaitedNode) -> Result<(), StepFailure> {
+async fn run(node: &AwaitedNode) -> Result<(), OperationError> {
     let probe = async || {
         Ok(if node.is_unreachable().await? {
             Ok(())
@@ -65,7 +65,7 @@ async fn run(node: &AwaitedNode) -> Result<(), StepFailure> {
         })
     };
     let on_timeout = |why| {
-        StepFailure::new(why)
+        OperationError::new(why)
             .hint("the old machine is running at another address: power it off first")
     };
 

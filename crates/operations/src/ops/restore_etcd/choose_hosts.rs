@@ -1,7 +1,7 @@
 //! Chooses the hosts that get a restored member, and finds their etcd settings and binaries. No I/O.
 
 use super::RestoreEtcdOptions;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::control_plane;
 use crate::facts::copy_binary::EtcdPrograms;
@@ -27,7 +27,7 @@ pub(super) struct ChosenHosts {
 enum HostChoice {
     Member(Box<RestoreHost>),
     /// The machine is empty, and can't become a member for this reason.
-    Empty(StepFailure),
+    Empty(OperationError),
 }
 
 /// Chooses among the `reachable` hosts, for data that the etcd version `data_version` wrote. `set`
@@ -60,7 +60,7 @@ pub(super) fn choose_hosts(
     // their name refers to the old machine that they replace.
     let mut names = hosts.iter().map(|host| &host.name);
     if let Some(name) = names.find(|name| options.overrides.fenced.contains(name)) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{name} is given as --fenced, but it is reachable, so it is not powered off"
         ))
         .hint("omit --fenced for this host: its etcd is then stopped and its data moved aside, as on the other hosts")
@@ -194,7 +194,7 @@ fn find_member_host(
     let set = set.map_or("a backup of the surviving member", |set| {
         set.manifest.set.as_str()
     });
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{name} has no etcd settings, and {set} has none for it"
     ))
     .hint(suggest_command(

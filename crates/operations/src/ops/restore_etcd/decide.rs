@@ -7,7 +7,7 @@ use super::restore_context::RestoreContext;
 use super::{COMMAND, INTENT, RestoreEtcdOptions, RestoreFindings, plan, steps};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::intents::read_intent;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::cluster_identity;
 use crate::facts::etcd::detect_quorum::LiveMember;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
@@ -104,7 +104,7 @@ fn require_set<'a>(
     state: &'a ClusterState,
 ) -> PlanResult<(&'a BackupSet, &'a SnapshotManifest)> {
     let set = state.controller_set(name)?.ok_or_else(|| {
-        StepFailure::new(format!("there is no backup set {name}"))
+        OperationError::new(format!("there is no backup set {name}"))
             .hint(suggest_command("list them", "kopsrun backup list"))
             .hint(suggest_command(
                 "to restore a snapshot file, import it first",
@@ -112,10 +112,12 @@ fn require_set<'a>(
             ))
     })?;
     let manifest = set.manifest.snapshot.as_ref().ok_or_else(|| {
-        StepFailure::new(format!("backup set {name} has no etcd snapshot")).hint(suggest_command(
-            "find a backup set that has etcd keys",
-            "kopsrun backup list",
-        ))
+        OperationError::new(format!("backup set {name} has no etcd snapshot")).hint(
+            suggest_command(
+                "find a backup set that has etcd keys",
+                "kopsrun backup list",
+            ),
+        )
     })?;
     Ok((set, manifest))
 }
@@ -128,7 +130,7 @@ fn check_resumed_run(run_id: &str, intent: &RestoreIntent, state: &ClusterState)
     }
 
     let set = &intent.set;
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "this run can't be resumed: etcd has had a quorum since, or the hosts have changed. Restoring {set} \
          needs a new run"
     ))
@@ -146,7 +148,7 @@ struct RestoreInput<'a> {
     chosen: &'a ChosenHosts,
     /// The hosts of the etcd group that SSH reaches.
     reachable: &'a [String],
-    unreachable: &'a [(String, StepFailure)],
+    unreachable: &'a [(String, OperationError)],
 }
 
 impl RestoreInput<'_> {

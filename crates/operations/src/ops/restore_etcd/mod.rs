@@ -19,7 +19,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{self, ETCD};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::run_identity::lock_machines;
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::etcd::{member_host, status};
 use crate::hint::suggest_command;
 use crate::ops::Operation;
@@ -165,14 +165,16 @@ pub struct OldData {
 
 /// Lists the old data that restores have left on the hosts of the etcd group. Refuses while a host
 /// cannot be checked or a member is unhealthy, because the data may then still be needed.
-pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, StepFailure> {
+pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, OperationError> {
     let (etcd, closed) = status::open(site).await?;
     if let Some((host, why)) = closed.first() {
-        return Err(StepFailure::new(format!("{host} can't be checked: {why}")));
+        return Err(OperationError::new(format!(
+            "{host} can't be checked: {why}"
+        )));
     }
     let view = etcd.cluster_view().await?;
     if let Some(unhealthy) = view.members.iter().find(|seen| !seen.healthy()) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{} is not healthy, so the old data is kept: it may still be needed",
             unhealthy.member.label()
         ))
@@ -188,10 +190,10 @@ pub async fn find_old_data(site: &ClusterSite) -> Result<Vec<OldData>, StepFailu
             path,
             size,
         };
-        Ok::<_, StepFailure>(found.into_iter().map(aside).collect::<Vec<_>>())
+        Ok::<_, OperationError>(found.into_iter().map(aside).collect::<Vec<_>>())
     }))
     .await;
-    let all: Vec<Vec<OldData>> = found.into_iter().collect::<Result<_, StepFailure>>()?;
+    let all: Vec<Vec<OldData>> = found.into_iter().collect::<Result<_, OperationError>>()?;
     Ok(all.into_iter().flatten().collect())
 }
 
@@ -200,10 +202,10 @@ pub async fn commit(
     site: &ClusterSite,
     asides: &[OldData],
     holder: &LockHolder,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let _lock = lock_machines(site, holder)
         .await
-        .map_err(|error| StepFailure::new(error.to_string()))?;
+        .map_err(|error| OperationError::new(error.to_string()))?;
     for aside in asides {
         site.host(&aside.host).await?.remove(&aside.path).await?;
     }

@@ -1,7 +1,7 @@
 //! Decides from the facts if a restore is appropriate, and what it will do. Performs no I/O.
 
 use super::facts::{RestoreFacts, RestoreIntent, RestoreOverrides};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::etcd::etcd_service::no_kubelet;
 use crate::facts::etcd::member_host::RestoreMachine;
 use crate::hint::{suggest_command, suggest_options};
@@ -45,7 +45,7 @@ pub fn plan(
     facts: &RestoreFacts,
     overrides: &RestoreOverrides,
     token: &str,
-) -> Result<RestorePlan, StepFailure> {
+) -> Result<RestorePlan, OperationError> {
     let ours = facts
         .earlier
         .as_ref()
@@ -67,7 +67,7 @@ pub fn plan(
     };
 
     if intent.bump.is_none() && intent.revision - facts.set_revision > MAX_DUMMY_WRITES {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the revision can't be raised above its last value {}: the etcd tools on the hosts are older than 3.5.13",
             facts.seen_revision
         ))
@@ -132,7 +132,7 @@ const STOP: &str = concat!(
 
 /// Runs all safety checks of a restore. A running etcd with quorum is refused, except in a
 /// rollback.
-fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
+fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), OperationError> {
     if !overrides.rollback
         && let Some(now) = &facts.quorum
     {
@@ -143,12 +143,12 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
             }
         }
 
-        let failure = StepFailure::new(format!(
+        let failure = OperationError::new(format!(
             "etcd has quorum: {} of {} voters are healthy. A restore would lose everything written since the backup",
             now.healthy, now.voters
         ));
         if now.voters < facts.machines.len() && Some(now.cluster_id) != facts.set_cluster {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "the running etcd is not the cluster that was backed up: {} of {} voters are healthy, cluster id {:x}",
                 now.healthy, now.voters, now.cluster_id
             ))
@@ -161,7 +161,7 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
             && revision < facts.set_revision
             && facts.foreign.is_none()
         {
-            return Err(StepFailure::new(format!("the running etcd has restarted empty or from older data: it has {} at revision {revision}, but {} has \
+            return Err(OperationError::new(format!("the running etcd has restarted empty or from older data: it has {} at revision {revision}, but {} has \
                  {} at revision {}", count_of(keys, "key"), facts.set, count_of(facts.set_keys, "key"), facts.set_revision))
             .hint(suggest_command("if this etcd is in use, a restore would lose everything written to it; check", "kopsrun etcd status"))
             .hint(format!(
@@ -212,12 +212,12 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepF
 fn check_cluster_identity(
     facts: &RestoreFacts,
     overrides: &RestoreOverrides,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if !overrides.other_cluster
         && let Some(why) = &facts.foreign
     {
         return Err(
-            StepFailure::new(format!("{} is from another cluster: {why}", facts.set)).hint(
+            OperationError::new(format!("{} is from another cluster: {why}", facts.set)).hint(
                 suggest_options(
                     "to restore it anyway (existing certificates are not replaced)",
                     "--other-cluster",
@@ -231,9 +231,9 @@ fn check_cluster_identity(
 fn check_verification(
     facts: &RestoreFacts,
     overrides: &RestoreOverrides,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if !facts.verified && !overrides.unverified {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{} is not verified: etcd may fail to start from it",
             facts.set
         ))
@@ -245,13 +245,13 @@ fn check_verification(
 
 /// Refuses if a member of the old cluster may still run where the restore cannot stop it, or if no
 /// host is left.
-fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), StepFailure> {
+fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), OperationError> {
     let closed = facts
         .closed
         .iter()
         .find(|(host, _)| !overrides.fenced.contains(host));
     if let Some((host, why)) = closed {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host} is unreachable, and its etcd may still be running: {why}"
         ))
         .hint("two clusters at the same addresses would destroy each other's data")
@@ -269,14 +269,14 @@ fn who_may_run(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(),
         .iter()
         .find(|member| !overrides.fenced.contains(member));
     if let Some(member) = stranger {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "etcd member {member} of the backed-up cluster is on no host of the inventory group 'etcd', and may still be running"
         ))
         .hint(suggest_options("add its host to the group 'etcd', or confirm that it is powered off", "--fenced").value(&member)));
     }
 
     if facts.machines.is_empty() {
-        Err(StepFailure::new("no host is left to restore on"))
+        Err(OperationError::new("no host is left to restore on"))
     } else {
         Ok(())
     }
@@ -287,14 +287,14 @@ pub(super) fn machines(
     machines: &[RestoreMachine],
     data_version: Option<ReleaseVersion>,
     size: u64,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     for machine in machines {
         let host = &machine.place.host;
         if !machine.can_run {
             return Err(no_kubelet(host));
         }
         if machine.version.is_none() {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{host} has no etcd with etcdutl (or etcdctl before 3.6), and no other host can provide them"
             ))
             .hint("give a directory on the controller with these binaries: --programs DIR"));
@@ -304,7 +304,7 @@ pub(super) fn machines(
         // Space is needed for both the snapshot and the database that is made from it.
         let needed = size * 2 + (64 << 20);
         if machine.free.is_some_and(|free| free < needed) {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{host} has {} MiB free for the etcd data directory, but needs {} MiB",
                 machine.free.unwrap_or_default() >> 20,
                 needed >> 20
@@ -317,7 +317,7 @@ pub(super) fn machines(
 fn check_version(
     machine: &RestoreMachine,
     data_version: Option<ReleaseVersion>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let Some((version, data_version)) = machine
         .version
         .zip(data_version)
@@ -326,7 +326,7 @@ fn check_version(
         return Ok(());
     };
     let host = &machine.place.host;
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{host} has etcd {version}, which can't start from data written by etcd {data_version}"
     ))
     .hint(format!("to install etcd {data_version} with the restore, unpack that release on the controller and add: --programs DIR"))

@@ -2,7 +2,7 @@
 
 use super::facts::RestoreIntent;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::{self, RestoreHost};
@@ -74,7 +74,7 @@ impl RestoreContext {
         &self,
         host: &RestoreHost,
         part: &str,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         self.parts().run(&host.name, part, self.vars(host)?).await
     }
 
@@ -83,7 +83,7 @@ impl RestoreContext {
         &self,
         hosts: Vec<&RestoreHost>,
         part: &str,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let all = join_all(
             hosts
                 .into_iter()
@@ -94,7 +94,7 @@ impl RestoreContext {
     }
 
     /// Runs one part of the step file on all etcd hosts and all other control-plane nodes.
-    pub(super) async fn run_part_everywhere(&self, part: &str) -> Result<(), StepFailure> {
+    pub(super) async fn run_part_everywhere(&self, part: &str) -> Result<(), OperationError> {
         let (members, control_plane_hosts) = tokio::join!(
             self.parts_on(self.hosts.iter().collect(), part),
             separate_control_planes::run_part(self.parts(), &self.control_plane_hosts, part)
@@ -108,18 +108,21 @@ impl RestoreContext {
     }
 
     /// Connects to the hosts of [`Self::all_hosts`].
-    pub(super) async fn connect_all(&self) -> Result<Vec<RemoteHost>, StepFailure> {
+    pub(super) async fn connect_all(&self) -> Result<Vec<RemoteHost>, OperationError> {
         connect_all(&self.cx.site, &self.all_hosts()).await
     }
 
     /// Reads the state of every member's data directory, in the order of the hosts.
-    pub(super) async fn read_data(&self) -> Result<Vec<DataDirState>, StepFailure> {
+    pub(super) async fn read_data(&self) -> Result<Vec<DataDirState>, OperationError> {
         try_join_all(self.hosts.iter().map(|host| host.data_now(&self.cx.site))).await
     }
 
     /// Returns the variables of the step file. Text that comes from hosts is passed as data and is
     /// never templated.
-    pub(super) fn vars(&self, host: &RestoreHost) -> Result<IndexMap<String, Value>, StepFailure> {
+    pub(super) fn vars(
+        &self,
+        host: &RestoreHost,
+    ) -> Result<IndexMap<String, Value>, OperationError> {
         let place = host.future_member();
         let restoring = format!("{}/restoring-{}", host.data_dir, self.intent.token);
         let mut command = vec![
@@ -209,7 +212,7 @@ impl RestoreContext {
     /// directory.
     pub(super) async fn unrestored_hosts(
         &self,
-    ) -> Result<Vec<(&RestoreHost, DataDirState)>, StepFailure> {
+    ) -> Result<Vec<(&RestoreHost, DataDirState)>, OperationError> {
         let data = self.read_data().await?;
         let all = self.hosts.iter().zip(data);
         Ok(all
@@ -219,7 +222,7 @@ impl RestoreContext {
 
     /// Describes an etcd or control-plane component that still runs, or an etcd port that is still
     /// open. Returns `None` if everything has stopped.
-    pub(super) async fn still_running(&self) -> Result<Option<String>, StepFailure> {
+    pub(super) async fn still_running(&self) -> Result<Option<String>, OperationError> {
         let remotes = self.connect_all().await?;
         let found = try_join_all(remotes.iter().map(|remote| read_instances(remote))).await?;
         for (index, (remote, instances)) in remotes.iter().zip(found).enumerate() {
@@ -244,9 +247,9 @@ impl RestoreContext {
         host.map(|host| host.service.advice()).unwrap_or_default()
     }
 
-    pub(super) async fn must_be_stopped(&self) -> Result<(), StepFailure> {
+    pub(super) async fn must_be_stopped(&self) -> Result<(), OperationError> {
         match self.still_running().await? {
-            Some(who) => Err(StepFailure::new(format!(
+            Some(who) => Err(OperationError::new(format!(
                 "{who}, although it was stopped earlier"
             ))),
             None => Ok(()),

@@ -1,12 +1,12 @@
 //! Connects to the restored cluster, and checks whether it has formed.
 
 use super::restore_context::RestoreContext;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::etcd::{connect_all, member_host, status};
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 
 impl RestoreContext {
-    pub(super) async fn etcd(&self) -> Result<EtcdCluster, StepFailure> {
+    pub(super) async fn etcd(&self) -> Result<EtcdCluster, OperationError> {
         let hosts = member_host::all_hosts(&self.hosts, &[]);
         Ok(status::open_through(&connect_all(&self.cx.site, &hosts).await?).await?)
     }

@@ -4,7 +4,7 @@
 use super::decide::{ObjectAction, ObjectDecisions, PlannedObject, matches_pattern};
 use super::owners::OwnerResolver;
 use super::{ObjectRestore, RestoreObjectsOptions, notes, steps};
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::api_resources::{ServedResource, encode_segment};
 use crate::facts::cluster_identity;
 use crate::facts::live_objects::{ObjectLocation, describe_deletion};
@@ -94,7 +94,7 @@ fn require_own_set<'a>(name: &str, state: &'a ClusterState) -> PlanResult<&'a Ba
     let set = state.backup_set(name)?;
     if let Some(cluster) = cluster? {
         cluster_identity::check_same_cluster(set, cluster).map_err(|why| {
-            StepFailure::new(format!("{name} is from another cluster: {why}")).hint(
+            OperationError::new(format!("{name} is from another cluster: {why}")).hint(
                 suggest_options(
                     "to copy objects between clusters, use that cluster's inventory, and add",
                     "--print",
@@ -137,7 +137,7 @@ fn check_namespace(
     if foreign.is_empty() {
         return Ok(());
     }
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the namespace {namespace} was made again after the backup, and these objects in it could read what is restored: {}",
         list_some(foreign)
     ))
@@ -149,7 +149,7 @@ fn check_namespace(
 }
 
 /// Refuses a `--skip` pattern that matches nothing, and an unreadable object that is not skipped.
-fn check_readable(selected: &SelectedObjects, skip: &[String]) -> Result<(), StepFailure> {
+fn check_readable(selected: &SelectedObjects, skip: &[String]) -> Result<(), OperationError> {
     let unread = selected
         .unreadable
         .iter()
@@ -166,7 +166,7 @@ fn check_readable(selected: &SelectedObjects, skip: &[String]) -> Result<(), Ste
         !all.clone()
             .any(|(key, stored)| matches_pattern(pattern, key, stored))
     }) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "--skip {pattern} matches none of the selected objects"
         ))
         .hint("write it as TYPE/NAME or TYPE, as the plan shows it"));
@@ -177,7 +177,7 @@ fn check_readable(selected: &SelectedObjects, skip: &[String]) -> Result<(), Ste
             .iter()
             .any(|pattern| matches_pattern(pattern, key, None))
     }) {
-        Some((key, why)) => Err(StepFailure::new(format!(
+        Some((key, why)) => Err(OperationError::new(format!(
             "{key} can't be read from the backup set: {why}"
         ))
         .hint(suggest_options("to restore the rest, add", "--skip").value(&key.resource))),
@@ -233,13 +233,13 @@ fn refuse_deletion(
     cx: &RunContext,
     object: &SnapshotObject,
     live: Option<&Json>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let Some(why) = live.and_then(describe_deletion) else {
         return Ok(());
     };
 
     let key = &object.key;
-    Err(StepFailure::new(format!("{key} is still being deleted: {why}"))
+    Err(OperationError::new(format!("{key} is still being deleted: {why}"))
         .hint("kopsrun removes no finalizer: make its controller finish, or remove it yourself if that controller is gone")
         .hint(suggest_options("to restore the rest without it, add", "--skip").value(&format!("{}/{}", key.resource, key.name)))
         .hint(suggest_command("the backup set keeps the objects; when the deletion has ended", "kopsrun resume").value(cx.run.id())))
@@ -287,7 +287,10 @@ fn check_changes(
     Ok(warnings.into_iter().flatten().collect())
 }
 
-fn require_served(object: &SnapshotObject, served: &[ServedResource]) -> Result<(), StepFailure> {
+fn require_served(
+    object: &SnapshotObject,
+    served: &[ServedResource],
+) -> Result<(), OperationError> {
     let SnapshotObject { key, resource, .. } = object;
     if served
         .iter()
@@ -296,7 +299,7 @@ fn require_served(object: &SnapshotObject, served: &[ServedResource]) -> Result<
         return Ok(());
     }
 
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the cluster doesn't serve {} {}, which {key} needs",
         resource.api_version, resource.kind
     ))

@@ -13,7 +13,7 @@ mod tests;
 mod volumes;
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::hint::{OperatorHint, suggest_command};
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
@@ -150,7 +150,7 @@ impl Operation for RestoreObjectsOptions {
                 count_of(decisions.losses.len(), "volume")
             );
             OperationReport::failed(
-                StepFailure::new(message).hints(shorten_list(decisions.losses.clone())),
+                OperationError::new(message).hints(shorten_list(decisions.losses.clone())),
             )
         };
 

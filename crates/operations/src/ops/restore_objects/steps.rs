@@ -6,7 +6,7 @@ use super::decide::{ObjectAction, PlannedObject, is_unfinished};
 use super::{ObjectRestore, UNFINISHED};
 use crate::engine::fan_out::{join_hosts, try_join_hosts};
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepFailure};
+use crate::engine::{OperationError, SharedStep};
 use crate::facts::live_objects::{self, ObjectUids, ObjectWrite};
 use crate::facts::settings::{items, to_text};
 use crate::hint::{suggest_command, suggest_options};
@@ -122,7 +122,7 @@ pub(super) fn build_write(object: &PlannedObject, live: Option<&Json>) -> Object
     }
 }
 
-pub(super) fn describe_rejection(object: &PlannedObject, why: &KubeError) -> StepFailure {
+pub(super) fn describe_rejection(object: &PlannedObject, why: &KubeError) -> OperationError {
     let key = &object.stored.key;
     let other_way = if object.action == ObjectAction::Overwrite {
         "if a field is immutable, delete the object, and restore it from the same set".into()
@@ -132,7 +132,7 @@ pub(super) fn describe_rejection(object: &PlannedObject, why: &KubeError) -> Ste
             "--print",
         )
     };
-    StepFailure::new(format!("{:.600}", why.to_string()))
+    OperationError::new(format!("{:.600}", why.to_string()))
         .hint(other_way)
         .hint(
             suggest_options("to restore the rest without it, add", "--skip")
@@ -161,7 +161,7 @@ fn find_status(object: &PlannedObject) -> Option<Json> {
 
 async fn write_stage(
     RestoreStage { restore, stage }: &RestoreStage,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let objects = restore
         .decisions
         .list_changes()
@@ -184,7 +184,7 @@ async fn write_stage(
 async fn wait_for_quota(
     writer: &ConnectedRestore<'_>,
     quota: &PlannedObject,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let key = &quota.stored.key;
     let probe = async || {
         let live = writer.read_live(quota).await?;
@@ -196,7 +196,7 @@ async fn wait_for_quota(
         })
     };
     let on_timeout = |_| {
-        StepFailure::new(format!("Kubernetes has not counted the usage of {key}")).hint(
+        OperationError::new(format!("Kubernetes has not counted the usage of {key}")).hint(
             suggest_command("check kube-controller-manager", "kopsrun status"),
         )
     };
@@ -214,7 +214,7 @@ async fn wait_for_quota(
         .await
 }
 
-async fn link_owners(restore: &ObjectRestore) -> Result<String, StepFailure> {
+async fn link_owners(restore: &ObjectRestore) -> Result<String, OperationError> {
     let writer = ConnectedRestore::open(restore).await?;
     let owners = restore.owners.list_owner_paths(&restore.decisions.objects);
     let uids = live_objects::read_uids(writer.kube, owners).await?;
@@ -240,7 +240,7 @@ async fn link_owners(restore: &ObjectRestore) -> Result<String, StepFailure> {
 }
 
 impl<'r> ConnectedRestore<'r> {
-    async fn open(restore: &'r ObjectRestore) -> Result<Self, StepFailure> {
+    async fn open(restore: &'r ObjectRestore) -> Result<Self, OperationError> {
         let kube = restore.cx.kube().await?;
         Ok(Self { restore, kube })
     }
@@ -251,7 +251,7 @@ impl<'r> ConnectedRestore<'r> {
         &self,
         mut left: Vec<&'a PlannedObject>,
         write: impl Fn(&'a PlannedObject) -> F,
-    ) -> Result<String, StepFailure> {
+    ) -> Result<String, OperationError> {
         let count = left.len();
         let mut wait = self
             .restore
@@ -431,7 +431,7 @@ impl<'r> ConnectedRestore<'r> {
     }
 }
 
-async fn verify_objects(restore: &ObjectRestore) -> Result<String, StepFailure> {
+async fn verify_objects(restore: &ObjectRestore) -> Result<String, OperationError> {
     let writer = ConnectedRestore::open(restore).await?;
     let decisions = &restore.decisions;
     for claim in decisions
@@ -445,7 +445,7 @@ async fn verify_objects(restore: &ObjectRestore) -> Result<String, StepFailure> 
             Ok((phase == "Bound").then_some(()).ok_or(phase))
         };
         let on_timeout = |phase| {
-            StepFailure::new(format!("{key} is {phase}, and not bound to its volume"))
+            OperationError::new(format!("{key} is {phase}, and not bound to its volume"))
                 .hint(format!("see why: kubectl describe {key}"))
         };
         restore

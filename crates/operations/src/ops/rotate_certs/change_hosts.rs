@@ -6,7 +6,7 @@ use super::phase::TrustPhase;
 use super::{RotationGoal, signer};
 use crate::engine::fan_out::try_join_hosts;
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanPart, StepCheck, StepFailure};
+use crate::engine::{OperationError, PlanPart, StepCheck};
 use crate::facts::certs::credential_file::{PemBlock, format_sections};
 use crate::facts::certs::credential_paths::SIGNER_SUFFIX;
 use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials};
@@ -80,7 +80,7 @@ pub(super) fn plan_phase(rotation: &Arc<RotateContext>, phase: TrustPhase) -> Pl
     )
 }
 
-async fn check(context: &PhaseOnHosts) -> Result<StepCheck, StepFailure> {
+async fn check(context: &PhaseOnHosts) -> Result<StepCheck, OperationError> {
     let PhaseOnHosts {
         rotation,
         phase,
@@ -97,7 +97,7 @@ async fn check(context: &PhaseOnHosts) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-async fn run(context: &PhaseOnHosts) -> Result<(), StepFailure> {
+async fn run(context: &PhaseOnHosts) -> Result<(), OperationError> {
     let PhaseOnHosts {
         rotation,
         phase,
@@ -145,7 +145,7 @@ impl RotateContext {
     }
 
     /// Moves the cluster lock to a connection with the certificates that the hosts have now.
-    pub(super) async fn renew_lock(&self) -> Result<(), StepFailure> {
+    pub(super) async fn renew_lock(&self) -> Result<(), OperationError> {
         if self.is_cluster_down {
             return Ok(());
         }
@@ -208,12 +208,12 @@ impl RotateContext {
         &self,
         host: &HostCredentials,
         phase: TrustPhase,
-    ) -> Result<bool, StepFailure> {
+    ) -> Result<bool, OperationError> {
         self.decide_now(|state| self.is_pending(host, phase, state))
             .await
     }
 
-    async fn change_host(&self, name: &str, phase: TrustPhase) -> Result<(), StepFailure> {
+    async fn change_host(&self, name: &str, phase: TrustPhase) -> Result<(), OperationError> {
         let remote = self.cx.site.host(name).await?;
         let host = self.read_host(name).await?;
         let state = self.state();
@@ -264,7 +264,7 @@ impl RotateContext {
             .await?
         {
             let paths = list_some(updates.iter().map(|update| &update.path));
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{name} was changed, and needs the change again"
             ))
             .hint(format!("find out what else writes {paths}")));

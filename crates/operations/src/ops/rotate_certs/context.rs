@@ -5,7 +5,7 @@ use super::new_keys::SuppliedAuthority;
 use super::phase::{FileOwner, KeySuccession};
 use super::{RotateCertsOptions, RotationGoal};
 use crate::engine::fan_out::try_join_hosts;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::certs::rotation::RotationRecord;
 use crate::state::{ClusterState, PlanResult, StateReader};
@@ -77,16 +77,16 @@ impl RotateContext {
     pub(super) async fn decide_now<T>(
         &self,
         rule: impl Fn(&ClusterState) -> PlanResult<T>,
-    ) -> Result<T, StepFailure> {
+    ) -> Result<T, OperationError> {
         let mut reader = StateReader::new(&self.cx.with_new_clients());
         Ok(reader.decide(rule).await?)
     }
 
-    pub(super) async fn read_host(&self, host: &str) -> Result<HostCredentials, StepFailure> {
+    pub(super) async fn read_host(&self, host: &str) -> Result<HostCredentials, OperationError> {
         Box::pin(HostCredentials::read(&self.cx.site, host)).await
     }
 
-    pub(super) async fn read_servers(&self) -> Result<Vec<HostCredentials>, StepFailure> {
+    pub(super) async fn read_servers(&self) -> Result<Vec<HostCredentials>, OperationError> {
         try_join_hosts(
             self.servers
                 .iter()

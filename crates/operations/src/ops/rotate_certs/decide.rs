@@ -4,7 +4,7 @@ use super::context::RotateContext;
 use super::select_keys::{SelectedKeys, select_keys};
 use super::{RotateCertsFindings, RotateCertsOptions, RotationGoal, restart_pods};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{PlanPart, RunContext, StepFailure, groups};
+use crate::engine::{OperationError, PlanPart, RunContext, groups};
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::node;
 use crate::hint::suggest_command;
@@ -106,7 +106,7 @@ fn list_serving_nodes(has_kubernetes: bool, state: &ClusterState) -> PlanResult<
     };
 
     if etcd?.stale {
-        let failure = StepFailure::new("etcd has no quorum");
+        let failure = OperationError::new("etcd has no quorum");
         return Err(failure
             .hint(suggest_command("find the cause", "kopsrun doctor"))
             .into());

@@ -1,6 +1,6 @@
 //! Finds the keys of a cluster among those that its hosts use.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::certs::host_keys::list_host_keys;
@@ -23,7 +23,7 @@ pub(crate) fn refuse_expired_authority(
     for authority in servers.into_iter().flatten().flatten() {
         if authority.purpose != KeyPurpose::FrontProxy && authority.not_after <= state.now() {
             let day = authority.not_after.strftime("%F");
-            let failure = StepFailure::new(format!("{} expired on {day}", authority.name));
+            let failure = OperationError::new(format!("{} expired on {day}", authority.name));
             return Err(failure
                 .hint(suggest_command(
                     "renew it first",
@@ -44,7 +44,7 @@ pub(super) fn find_keys(
     servers: &[&HostCredentials],
     roles: impl Fn(&str) -> HostRoles,
     is_wanted: impl Fn(KeyPurpose) -> bool,
-) -> Result<Vec<RotatedKey>, StepFailure> {
+) -> Result<Vec<RotatedKey>, OperationError> {
     let mut keys: Vec<RotatedKey> = Vec::new();
     for host in servers {
         let name = &host.name;
@@ -61,7 +61,7 @@ pub(super) fn find_keys(
                     None => keys.push(key),
                 },
                 Err(why) if is_wanted(purpose) => {
-                    let failure = StepFailure::new(format!(
+                    let failure = OperationError::new(format!(
                         "{name}: {} can't be found: {why}",
                         purpose.describe()
                     ));

@@ -3,7 +3,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{RunContext, StepFailure, host_files};
+use crate::engine::{OperationError, RunContext, host_files};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{
     CredentialFile, CredentialFiles, HostCredentials, find_private_key,
@@ -56,11 +56,11 @@ impl KeyStore {
     ///
     /// # Errors
     /// A record is damaged, or two hosts have different ones.
-    pub(super) fn find_record(&self) -> Result<Option<RotationRecord>, StepFailure> {
+    pub(super) fn find_record(&self) -> Result<Option<RotationRecord>, OperationError> {
         let mut first: Option<(&str, RotationRecord)> = None;
         for (host, files) in &self.0 {
             let record = RotationRecord::from_files(files).map_err(|error| {
-                StepFailure::new(format!("{host}: {RECORD} can't be read: {error}"))
+                OperationError::new(format!("{host}: {RECORD} can't be read: {error}"))
                     .hint("copy it from another control-plane or etcd host")
             })?;
             let Some(record) = record else {
@@ -73,7 +73,7 @@ impl KeyStore {
                     "{other} has a rotation of {:.0}, and {host} one of {:.0}",
                     known.began, record.began
                 );
-                return Err(StepFailure::new(why).hint(format!(
+                return Err(OperationError::new(why).hint(format!(
                     "remove {DIRECTORY} from the host with the older one"
                 )));
             }
@@ -126,9 +126,9 @@ impl KeyStore {
         template: &IssuedCertificate,
         public_key: &[u8],
         end: Timestamp,
-    ) -> Result<PemBlock, StepFailure> {
+    ) -> Result<PemBlock, OperationError> {
         let (Some(issuer), Some(key)) = (&authority.certificate, self.find_key(authority)) else {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "no host has the private key of the CA that has to sign '{}'",
                 template.subject
             )));
@@ -136,7 +136,7 @@ impl KeyStore {
         let validity = [Timestamp::now() - credentials::SKEW, end];
         let unsigned = template
             .rekey(issuer, public_key, validity)
-            .map_err(StepFailure::new)?;
+            .map_err(OperationError::new)?;
         let remote = site.host(key.host).await?;
         Ok(sign_certs::sign(&remote, key.path, &unsigned, issuer)
             .await?
@@ -149,7 +149,7 @@ pub(super) async fn write_private(
     remote: &RemoteHost,
     path: &str,
     content: &str,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     remote.make_directories(&[DIRECTORY], "700").await?;
     remote
         .write(path, content.as_bytes(), ["0600", "0", "0"])
@@ -197,7 +197,7 @@ pub(super) async fn generate_keys(
     cx: &RunContext,
     remote: &RemoteHost,
     wanted: &[(String, &PemBlock)],
-) -> Result<Vec<NewKey>, StepFailure> {
+) -> Result<Vec<NewKey>, OperationError> {
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
@@ -217,7 +217,7 @@ pub(super) async fn generate_keys(
             .get(path)
             .and_then(|file| KeyPair::from_pem(str::from_utf8(file.bytes.expose()).ok()?).ok());
         let unread = || {
-            StepFailure::new(format!("{}: {path} is no private key", remote.name))
+            OperationError::new(format!("{}: {path} is no private key", remote.name))
                 .hint("remove that file")
         };
         pair.map(NewKey::from_pair).ok_or_else(unread)

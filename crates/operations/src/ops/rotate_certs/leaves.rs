@@ -5,7 +5,7 @@ use super::context::RotateContext;
 use super::key_store::{NewKey, generate_keys};
 use super::new_keys::read_pem_file;
 use super::phase::{KeySuccession, OutdatedLeaf, TrustPhase};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::fan_out::try_join_hosts;
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::HostCredentials;
@@ -121,7 +121,7 @@ impl RotateContext {
         &self,
         remote: &RemoteHost,
         pending: &[PendingLeaf<'_>],
-    ) -> Result<Vec<Option<[PemBlock; 2]>>, StepFailure> {
+    ) -> Result<Vec<Option<[PemBlock; 2]>>, OperationError> {
         let wanted: Vec<_> = pending
             .iter()
             .map(|leaf| (leaf.key_path(), &leaf.old.block))
@@ -172,7 +172,7 @@ impl RotateContext {
 
     /// Writes the signing requests of all hosts, and fails until all are answered. Nothing that
     /// runs may be changed before all certificates have come back.
-    pub(super) async fn collect_certificates(&self) -> Result<String, StepFailure> {
+    pub(super) async fn collect_certificates(&self) -> Result<String, OperationError> {
         let state = self.state();
         let changes = self.list_changes(&state);
         let tasks = self.list_hosts().map(async |name| {
@@ -188,9 +188,9 @@ impl RotateContext {
         }
     }
 
-    pub(super) fn ask_for_certificates(&self, count: usize) -> StepFailure {
+    pub(super) fn ask_for_certificates(&self, count: usize) -> OperationError {
         let directory = self.options.requests.clone().unwrap_or_default();
-        StepFailure::new(format!("the CA has to sign {} in {}", count_of(count, "request"), directory.display()))
+        OperationError::new(format!("the CA has to sign {} in {}", count_of(count, "request"), directory.display()))
             .hint("save the certificate for each NAME.csr beside it as NAME.crt, with the request's extensions")
     }
 }
@@ -202,7 +202,7 @@ async fn exchange_request(
     leaf: &PendingLeaf<'_>,
     key: &NewKey,
     request: PathBuf,
-) -> Result<Option<PemBlock>, StepFailure> {
+) -> Result<Option<PemBlock>, OperationError> {
     let answer = request.with_extension("crt");
     if answer.exists() {
         let certificate = read_pem_file(&answer)?.into_iter().next();
@@ -210,7 +210,7 @@ async fn exchange_request(
             .as_ref()
             .map_or(Some("it has no PEM text"), |new| leaf.find_fault(new, key))
         {
-            Some(fault) => Err(StepFailure::new(format!(
+            Some(fault) => Err(OperationError::new(format!(
                 "{} can't be used: {fault}",
                 answer.display()
             ))),
@@ -221,7 +221,7 @@ async fn exchange_request(
     let unsigned = leaf
         .template
         .signing_request(&key.public.public_key)
-        .map_err(StepFailure::new)?;
+        .map_err(OperationError::new)?;
     let signature = sign_certs::sign_bytes(remote, &leaf.key_path(), &unsigned.to_sign).await?;
     let text = unsigned.finish_request(&signature).unwrap_or_default();
     let written = request
@@ -229,7 +229,7 @@ async fn exchange_request(
         .map_or(Ok(()), std::fs::create_dir_all)
         .and_then(|()| std::fs::write(&request, text));
     written.map_err(|error| {
-        StepFailure::new(format!("{} can't be written: {error}", request.display()))
+        OperationError::new(format!("{} can't be written: {error}", request.display()))
     })?;
     Ok(None)
 }

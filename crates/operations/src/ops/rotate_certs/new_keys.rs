@@ -4,7 +4,7 @@
 use super::context::{RotateContext, RotationState};
 use super::key_store::{KeyStore, NewKey, add_days, generate_keys, write_private};
 use super::phase::KeySuccession;
-use crate::engine::{StepCheck, StepFailure, host_files};
+use crate::engine::{OperationError, StepCheck, host_files};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
 use crate::facts::certs::rotation::{DIRECTORY, RECORD, RotatedKey, RotationRecord};
@@ -27,14 +27,15 @@ pub(super) struct SuppliedAuthority {
     pub(super) key: Option<PemBlock>,
 }
 
-pub(super) fn read_pem_file(path: &Path) -> Result<Vec<PemBlock>, StepFailure> {
-    let content = std::fs::read(path)
-        .map_err(|error| StepFailure::new(format!("{} can't be read: {error}", path.display())))?;
+pub(super) fn read_pem_file(path: &Path) -> Result<Vec<PemBlock>, OperationError> {
+    let content = std::fs::read(path).map_err(|error| {
+        OperationError::new(format!("{} can't be read: {error}", path.display()))
+    })?;
     Ok(PemBlock::parse_all(Secret::new(content).expose()))
 }
 
 impl SuppliedAuthority {
-    pub(super) fn read(certificate: &Path, key: Option<&Path>) -> Result<Self, StepFailure> {
+    pub(super) fn read(certificate: &Path, key: Option<&Path>) -> Result<Self, OperationError> {
         let name = certificate.display();
         let now = Timestamp::now();
 
@@ -43,19 +44,19 @@ impl SuppliedAuthority {
             .find_map(|block| block.certificate);
         let issued = first.filter(|issued| issued.ca);
         let issued = issued.ok_or_else(|| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{name} must begin with the certificate of a CA, in PEM"
             ))
         })?;
         if !(issued.not_before..issued.not_after).contains(&now) {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{name} is valid only from {} until {}",
                 issued.not_before, issued.not_after
             )));
         }
         issued
             .renewal(&issued, now, now)
-            .map_err(StepFailure::new)?;
+            .map_err(OperationError::new)?;
 
         let certificate = PemBlock::from(issued);
         let read_key = |path: &Path| {
@@ -63,7 +64,7 @@ impl SuppliedAuthority {
                 .into_iter()
                 .find(|block| block.is_private_key_of(&certificate));
             key.ok_or_else(|| {
-                StepFailure::new(format!(
+                OperationError::new(format!(
                     "{} must have the private key of {name}, in PEM and not encrypted",
                     path.display()
                 ))
@@ -105,7 +106,7 @@ impl RotateContext {
         &self,
         key: &mut RotatedKey,
         live: &KeyStore,
-    ) -> Result<Option<PemBlock>, StepFailure> {
+    ) -> Result<Option<PemBlock>, OperationError> {
         let private = match (&self.supplied, live.find_key(&key.old)) {
             (Some(supplied), _) => {
                 key.new = supplied.certificate.clone();
@@ -122,11 +123,11 @@ impl RotateContext {
                 key.new = new.public.clone();
                 if let Some(certificate) = &key.old.certificate {
                     let draft = draft_authority(certificate, &new)
-                        .ok_or_else(|| StepFailure::new("the new CA can't be made"))?;
+                        .ok_or_else(|| OperationError::new("the new CA can't be made"))?;
                     let now = Timestamp::now();
                     let unsigned = draft
                         .renewal(&draft, now - SKEW, add_days(now, self.options.days))
-                        .map_err(StepFailure::new)?;
+                        .map_err(OperationError::new)?;
                     key.new = sign_certs::sign(&remote, &path, &unsigned, &draft)
                         .await?
                         .into();
@@ -135,7 +136,7 @@ impl RotateContext {
                 Some(new.private)
             }
             (None, None) => {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "the private key of {} has disappeared",
                     key.describe()
                 )));
@@ -154,7 +155,7 @@ impl RotateContext {
         Ok(private)
     }
 
-    pub(super) async fn check_record(&self) -> Result<StepCheck, StepFailure> {
+    pub(super) async fn check_record(&self) -> Result<StepCheck, OperationError> {
         Ok(StepCheck::done_if(
             self.state().store.has_record_everywhere(),
             format!("they are in {DIRECTORY}"),
@@ -163,7 +164,7 @@ impl RotateContext {
 
     /// Generates the keys that are missing, and stores the keys and the record on the control-plane
     /// and etcd hosts. This includes hosts that have joined since the rotation began.
-    pub(super) async fn store_keys(&self) -> Result<(), StepFailure> {
+    pub(super) async fn store_keys(&self) -> Result<(), OperationError> {
         let servers = self.read_servers().await?;
         let state = self.state();
         let roles = self.cx.site.roles();
@@ -252,7 +253,7 @@ async fn write_history(
     remote: &RemoteHost,
     host: &HostCredentials,
     record: &RotationRecord,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     for key in record
         .keys
         .iter()
@@ -305,7 +306,7 @@ pub(super) fn extend_authority(
         .max_by_key(|certificate| certificate.not_after);
     let live = KeyStore::from_live_files(servers.iter().copied());
     let (Some(latest), Some(signer)) = (latest, live.find_key(&key.old)) else {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{} is signed by another CA, or no host has its private key",
             key.describe()
         ))

@@ -6,7 +6,7 @@ use super::context::RotateContext;
 use super::phase::{KeySuccession, TrustPhase};
 use crate::engine::fan_out::try_join_hosts;
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanPart, StepFailure};
+use crate::engine::{OperationError, PlanPart};
 use crate::facts::certs::credential_file::{PemSection, parse_sections};
 use crate::facts::certs::rotation::{DIRECTORY, KeyPurpose};
 use crate::facts::etcd::status;
@@ -34,7 +34,7 @@ struct AfterPhase {
 
 /// Publishes the CAs in the cluster, and waits until `kube-root-ca.crt` is updated in all
 /// namespaces.
-async fn publish_authorities(context: &AfterPhase) -> Result<String, StepFailure> {
+async fn publish_authorities(context: &AfterPhase) -> Result<String, OperationError> {
     let AfterPhase { rotation, phase } = context;
     let state = rotation.state();
     let changes = rotation.list_changes(&state);
@@ -70,7 +70,7 @@ async fn publish_authorities(context: &AfterPhase) -> Result<String, StepFailure
             PAUSE,
             supervise::START_LIMIT,
             probe,
-            StepFailure::new,
+            OperationError::new,
         )
         .await;
     if rotation.cx.wait().is_cancelled() {
@@ -90,7 +90,7 @@ async fn publish_authorities(context: &AfterPhase) -> Result<String, StepFailure
     // long as the tenant's pods work without the new CA.
     let is_needed = *phase != TrustPhase::Drop && change.key.cross.is_none();
     if is_needed || late.contains_key("kube-system") {
-        return Err(StepFailure::new(message)
+        return Err(OperationError::new(message)
             .hint("check its log: an admission webhook may reject the change")
             .hint(advice));
     }
@@ -104,7 +104,7 @@ async fn list_late_namespaces(
     kube: &KubeClient,
     change: &KeySuccession<'_>,
     phase: TrustPhase,
-) -> Result<BTreeMap<String, bool>, StepFailure> {
+) -> Result<BTreeMap<String, bool>, OperationError> {
     let is_outdated = |bundle: &PemSection| {
         let lacks_successor = !bundle.blocks.contains(change.successor()) && !change.is_back;
         bundle.trusts(change.retiring()) && (phase == TrustPhase::Drop || lacks_successor)
@@ -126,7 +126,7 @@ async fn list_late_namespaces(
     Ok(late)
 }
 
-async fn prove_ports(context: &AfterPhase) -> Result<String, StepFailure> {
+async fn prove_ports(context: &AfterPhase) -> Result<String, OperationError> {
     let AfterPhase { rotation, phase } = context;
     rotation.renew_lock().await?;
     let result = Box::pin(rotation.prove_ports(*phase)).await?;
@@ -137,7 +137,7 @@ async fn prove_ports(context: &AfterPhase) -> Result<String, StepFailure> {
 }
 
 impl RotateContext {
-    async fn wait_for_cluster(&self) -> Result<String, StepFailure> {
+    async fn wait_for_cluster(&self) -> Result<String, OperationError> {
         let probe = async || {
             let view = status::read_view_anew(&self.cx.site)
                 .await
@@ -151,7 +151,7 @@ impl RotateContext {
             }))
         };
         let on_timeout = |why| {
-            StepFailure::new(format!("etcd is not back: {why}")).hint(suggest_command(
+            OperationError::new(format!("etcd is not back: {why}")).hint(suggest_command(
                 "the files are in place; see what else is wrong",
                 "kopsrun doctor",
             ))
@@ -168,7 +168,7 @@ impl RotateContext {
 
     /// Takes a verified backup of all hosts, workers included: the files of older sets would bring
     /// the old keys back to a node.
-    async fn back_up(&self) -> Result<String, StepFailure> {
+    async fn back_up(&self) -> Result<String, OperationError> {
         self.renew_lock().await?;
         Box::pin(safety_set::take_verified(
             &self.cx,
@@ -177,9 +177,9 @@ impl RotateContext {
         .await
     }
 
-    async fn remove_record(&self) -> Result<String, StepFailure> {
+    async fn remove_record(&self) -> Result<String, OperationError> {
         let removals = self.workers.iter().map(async |host| {
-            Ok::<_, StepFailure>(self.cx.site.host(host).await?.remove(DIRECTORY).await?)
+            Ok::<_, OperationError>(self.cx.site.host(host).await?.remove(DIRECTORY).await?)
         });
         try_join_hosts(removals.collect()).await?;
         for host in self.state().store.list_hosts() {

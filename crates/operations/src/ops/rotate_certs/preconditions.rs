@@ -6,7 +6,7 @@ use super::new_keys::can_cross_sign;
 use super::phase::{KeySuccession, TrustPhase};
 use super::{RotationGoal, signer};
 use crate::engine::fan_out::try_join_hosts;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
 use crate::facts::certs::host_keys::{SIGNING_KEY_FLAG, list_etcd_instances};
@@ -69,40 +69,42 @@ impl RotateContext {
     pub(super) fn check_keys(
         &self,
         servers: &[&HostCredentials],
-    ) -> Result<Vec<String>, StepFailure> {
+    ) -> Result<Vec<String>, OperationError> {
         let state = self.state();
         let live = KeyStore::from_live_files(servers.iter().copied());
         let options = &self.options;
 
         if options.goal != RotationGoal::Commit && self.is_commit_begun(servers) {
-            return Err(
-                StepFailure::new("the commit has begun, so the old keys can't come back").hint(
-                    suggest_command("finish it", "kopsrun certs rotate --commit"),
-                ),
-            );
+            return Err(OperationError::new(
+                "the commit has begun, so the old keys can't come back",
+            )
+            .hint(suggest_command(
+                "finish it",
+                "kopsrun certs rotate --commit",
+            )));
         }
         if let Some(supplied) = &self.supplied {
             let [key] = &state.record.keys[..] else {
-                return Err(StepFailure::new(
+                return Err(OperationError::new(
                     "--ca-cert replaces one CA, but several keys are selected",
                 )
                 .hint("name one CA with --only"));
             };
             if key.old.certificate.is_none() || supplied.certificate.has_same_key(&key.old) {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "--ca-cert must be another CA than {}",
                     key.describe()
                 )));
             }
             if !self.is_first_run() && !supplied.certificate.has_same_key(&key.new) {
-                return Err(StepFailure::new(
+                return Err(OperationError::new(
                     "a rotation to another CA than --ca-cert is under way",
                 )
                 .hint(advise_finishing()));
             }
         }
         if options.restart_pods && state.record.find_key(KeyPurpose::Kubernetes).is_none() {
-            return Err(StepFailure::new(
+            return Err(OperationError::new(
                 "--restart-pods is only for a rotation of the Kubernetes CA",
             ));
         }
@@ -113,7 +115,7 @@ impl RotateContext {
             let name = key.describe();
             let can_sign = self.has_successor_key(change);
             if self.is_first_run() && can_sign && live.find_key(&key.old).is_none() {
-                return Err(StepFailure::new(format!("no control-plane or etcd host has the private key of {name}"))
+                return Err(OperationError::new(format!("no control-plane or etcd host has the private key of {name}"))
                     .hint("if CA keys stay outside the cluster, name this CA with --only, and use --ca-cert with --requests"));
             }
             if options.goal != RotationGoal::Commit && can_sign == options.requests.is_some() {
@@ -122,7 +124,7 @@ impl RotateContext {
                 } else {
                     "outside the cluster, so --requests is needed"
                 };
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "for {name}, the key that has to sign is {need}"
                 )));
             }
@@ -134,7 +136,7 @@ impl RotateContext {
             };
             if options.goal == RotationGoal::Rotate && key.old.certificate.is_some() && !has_cross {
                 if key.purposes.contains(&KeyPurpose::Kubernetes) && !options.restart_pods {
-                    return Err(StepFailure::new(format!("{name} can't sign the new CA, so running pods would not trust the API servers"))
+                    return Err(OperationError::new(format!("{name} can't sign the new CA, so running pods would not trust the API servers"))
                         .hint(suggest_options("to drain each node once, add", "--restart-pods")));
                 }
                 notes.push(format!("{name} can't sign the new CA, so clients outside the cluster need the new one at once"));
@@ -186,7 +188,7 @@ impl RotateContext {
         }
 
         if !faults.is_empty() {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "a rotation needs a healthy cluster: {}",
                 list_some(&faults)
             ))
@@ -280,10 +282,10 @@ impl RotateContext {
     }
 
     /// Refuses a host whose files or components the steps could not change.
-    fn check_host(&self, host: &HostCredentials, has_openssl: bool) -> Result<(), StepFailure> {
+    fn check_host(&self, host: &HostCredentials, has_openssl: bool) -> Result<(), OperationError> {
         let name = &host.name;
         let state = self.state();
-        let refusal = |why| StepFailure::new(format!("{name}: {why}"));
+        let refusal = |why| OperationError::new(format!("{name}: {why}"));
 
         let mut used = host.files.iter().filter(|(path, _)| host.is_used(path));
         if let Some((path, _)) = used.find(|(_, file)| {
@@ -338,7 +340,7 @@ impl RotateContext {
         }
 
         let name = &host.name;
-        let mut failure = StepFailure::new(format!(
+        let mut failure = OperationError::new(format!(
             "{name} still needs the old keys: the rotation is not complete"
         ))
         .hint(advise_continuing());
@@ -394,7 +396,7 @@ impl RotateContext {
         if late.is_empty() {
             return Ok(());
         }
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
             "the rotation is not complete, because these pods still have old tokens: {}",
             super::tokens::describe_pods(&late)
         ))
@@ -404,7 +406,7 @@ impl RotateContext {
 
     /// Refuses files of the network add-on that still need the retiring keys. This is a step when
     /// going back, because the result can't be known when the plan is made.
-    pub(super) async fn check_network_files(&self) -> Result<String, StepFailure> {
+    pub(super) async fn check_network_files(&self) -> Result<String, OperationError> {
         let checks = self.list_hosts().map(async |name| {
             let mut dependents = self
                 .list_host_dependents(&self.read_host(name).await?)
@@ -419,13 +421,13 @@ impl RotateContext {
     }
 }
 
-fn refuse_network_file(hosts: &str, text: &str) -> StepFailure {
-    StepFailure::new(format!("no new pod would start on {hosts}: {text}"))
+fn refuse_network_file(hosts: &str, text: &str) -> OperationError {
+    OperationError::new(format!("no new pod would start on {hosts}: {text}"))
         .hint("restart the DaemonSet of the network add-on, so that it writes the file again")
         .hint("replace a copy of an etcd certificate by hand, and remove a file that nothing uses")
 }
 
-fn check_etcd(host: &HostCredentials) -> Result<(), StepFailure> {
+fn check_etcd(host: &HostCredentials) -> Result<(), OperationError> {
     let name = &host.name;
     let instances = list_etcd_instances(host);
     let of_events = events::find_member(&instances).map(|instance| &instance.state);
@@ -434,7 +436,7 @@ fn check_etcd(host: &HostCredentials) -> Result<(), StepFailure> {
         .iter()
         .find(|instance| Some(&instance.state) != of_events)
     {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{name}: {} is the etcd of another cluster, and may read the same CA",
             other.state.supervisor
         )));

@@ -5,7 +5,7 @@ use super::RotateCertsOptions;
 use super::select_keys::{check_site, list_restarting, select_keys};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationStop;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::etcd::status;
 use crate::facts::node;
 use crate::hint::suggest_command;
@@ -61,7 +61,7 @@ pub(super) async fn lock_cluster(
         opened => opened.map(Ok),
     };
     let on_timeout =
-        |why| StepFailure::new(why).hint(suggest_command("find the cause", "kopsrun doctor"));
+        |why| OperationError::new(why).hint(suggest_command("find the cause", "kopsrun doctor"));
     let etcd = cx
         .wait()
         .until(
@@ -78,7 +78,7 @@ pub(super) async fn lock_cluster(
 
 /// Opens a new client of etcd. Fails if etcd has no quorum or, with `needs_api`, if Kubernetes
 /// doesn't answer.
-async fn open_serving(site: &ClusterSite, needs_api: bool) -> Result<EtcdCluster, StepFailure> {
+async fn open_serving(site: &ClusterSite, needs_api: bool) -> Result<EtcdCluster, OperationError> {
     let (etcd, _) = Box::pin(status::open(site)).await?;
     etcd.members().await?;
     if needs_api {

@@ -6,7 +6,7 @@ use super::context::RotateContext;
 use super::key_store::{KeyStore, NewKey};
 use super::phase::{KeySuccession, TrustPhase};
 use super::tokens::sign_token;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::fan_out::try_join_hosts;
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::list_certs::tls_address;
@@ -223,9 +223,9 @@ impl RotateContext {
         &self,
         change: KeySuccession<'a>,
         store: &KeyStore,
-    ) -> Result<Option<KeyProbe<'a>>, StepFailure> {
+    ) -> Result<Option<KeyProbe<'a>>, OperationError> {
         let (stranger, key) = make_stranger(&change.key.client_name)
-            .ok_or_else(|| StepFailure::new("no test certificate can be made"))?;
+            .ok_or_else(|| OperationError::new("no test certificate can be made"))?;
 
         let identify = async |authority: &PemBlock| {
             // Present the longest chain that a client could: a port may trust only a CA above.
@@ -250,7 +250,7 @@ impl RotateContext {
             let client = store
                 .find_client(authority)
                 .or_else(|| live.find_client(authority));
-            Ok::<_, StepFailure>(
+            Ok::<_, OperationError>(
                 client.map(|blocks| present_certificate(blocks.into_iter().chain(chain))),
             )
         };
@@ -273,7 +273,7 @@ impl RotateContext {
         &self,
         change: KeySuccession<'a>,
         store: &KeyStore,
-    ) -> Result<Option<KeyProbe<'a>>, StepFailure> {
+    ) -> Result<Option<KeyProbe<'a>>, OperationError> {
         let kube = node::open(&self.cx.site).await?;
         let request = json!({ "spec": { "expirationSeconds": 600 } });
         let answer = kube
@@ -314,7 +314,7 @@ impl RotateContext {
         host: &str,
         probes: &[KeyProbe<'_>],
         phase: TrustPhase,
-    ) -> Result<HostProof, StepFailure> {
+    ) -> Result<HostProof, OperationError> {
         let remote = self.cx.site.host(host).await?;
         let is_control_plane = self.identify_host(host).roles.control_plane;
 
@@ -328,7 +328,7 @@ impl RotateContext {
             {
                 let probe = async || Ok(probe.ask_port(&remote, &port, phase).await);
                 let on_timeout = |why| {
-                    StepFailure::new(why).hint("look for a file with CAs in that component's settings that was not changed")
+                    OperationError::new(why).hint("look for a file with CAs in that component's settings that was not changed")
                 };
                 let verdict = self
                     .cx
@@ -362,7 +362,7 @@ impl RotateContext {
 
     /// Checks the ports of all hosts after [`TrustPhase::Trust`] or [`TrustPhase::Drop`], and
     /// returns a summary.
-    pub(super) async fn prove_ports(&self, phase: TrustPhase) -> Result<String, StepFailure> {
+    pub(super) async fn prove_ports(&self, phase: TrustPhase) -> Result<String, OperationError> {
         let state = self.state();
         let mut probes = Vec::new();
         for change in self.list_changes(&state) {

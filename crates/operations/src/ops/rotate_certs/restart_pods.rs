@@ -1,7 +1,7 @@
 //! `--restart-pods`: each node is drained, so that every program reads the CAs again.
 
 use super::context::RotateContext;
-use crate::engine::{PlanPart, StepFailure};
+use crate::engine::{OperationError, PlanPart};
 use crate::facts::certs::rotation::{is_older_pod, read_root_change};
 use crate::state::{ClusterState, PlanResult};
 use crate::steps::readiness::ReadinessConditions;
@@ -18,7 +18,7 @@ struct PodRestart;
 async fn list_older_pods(
     rollout: &RollingContext,
     target: &RollingTarget,
-) -> Result<Vec<Pod>, StepFailure> {
+) -> Result<Vec<Pod>, OperationError> {
     let kube = rollout.cx.kube().await?;
     let change = read_root_change(kube).await?;
     let mut pods = kube
@@ -72,7 +72,7 @@ impl NodeChange for PodRestart {
                 Ok(if is_done { Ok(()) } else { Err(String::new()) })
             };
             let on_timeout =
-                |_| StepFailure::new(format!("pods of DaemonSets on {} don't end", target.name));
+                |_| OperationError::new(format!("pods of DaemonSets on {} don't end", target.name));
             let pause = Duration::from_secs(1);
             let limit = rollout.options.ready_timeout.0;
             rollout

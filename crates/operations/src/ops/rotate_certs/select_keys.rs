@@ -7,7 +7,7 @@ use super::new_keys::{SuppliedAuthority, extend_authority};
 use super::{RotateCertsOptions, RotationGoal, find_keys};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationReport;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::facts::certs::rotation::{
     KeyPurpose, RotatedKey, RotationRecord, UNDER_WAY, advise_finishing,
@@ -57,7 +57,7 @@ pub(super) fn select_keys<'a>(
     let rotation = choose_keys(options, site, &servers, store?, state)?;
     let has_expired = has_expired_copy(&rotation.record, &servers, state.now());
     if has_expired && options.goal != RotationGoal::Extend {
-        return Err(StepFailure::new("a CA has expired")
+        return Err(OperationError::new("a CA has expired")
             .hint(suggest_command(
                 "renew it first",
                 "kopsrun certs renew --ca",
@@ -80,9 +80,9 @@ pub(super) fn select_keys<'a>(
 }
 
 /// Refuses `--kubeconfig`, and an inventory without etcd hosts.
-pub(super) fn check_site(site: &ClusterSite) -> Result<(), StepFailure> {
+pub(super) fn check_site(site: &ClusterSite) -> Result<(), OperationError> {
     if site.kubeconfig.is_some() {
-        return Err(StepFailure::new(
+        return Err(OperationError::new(
             "--kubeconfig can't be used here: its credentials would end on the way",
         ));
     }
@@ -129,7 +129,7 @@ pub(super) fn list_restarting(hosts: &[String], state: &ClusterState) -> PlanRes
     }
 
     let names = list_some(unread.iter().map(|(host, _)| host));
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{names} can't be read, and would be locked out of the cluster"
     ))
     .with_causes(&unread)
@@ -160,7 +160,9 @@ fn choose_keys(
 
     match (store.find_record()?, options.goal) {
         (Some(_), RotationGoal::Extend) => {
-            return Err(StepFailure::new(UNDER_WAY).hint(advise_finishing()).into());
+            return Err(OperationError::new(UNDER_WAY)
+                .hint(advise_finishing())
+                .into());
         }
         (Some(record), _)
             if find_missing(&record).is_some()
@@ -171,15 +173,15 @@ fn choose_keys(
         {
             let keys: Vec<_> = record.keys.iter().map(RotatedKey::describe).collect();
             let keys = keys.join(", ");
-            return Err(
-                StepFailure::new(format!("a rotation of other keys is under way: {keys}"))
-                    .hint(advise_finishing())
-                    .into(),
-            );
+            return Err(OperationError::new(format!(
+                "a rotation of other keys is under way: {keys}"
+            ))
+            .hint(advise_finishing())
+            .into());
         }
         (Some(record), _) => return Ok(RotationState { record, store }),
         (None, RotationGoal::Back) => {
-            return Err(StepFailure::new(
+            return Err(OperationError::new(
                 "no rotation is under way, and one that was committed can't be undone",
             )
             .into());
@@ -202,7 +204,7 @@ fn choose_keys(
         find_missing(&record).map(|purpose| purpose.describe())
     };
     if let Some(key) = missing.or(record.keys.is_empty().then_some("a CA")) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "no API server or etcd member of the inventory has TLS settings with {key}"
         ))
         .into());

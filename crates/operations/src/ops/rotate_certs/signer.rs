@@ -1,7 +1,7 @@
 //! Keeps the controller manager able to sign certificates. It refuses a file with two CAs, so while
 //! there are two, its flags name a separate file that contains only the first.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::credential_paths::SIGNER_SUFFIX;
 use crate::facts::certs::host_credentials::{CredentialFiles, HostCredentials};
@@ -55,7 +55,7 @@ pub(super) fn list_signer_flags(host: &HostCredentials) -> Vec<SignerFlag> {
 pub(super) fn edit_flags(
     host: &HostCredentials,
     is_split: impl Fn(&SignerFlag) -> bool,
-) -> Result<Vec<(String, String)>, StepFailure> {
+) -> Result<Vec<(String, String)>, OperationError> {
     let Some(component) = host.machine.component(ControllerManager) else {
         return Ok(Vec::new());
     };
@@ -83,7 +83,7 @@ pub(super) fn edit_flags(
         if flag.copy.is_none() || !component.copies.is_empty() || now != Some(&value) {
             let name = &host.name;
             let supervisor = &component.supervisor;
-            return Err(StepFailure::new(format!("{name}: --{} can't be set to {value} in {supervisor}", flag.name))
+            return Err(OperationError::new(format!("{name}: --{} can't be set to {value} in {supervisor}", flag.name))
                 .hint("it needs the flag as plain text, the whole directory mounted, and no second manifest"));
         }
     }

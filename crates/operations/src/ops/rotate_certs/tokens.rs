@@ -5,7 +5,7 @@ use super::key_store::KeyOnHost;
 use super::phase::TrustPhase;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::try_join_hosts;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::pod_tokens::format_key_id;
 use crate::facts::certs::rotation::KeyPurpose;
@@ -36,7 +36,7 @@ pub(super) async fn sign_token(
     token: &str,
     public: &PemBlock,
     key: &KeyOnHost<'_>,
-) -> Result<Option<String>, StepFailure> {
+) -> Result<Option<String>, OperationError> {
     let info = SubjectPublicKeyInfo::from_der(&public.public_key).ok();
     let algorithm = match info.as_ref().and_then(|(_, info)| info.parsed().ok()) {
         Some(PublicKey::RSA(_)) => "RS256",
@@ -97,7 +97,7 @@ impl RotateContext {
         Ok(pods.into_iter().collect())
     }
 
-    async fn find_old_tokens(&self, hosts: &[String]) -> Result<OldTokenPods, StepFailure> {
+    async fn find_old_tokens(&self, hosts: &[String]) -> Result<OldTokenPods, OperationError> {
         self.decide_now(|state| self.list_old_tokens(hosts, state))
             .await
     }
@@ -106,7 +106,7 @@ impl RotateContext {
         self.nodes.keys().cloned().collect()
     }
 
-    pub(super) async fn check_tokens(&self) -> Result<StepCheck, StepFailure> {
+    pub(super) async fn check_tokens(&self) -> Result<StepCheck, OperationError> {
         let is_done = self
             .find_old_tokens(&self.list_node_hosts())
             .await?
@@ -122,7 +122,7 @@ impl RotateContext {
 
     /// Restarts the kubelets whose pods have old tokens, and waits for new tokens. A kubelet would
     /// keep a token for most of an hour, but requests new ones after a restart.
-    pub(super) async fn refresh_tokens(&self) -> Result<(), StepFailure> {
+    pub(super) async fn refresh_tokens(&self) -> Result<(), OperationError> {
         let pods = self.find_old_tokens(&self.list_node_hosts()).await?;
         let hosts: Vec<String> = pods.into_keys().collect();
         let restart = async |host: &str| {
@@ -141,7 +141,7 @@ impl RotateContext {
                 .ok_or_else(|| describe_pods(&left)))
         };
         let on_timeout = |pods| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "these pods have no new token {} s after the kubelet's restart: {pods}",
                 REFRESH_LIMIT.as_secs()
             ))
@@ -164,10 +164,10 @@ impl RotateContext {
 
     /// Waits until programs in pods have had time to read their token files again. Until then, they
     /// still send the token that they read last.
-    pub(super) async fn wait_for_token_readers(&self) -> Result<String, StepFailure> {
+    pub(super) async fn wait_for_token_readers(&self) -> Result<String, OperationError> {
         let starts = self.nodes.keys().map(async |host| {
             let machine = read_machine(&self.cx.site.host(host).await?).await?;
-            Ok::<_, StepFailure>(
+            Ok::<_, OperationError>(
                 machine
                     .component(Kubelet)
                     .and_then(|kubelet| Some(kubelet.process.as_ref()?.started)),

@@ -3,7 +3,7 @@
 use super::{KeyRotation, RotateOptions, RotatedNode, RotationFindings, phases};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationReport;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::configuration::declared::ENCRYPT;
 use crate::facts::configuration::update::ComponentUpdate;
 use crate::facts::encryption::{EncryptionKey, InstalledKeys, NodeEncryption};
@@ -75,7 +75,7 @@ fn refuse_unlisted_control_plane(site: &ClusterSite, state: &ClusterState) -> Pl
     let Some(other) = nodes.iter().find(is_unlisted) else {
         return Ok(());
     };
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the control-plane node {} is not in the inventory's group, and would not get the new key",
         node::name(other)
     ))
@@ -126,10 +126,10 @@ fn check_server(
 ///
 /// # Errors
 /// kopsrun doesn't have the node's keys, or can't find all values that are encrypted with them.
-fn require_keys(node: &NodeEncryption) -> Result<&InstalledKeys, StepFailure> {
+fn require_keys(node: &NodeEncryption) -> Result<&InstalledKeys, OperationError> {
     let host = &node.host;
     let file = node.file.as_ref().ok_or_else(|| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the API server on {host} has no encryption configuration"
         ))
         .hint(suggest_command(
@@ -138,7 +138,7 @@ fn require_keys(node: &NodeEncryption) -> Result<&InstalledKeys, StepFailure> {
         ))
     })?;
     if file.content.has_kms() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the API server on {host} uses a KMS plugin, so its keys are rotated in the KMS"
         )));
     }
@@ -154,13 +154,13 @@ fn require_keys(node: &NodeEncryption) -> Result<&InstalledKeys, StepFailure> {
         .is_some_and(|prefix| prefix.trim_matches('/') != "registry")
         || has_events && node.api_server.flag("etcd-servers-overrides").is_some()
     {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the API server on {host} has --etcd-prefix or encrypts in a second etcd, so kopsrun can't check that no value has the old key"
         )));
     }
 
     if file.content.meant_entries().next().is_none() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host}: {} names no resource to encrypt",
             file.path
         )));

@@ -10,7 +10,7 @@ mod rewrite;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{
-    OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepFailure, StepsEnd, groups,
+    OperationError, OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepsEnd, groups,
 };
 use crate::facts::configuration::update::{ComponentUpdate, FileUpdate};
 use crate::facts::encryption::{
@@ -111,28 +111,28 @@ impl RotatedNode {
 }
 
 impl KeyRotation {
-    async fn check_mark(&self) -> Result<StepCheck, StepFailure> {
+    async fn check_mark(&self) -> Result<StepCheck, OperationError> {
         Ok(StepCheck::done_if(
             encryption::is_rotation_begun(self.cx.etcd().await?).await?,
             "noted in etcd",
         ))
     }
 
-    async fn set_mark(&self) -> Result<(), StepFailure> {
+    async fn set_mark(&self) -> Result<(), OperationError> {
         let etcd = self.cx.etcd().await?;
         let mark = encryption::format_mark(etcd).await?;
         Ok(etcd.put(ROTATION_MARK, &mark).await?)
     }
 
-    async fn back_up(&self) -> Result<String, StepFailure> {
+    async fn back_up(&self) -> Result<String, OperationError> {
         safety_set::take_verified(&self.cx, groups::servers(&self.cx.site)).await
     }
 
-    async fn erase_history(&self) -> Result<String, StepFailure> {
+    async fn erase_history(&self) -> Result<String, OperationError> {
         members::erase_history(&self.cx, self.cx.etcd().await?).await
     }
 
-    async fn finish(&self) -> Result<String, StepFailure> {
+    async fn finish(&self) -> Result<String, OperationError> {
         let result = self.back_up().await?;
         self.cx.etcd().await?.delete_prefix(ROTATION_MARK).await?;
         Ok(result)

@@ -55,10 +55,10 @@ pub(super) fn generate_key(files: &[&EncryptionFile]) -> EncryptionKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::StepFailure;
+    use crate::engine::OperationError;
     use crate::facts::encryption_faults::check_agreement;
 
-    fn check(files: &[EncryptionFile]) -> Result<(), StepFailure> {
+    fn check(files: &[EncryptionFile]) -> Result<(), OperationError> {
         let named: Vec<_> = files.iter().map(|file| ("node", file)).collect();
         check_agreement(&named)
     }

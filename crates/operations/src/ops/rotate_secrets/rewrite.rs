@@ -3,7 +3,7 @@
 
 use super::KeyRotation;
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::api_resources::{ServedResource, list_resources};
 use crate::facts::encryption::REGISTRY;
 use crate::wording::count_of;
@@ -31,7 +31,7 @@ pub(super) fn step(rotation: &Arc<KeyRotation>) -> SharedStep {
 }
 
 /// Returns the etcd keys of the values that should be encrypted with the new key, but are not.
-async fn list_stale(rotation: &KeyRotation) -> Result<Vec<String>, StepFailure> {
+async fn list_stale(rotation: &KeyRotation) -> Result<Vec<String>, OperationError> {
     let new = rotation.key.id();
     let mut stale = Vec::new();
     let visit = |key: &[u8], value: &[u8]| {
@@ -47,7 +47,7 @@ async fn list_stale(rotation: &KeyRotation) -> Result<Vec<String>, StepFailure> 
     Ok(stale)
 }
 
-async fn check(rotation: &KeyRotation) -> Result<StepCheck, StepFailure> {
+async fn check(rotation: &KeyRotation) -> Result<StepCheck, OperationError> {
     let is_done = list_stale(rotation).await?.is_empty();
     Ok(StepCheck::done_if(
         is_done,
@@ -79,7 +79,7 @@ fn find_path(served: &[ServedResource], key: &str) -> Option<String> {
 
 /// Sends an empty patch for each stale object. The API server then writes the object only if it is
 /// stale, and does so even if the object is immutable.
-async fn run(rotation: &KeyRotation) -> Result<(), StepFailure> {
+async fn run(rotation: &KeyRotation) -> Result<(), OperationError> {
     let stale = list_stale(rotation).await?;
     let kube = rotation.cx.kube().await?;
     let served = &list_resources(kube).await?;
@@ -119,7 +119,7 @@ async fn run(rotation: &KeyRotation) -> Result<(), StepFailure> {
         return Ok(());
     }
     let message = "some objects can't be written again, so the old keys stay".to_owned();
-    Err(StepFailure::new(message).hints(failures))
+    Err(OperationError::new(message).hints(failures))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use super::StartEtcdContext;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::separate_control_planes;
@@ -161,11 +161,11 @@ fn find_known_members(
 }
 
 /// Refuses data of different clusters. `hosts` pairs each host with the cluster ID of its data.
-fn check_one_cluster(hosts: &[(&str, u64)]) -> Result<(), StepFailure> {
+fn check_one_cluster(hosts: &[(&str, u64)]) -> Result<(), OperationError> {
     let Some([(a, ours), (b, theirs)]) = hosts.windows(2).find(|two| two[0].1 != two[1].1) else {
         return Ok(());
     };
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{a} has data of etcd cluster {ours:x}, but {b} has data of cluster {theirs:x}: they can't form one cluster"
     ))
     .hint(suggest_command("choose the host whose data to keep", "kopsrun recover --from NODE")))
@@ -174,13 +174,13 @@ fn check_one_cluster(hosts: &[(&str, u64)]) -> Result<(), StepFailure> {
 fn check_majority(
     known: &KnownMembers,
     disks: impl Iterator<Item = WalIdentity>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let available = known.count_voters(disks);
     let all = known.voters();
     if available >= quorum(all) {
         Ok(())
     } else {
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
             "only {available} of {all} voters are reachable and have their data; {} are needed for quorum",
             quorum(all)
         ))

@@ -6,7 +6,7 @@ mod steps;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::tagged_playbook::StepFileRun;
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::etcd::member_host::{self, RestoreHost};
 use crate::facts::etcd::status;
 use crate::ops::Operation;
@@ -82,7 +82,7 @@ impl StartEtcdContext {
     }
 
     /// Runs one part of the step file on all hosts with etcd data in parallel.
-    async fn parts(&self, part: &str) -> Result<(), StepFailure> {
+    async fn parts(&self, part: &str) -> Result<(), OperationError> {
         let parts = self.step_file();
         let all = self.hosts.iter();
         let all = all.map(|host| parts.run(&host.name, part, host.service.vars()));

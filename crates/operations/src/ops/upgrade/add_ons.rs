@@ -1,7 +1,7 @@
 //! Protects kube-proxy and `CoreDNS`, which kubeadm rewrites at each upgrade. An add-on that the
 //! operator has removed or edited stays as it is.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::kubeadm_add_ons::{ADD_ONS, AddOnState};
 use crate::hint::suggest_options;
 use crate::state::{ClusterState, PlanResult, collect_all};
@@ -42,13 +42,13 @@ impl KeptAddOns {
         add_on: &AddOnState,
         first: ReleaseVersion,
         discard: bool,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let can_skip = first.minor >= FIRST_WITH_PHASES;
         let note = match add_on {
             AddOnState::Absent | AddOnState::Unedited => return Ok(()),
             AddOnState::Removed if can_skip => format!("{name} was removed, and stays so"),
             AddOnState::Removed => {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{name} was removed, and kubeadm v{first} would install it again"
                 ))
                 .hint(format!(
@@ -64,7 +64,7 @@ impl KeptAddOns {
                 "NOT UPGRADED: {name} was edited by {editor:.60}, so it keeps its edits and its image; set the image yourself, or lose the edits: --discard-edits"
             ),
             AddOnState::Edited(editor) => {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{name} was edited by {editor:.60}, and kubeadm v{first} would undo that"
                 ))
                 .hint(suggest_options(
@@ -88,7 +88,7 @@ mod tests {
         add_on: &AddOnState,
         version: &str,
         discard: bool,
-    ) -> Result<Vec<String>, StepFailure> {
+    ) -> Result<Vec<String>, OperationError> {
         let mut kept = KeptAddOns::default();
         kept.add(
             "kube-proxy",

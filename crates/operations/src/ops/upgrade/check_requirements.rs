@@ -3,7 +3,7 @@
 
 use super::kubernetes_change::UpgradeTarget;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, variables};
+use crate::engine::{OperationError, variables};
 use crate::facts::configuration::documents::DocumentKind;
 use crate::facts::kubelet_setup::KubeletSetup;
 use crate::facts::machine::check_node_layout;
@@ -189,7 +189,7 @@ pub(super) fn needs_cross_certificate(
     let older = state.count_older_pods()?;
     if older > 0 && target.provisioner != NodeProvisioner::Kubeadm {
         let change = state.root_ca_change()?;
-        return Err(StepFailure::new(format!("kubespray would drop the cross-certificate by which {older} pods from before a CA rotation trust the API servers"))
+        return Err(OperationError::new(format!("kubespray would drop the cross-certificate by which {older} pods from before a CA rotation trust the API servers"))
             .hint(format!("first restart all pods that were created before {change}"))
             .into());
     }

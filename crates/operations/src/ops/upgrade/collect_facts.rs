@@ -5,7 +5,7 @@ use super::UpgradeOptions;
 use super::kubernetes_change::UpgradeTarget;
 use super::plan::{ObservedNode, UpgradeFacts, UpgradePlan};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::etcd::host_members::find_member_host;
 use crate::facts::{concurrent_maintenance, node};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
@@ -114,8 +114,9 @@ pub(super) fn find_targets(
     let hosts: Vec<_> = nodes.iter().map(|node| node.host.as_str()).collect();
     options.check_hosts(site, &hosts, |host| {
         let reachable = state.host(host).require_reachable();
-        reachable
-            .map_refusals(|why| StepFailure::new(format!("{host} is unreachable: {}", why.message)))
+        reachable.map_refusals(|why| {
+            OperationError::new(format!("{host} is unreachable: {}", why.message))
+        })
     })?;
 
     let targets = collect_all(nodes.iter().map(|node| describe_target(site, node, state)))?;

@@ -6,7 +6,7 @@ use super::kubernetes_change::{KubernetesChange, UpgradeTarget, VersionSupply};
 use super::{COMMAND, UpgradeFacts, UpgradeFindings, UpgradeOptions, UpgradePlan, VersionPlan};
 use super::{check_requirements, collect_facts, package_sources, plan, route};
 use crate::engine::report::OperationReport;
-use crate::engine::{PlanPart, RunContext, StepFailure, groups};
+use crate::engine::{OperationError, PlanPart, RunContext, groups};
 use crate::facts::concurrent_maintenance;
 use crate::hint::suggest_command;
 use crate::ops::upgrade_etcd::{self, EtcdUpgradeFindings};
@@ -78,7 +78,7 @@ fn end_without_nodes(to: ReleaseVersion, etcd: Option<EtcdUpgradeFindings>) -> P
         return OperationReport::done(text).into();
     };
 
-    let why = StepFailure::new(format!(
+    let why = OperationError::new(format!(
         "all selected nodes already run v{to}; only etcd needs an upgrade"
     ));
     let hint = suggest_command(
@@ -213,14 +213,14 @@ impl ClusterUpgrade<'_> {
     }
 
     /// Returns a note if kubespray upgrades etcd, and refuses to upgrade etcd beside it.
-    fn check_etcd_of_kubespray(&self) -> Result<Option<String>, StepFailure> {
+    fn check_etcd_of_kubespray(&self) -> Result<Option<String>, OperationError> {
         let mut provisioners = self.list_control_plane_provisioners().into_iter();
         if !provisioners.any(|one| matches!(one, NodeProvisioner::Kubespray(_))) {
             return Ok(None);
         }
 
         if !self.options.etcd_programs.is_empty() || !self.options.etcd_images.is_empty() {
-            return Err(StepFailure::new(
+            return Err(OperationError::new(
                 "kubespray upgrades etcd itself and could downgrade it again",
             )
             .hint("run the command without --etcd-programs and --etcd-image"));

@@ -4,7 +4,7 @@
 
 use super::provisioner::{SoftwareTarget, UpgradePart};
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepFailure};
+use crate::engine::{OperationError, SharedStep};
 use crate::steps::maintenance_cordon;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::RollingContext;
@@ -30,7 +30,7 @@ pub(super) fn step(rollout: &Arc<RollingContext>, version: &str, hosts: Vec<Stri
         }))
 }
 
-async fn run(step: &FollowStep) -> Result<String, StepFailure> {
+async fn run(step: &FollowStep) -> Result<String, OperationError> {
     let FollowStep {
         rollout,
         version,

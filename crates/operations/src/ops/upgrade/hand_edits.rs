@@ -2,7 +2,7 @@
 //! and the kubelet configuration from its ConfigMaps.
 
 use super::kubernetes_change::UpgradeTarget;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::{advise_keeping, group_by_text};
 use crate::facts::encryption;
@@ -74,7 +74,7 @@ pub(super) fn check(
             nodes().map(|(host, node)| (host, &*node.edits)),
         ));
         let message = EDITS_IN_THE_WAY.to_owned();
-        return Err(StepFailure::new(message).hints(lines)
+        return Err(OperationError::new(message).hints(lines)
         .hint(suggest_command("when the inventory has them, they are kept after", "kopsrun apply"))
         .hint(if is_vital { "without the encryption configuration or a service account issuer, Secrets or tokens would be lost: --discard-edits doesn't drop those".into() } else { suggest_options("to lose them, add", "--discard-edits") })
         .into());

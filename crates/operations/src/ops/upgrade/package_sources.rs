@@ -5,7 +5,7 @@
 use super::UpgradeOptions;
 use super::plan::{ObservedNode, UpgradeFacts};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, variables};
+use crate::engine::{OperationError, variables};
 use crate::facts::host::PREPARED;
 use crate::facts::package_manager::{self, KubernetesRepository};
 use crate::hint::suggest_options;
@@ -137,8 +137,8 @@ fn refuse_missing(
     host: &str,
     version: ReleaseVersion,
     offered: &BTreeSet<ReleaseVersion>,
-) -> StepFailure {
-    let failure = StepFailure::new(format!(
+) -> OperationError {
+    let failure = OperationError::new(format!(
         "{host}: no package source has Kubernetes v{version}"
     ));
     if offered.iter().any(|one| one.minor == version.minor) {
@@ -203,7 +203,7 @@ fn find_newest(
                 return Ok(None);
             };
             let newest = known.iter().copied().rfind(is_wanted).ok_or_else(|| {
-                StepFailure::new(format!(
+                OperationError::new(format!(
                     "the checkout in `kubespray_dir` has no checksums of Kubernetes {}.{}",
                     minor.major, minor.minor
                 ))
@@ -241,7 +241,7 @@ pub(super) fn complete_versions(
     }
     if let Some(minor) = parse_minor(&cli_options.to) {
         let newest = find_newest(site, facts, minor, state)?.ok_or_else(|| {
-            StepFailure::new(format!("the newest patch release of {} is unknown: no package source of the nodes lists one", cli_options.to))
+            OperationError::new(format!("the newest patch release of {} is unknown: no package source of the nodes lists one", cli_options.to))
                 .hint(suggest_options("give the full version, such as", "--to").value(&format!("v{}.{}.1", minor.major, minor.minor)))
                 .hint("or name the mirror of pkgs.k8s.io in the inventory, if its URL begins with http://: `kube_package_repository`")
         })?;

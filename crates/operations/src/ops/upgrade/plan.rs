@@ -1,7 +1,7 @@
 //! Turns facts into waves of nodes: checks what forbids the upgrade, then orders the nodes. No I/O.
 
 use super::{UpgradeOptions, route, version_skew};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::node::disruption_budget::BudgetNode;
 use crate::steps::rolling;
 use crate::wording::list_some;
@@ -86,7 +86,7 @@ pub fn plan(
     facts: &UpgradeFacts,
     to: ReleaseVersion,
     options: &UpgradeOptions,
-) -> Result<UpgradePlan, StepFailure> {
+) -> Result<UpgradePlan, OperationError> {
     let route = route::route(&facts.nodes, to, &options.via)?;
 
     let mut nodes = facts.nodes.clone();
@@ -141,7 +141,7 @@ fn waves(
     nodes: &[ObservedNode],
     to: ReleaseVersion,
     options: &UpgradeOptions,
-) -> Result<Vec<Vec<ObservedNode>>, StepFailure> {
+) -> Result<Vec<Vec<ObservedNode>>, OperationError> {
     let (control_plane_hosts, workers): (Vec<_>, Vec<_>) =
         nodes.iter().partition(|node| node.is_control_plane);
     let mut control_plane_hosts: Vec<_> = control_plane_hosts

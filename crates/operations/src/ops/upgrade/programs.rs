@@ -1,7 +1,7 @@
 //! Checks that each node can get a version, as far as the controller can tell.
 
 use super::kubernetes_change::KubernetesChange;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::state::{ClusterState, PlanResult};
@@ -29,7 +29,7 @@ pub(super) fn check(
         let host = &target.node.host;
         match target.provisioner {
             NodeProvisioner::Kubespray(_) if !is_goal => {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{host}: one kubespray checkout can't upgrade across several minor versions"
                 ))
                 .hint(format!(
@@ -76,7 +76,7 @@ fn check_checkout(
     }
 
     let newest = known.iter().rev().map(|one| format!("v{one}"));
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{host}: the checkout in `kubespray_dir` has no checksums of Kubernetes {version}"
     ))
     .hint(format!(
@@ -108,7 +108,7 @@ fn check_binaries(
 
     let dir = programs.path.display();
     if !programs.has_kubelet {
-        return Err(StepFailure::new(format!("{host}: no kubelet binary for {version} found in '{dir}'"))
+        return Err(OperationError::new(format!("{host}: no kubelet binary for {version} found in '{dir}'"))
             .hint(format!("set kubernetes_programs to an absolute path on the controller that holds the new binaries (kubelet, kube-apiserver…), or one directory per version: {version}/kubelet"))
             .into());
     }
@@ -117,7 +117,7 @@ fn check_binaries(
     let info = node.and_then(|node| system_info(node).use_for_this_node_only());
     let own = info.map_or("unknown", |info| &info.architecture);
     if let Some(made_for) = programs.architecture.filter(|other| *other != own) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host} is {own}, but the binaries in {dir} are for {made_for}"
         ))
         .hint("set kubernetes_programs separately for the hosts of each architecture")

@@ -3,7 +3,7 @@
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::variables;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::proxy;
 use crate::hint::suggest_command;
 use crate::state::{ClusterHost, ClusterState, PlanResult};
@@ -73,8 +73,8 @@ fn is_from_packages(host: ClusterHost<'_>) -> PlanResult<bool> {
     Ok(has_flags? && packages.len() == 2)
 }
 
-pub(super) fn kubespray_rollback_refusal() -> StepFailure {
-    StepFailure::new("kubespray can't roll back to an older version").hint(suggest_command(
+pub(super) fn kubespray_rollback_refusal() -> OperationError {
+    OperationError::new("kubespray can't roll back to an older version").hint(suggest_command(
         "replace the node instead",
         "kopsrun replace-node NODE",
     ))
@@ -105,7 +105,7 @@ impl NodeProvisioner {
             return Ok(Self::Binaries);
         }
 
-        Err(StepFailure::new(format!("{host} has no packages of kubeadm, and the inventory doesn't say where its new programs come from"))
+        Err(OperationError::new(format!("{host} has no packages of kubeadm, and the inventory doesn't say where its new programs come from"))
             .hint("if kubespray has installed it, set `kubespray_dir` to the checkout for the new version")
             .hint("otherwise set `kubernetes_programs` to a directory with the new programs, or `provisioner` to your own playbook")
             .into())
@@ -117,7 +117,7 @@ impl NodeProvisioner {
         part: UpgradePart,
         hosts: &str,
         software: SoftwareTarget<'_>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let Self::Kubespray(kubespray) = self else {
             let parts = software.cx.step_file(self.step_file());
             return parts.run(hosts, part.tag(), software.vars(hosts)?).await;
@@ -173,7 +173,7 @@ impl NodeProvisioner {
 }
 
 impl SoftwareTarget<'_> {
-    fn vars(self, hosts: &str) -> Result<IndexMap<String, Value>, StepFailure> {
+    fn vars(self, hosts: &str) -> Result<IndexMap<String, Value>, OperationError> {
         let none = PackageChoices::default();
         let packages = self.packages.unwrap_or(&none);
         let repositories: BTreeMap<_, _> = hosts
@@ -195,7 +195,7 @@ impl SoftwareTarget<'_> {
 
     /// Returns the variables for kubespray. The version has a `v` only if the inventory's has one,
     /// and draining is left to kopsrun.
-    fn for_kubespray(self, host: &str) -> Result<IndexMap<String, Value>, StepFailure> {
+    fn for_kubespray(self, host: &str) -> Result<IndexMap<String, Value>, OperationError> {
         let known = self
             .cx
             .site

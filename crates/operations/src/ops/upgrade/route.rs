@@ -2,12 +2,12 @@
 
 use super::plan::ObservedNode;
 use super::version_skew;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::ReleaseVersion;
 
-pub(super) fn parse_version(text: &str) -> Result<ReleaseVersion, StepFailure> {
+pub(super) fn parse_version(text: &str) -> Result<ReleaseVersion, OperationError> {
     ReleaseVersion::parse(text)
-        .ok_or_else(|| StepFailure::new(format!("'{text}' is not a version like v1.34.2")))
+        .ok_or_else(|| OperationError::new(format!("'{text}' is not a version like v1.34.2")))
 }
 
 /// Returns the versions of `via` that are not passed yet, then `to`. A version is passed as soon as
@@ -16,7 +16,7 @@ pub(super) fn route(
     nodes: &[ObservedNode],
     to: ReleaseVersion,
     via: &[String],
-) -> Result<Vec<ReleaseVersion>, StepFailure> {
+) -> Result<Vec<ReleaseVersion>, OperationError> {
     let mut route: Vec<_> = via
         .iter()
         .map(|text| parse_version(text))
@@ -27,7 +27,7 @@ pub(super) fn route(
     let is_next =
         |pair: &&[ReleaseVersion]| pair[0].major == to.major && pair[0].minor < pair[1].minor;
     if let Some(pair) = route.windows(2).find(|pair| !is_next(pair)) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "--via v{} is not on the upgrade path to v{}",
             pair[0], pair[1]
         ))
@@ -55,7 +55,7 @@ pub(super) fn route(
     if missing.is_empty() {
         return Ok(route);
     }
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the API server on {name} runs v{now} and must be upgraded one minor version at a time"
     ))
     .hint(format!(

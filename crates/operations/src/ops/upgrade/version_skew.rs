@@ -1,7 +1,7 @@
 //! The version skew rules, as tables with their sources, and the checks that apply them. No I/O.
 
 use super::plan::ObservedNode;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::hint::{suggest_command, suggest_options};
 use crate::ops::upgrade_etcd::releases::LEAVES;
 use kopsrun_cluster::ReleaseVersion;
@@ -40,8 +40,8 @@ pub(crate) fn is_supported_skew(kubelet: ReleaseVersion, server: ReleaseVersion)
     kubelet.minor <= server.minor && !is_too_old(kubelet, server)
 }
 
-fn skew_refusal(why: String) -> StepFailure {
-    StepFailure::new(why).hint(format!("Kubernetes version skew policy: {POLICY}"))
+fn skew_refusal(why: String) -> OperationError {
+    OperationError::new(why).hint(format!("Kubernetes version skew policy: {POLICY}"))
 }
 
 /// Checks that the selected nodes may change to `to` while the others keep their versions. `back`
@@ -50,7 +50,7 @@ pub(super) fn check_skew(
     to: ReleaseVersion,
     nodes: &[ObservedNode],
     back: bool,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let chosen = || nodes.iter().filter(|node| node.chosen);
     for node in chosen() {
         for (what, now) in [
@@ -75,7 +75,7 @@ pub(super) fn check_skew(
                 );
             }
             if back && now < to {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{finding}: --back needs an older version, but v{to} is newer"
                 )));
             }
@@ -89,7 +89,7 @@ pub(super) fn check_skew(
 }
 
 /// Checks that the API servers may change to `to`, one after the other.
-fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
+fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), OperationError> {
     for (node, now) in nodes.iter().filter_map(|n| Some((n, n.server?))) {
         if now.minor.abs_diff(to.minor) > MAX_MINOR_SKEW {
             let next = now.minor.min(to.minor) + 1;
@@ -134,7 +134,7 @@ fn servers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure
 }
 
 /// Checks that a kubelet of version `to` is neither too new nor too old for unselected API servers.
-fn workers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure> {
+fn workers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), OperationError> {
     let Some(worker) = nodes
         .iter()
         .find(|node| node.chosen && !node.is_control_plane)
@@ -164,7 +164,10 @@ fn workers(to: ReleaseVersion, nodes: &[ObservedNode]) -> Result<(), StepFailure
 
 /// Checks the running etcd version `now` against Kubernetes `to`. Returns a note if Kubernetes
 /// comes with a newer etcd, and an error if the new API servers can't work with `now`.
-pub(super) fn etcd(to: ReleaseVersion, now: ReleaseVersion) -> Result<Option<String>, StepFailure> {
+pub(super) fn etcd(
+    to: ReleaseVersion,
+    now: ReleaseVersion,
+) -> Result<Option<String>, OperationError> {
     let (_, least, comes_with) = ETCD
         .iter()
         .rev()
@@ -178,7 +181,7 @@ pub(super) fn etcd(to: ReleaseVersion, now: ReleaseVersion) -> Result<Option<Str
     };
 
     if now < least {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "Kubernetes v{to} needs etcd {least} or newer, but the cluster runs {now}"
         ))
         .hint(format!("upgrade etcd to {}", etcd_upgrade_path(now, least)))

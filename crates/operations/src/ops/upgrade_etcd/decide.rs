@@ -6,7 +6,7 @@ use super::{
     UpgradedMember, releases, running_version,
 };
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::etcd::events;
 use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
@@ -45,7 +45,7 @@ pub(crate) fn decide_newest(
 
     let upgrade = describe_upgrade(cx, options, releases, state)?;
     let newest = upgrade.releases.keys().max().ok_or_else(|| {
-        StepFailure::new("none of the given etcd releases can be installed on all members")
+        OperationError::new("none of the given etcd releases can be installed on all members")
             .hint("use --etcd-programs DIR for members that are systemd services, and --etcd-image IMAGE for static pods")
     })?;
     let to = format!("{}.{}", newest.major, newest.minor);
@@ -59,7 +59,7 @@ fn list_releases(
 ) -> PlanResult<ReleasesByVersion> {
     let of_programs = collect_all(options.programs.iter().map(|dir| {
         let lacks_programs = || {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{} must contain etcd, etcdctl and etcdutl binaries for Linux that run on the controller",
                 dir.display()
             ))
@@ -87,11 +87,11 @@ fn list_releases(
     Ok(all)
 }
 
-fn parse_image_tag(image: &str) -> Result<ReleaseVersion, StepFailure> {
+fn parse_image_tag(image: &str) -> Result<ReleaseVersion, OperationError> {
     let tag = image.rsplit_once(':').map(|(_, tag)| tag);
     match tag.and_then(ReleaseVersion::parse) {
         Some(version) if !image.contains(char::is_whitespace) => Ok(version),
-        _ => Err(StepFailure::new(format!(
+        _ => Err(OperationError::new(format!(
             "image '{image}' has no version tag (example: registry.k8s.io/etcd:3.6.5-0)"
         ))),
     }
@@ -134,7 +134,7 @@ fn describe_upgrade(
 }
 
 /// Refuses a cluster with an alarm, a learner, or more than one member down.
-fn check_health(view: &ClusterView) -> Result<(), StepFailure> {
+fn check_health(view: &ClusterView) -> Result<(), OperationError> {
     let voters = view.voters();
     if view.stale
         || !view.alarms.is_empty()
@@ -142,7 +142,7 @@ fn check_health(view: &ClusterView) -> Result<(), StepFailure> {
         || voters.healthy + 1 < voters.total
     {
         return Err(
-            StepFailure::new("etcd has an alarm, a learner, or members that are down")
+            OperationError::new("etcd has an alarm, a learner, or members that are down")
                 .hint(suggest_command("see what to do", "kopsrun doctor")),
         );
     }
@@ -178,7 +178,7 @@ fn list_members(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<Upgr
         .iter()
         .find(|seen| !members.iter().any(|member| member.id == seen.member.id))
     {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "etcd member {} is on no reachable host of the group 'etcd'",
             seen.member.label()
         ))
@@ -199,11 +199,11 @@ fn list_members(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<Upgr
 }
 
 /// Refuses a rollback if no member is newer than the others.
-fn check_rollback(upgrade: Arc<EtcdUpgrade>) -> Result<EtcdUpgradeFindings, StepFailure> {
+fn check_rollback(upgrade: Arc<EtcdUpgrade>) -> Result<EtcdUpgradeFindings, OperationError> {
     let oldest = upgrade.oldest_version();
     let mut members = upgrade.members.iter();
     if members.all(|member| member.find_newer_version(oldest).is_none()) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "all members have etcd {oldest}: there is no partial upgrade to roll back"
         ))
         .hint("to undo a completed upgrade, see https://etcd.io/docs/latest/downgrades/"));
@@ -228,7 +228,7 @@ fn check_forward(
     let versions = choose_route(&upgrade, to, prefix)?;
     let notes = check_hosts(&upgrade, &versions, state)?;
 
-    let label = |mut why: StepFailure| {
+    let label = |mut why: OperationError| {
         why.message = format!("{}: {}", events::NAME, why.message);
         why
     };
@@ -256,7 +256,7 @@ fn check_events(
 ) -> PlanResult<ReleaseRoute> {
     let versions = choose_route(upgrade, to, prefix)?;
     if let Some(first) = versions.first().filter(|first| **first < main) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "it needs {first} next, and that would replace the program of the main members, which run {main}"
         ))
         .hint("upgrade it by hand with a program of its own, until it has the version of the main members")
@@ -275,7 +275,7 @@ fn choose_route(
     etcd_upgrade: &EtcdUpgrade,
     to: &str,
     prefix: &str,
-) -> Result<Vec<ReleaseVersion>, StepFailure> {
+) -> Result<Vec<ReleaseVersion>, OperationError> {
     let oldest = etcd_upgrade.oldest_version();
     let available: Vec<_> = etcd_upgrade.releases.keys().copied().collect();
     let mut route = releases::route(oldest, to, &available, prefix)?;
@@ -288,7 +288,7 @@ fn choose_route(
             .filter(|own| own > route.last().unwrap_or(&oldest))
         {
             return Err(
-                StepFailure::new(format!("{name} already runs the newer etcd {newer}")).hint(
+                OperationError::new(format!("{name} already runs the newer etcd {newer}")).hint(
                     suggest_command(
                         "upgrade to that version, or roll back",
                         "kopsrun etcd upgrade --back",
@@ -302,7 +302,7 @@ fn choose_route(
         }
         if installed != Some(oldest) || !etcd_upgrade.releases.contains_key(&oldest) {
             return Err(
-                StepFailure::new(format!("the etcd member on {name} is down"))
+                OperationError::new(format!("the etcd member on {name} is down"))
                     .hint(suggest_command("bring it back first", "kopsrun recover")),
             );
         }

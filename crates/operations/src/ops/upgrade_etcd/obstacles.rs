@@ -1,7 +1,7 @@
 //! Finds what keeps the members from running a newer release. No I/O.
 
 use super::{EtcdUpgrade, UpgradedMember, settings};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::configuration::documents::DocumentKind;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::v2_data::{self, V2Data};
@@ -50,7 +50,7 @@ pub(super) fn check_hosts(
         .problems
         .extend(check_kubeadm(members, goal, state)?);
     if !remarks.problems.is_empty() {
-        let why = StepFailure::new(format!("etcd {goal} can't be installed yet"));
+        let why = OperationError::new(format!("etcd {goal} can't be installed yet"));
         return Err(why.hints(remarks.problems).into());
     }
 

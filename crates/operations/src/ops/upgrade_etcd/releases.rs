@@ -1,6 +1,6 @@
 //! The upgrade path of an etcd cluster. No I/O.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use kopsrun_cluster::ReleaseVersion;
 
 /// Rows of (minor version, the oldest patch version from which it may be left). etcd is upgraded
@@ -17,18 +17,18 @@ pub(super) fn route(
     to: &str,
     available: &[ReleaseVersion],
     prefix: &str,
-) -> Result<Vec<ReleaseVersion>, StepFailure> {
+) -> Result<Vec<ReleaseVersion>, OperationError> {
     let exact = ReleaseVersion::parse(to);
     let goal = exact
         .or_else(|| ReleaseVersion::parse(&format!("{to}.0")))
         .filter(|goal| goal.major == from.major)
         .ok_or_else(|| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "'{to}' is not an etcd version such as 3.6 or 3.6.17"
             ))
         })?;
     if goal.minor < from.minor || exact.is_some_and(|exact| exact < from) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "all members run {from} or newer, and kopsrun doesn't downgrade etcd"
         )));
     }
@@ -41,7 +41,7 @@ pub(super) fn route(
             _ if is_last => goal.patch,
             Some((_, patch)) => *patch,
             None => {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "kopsrun doesn't know the rules for an upgrade from etcd 3.{minor}"
                 )));
             }
@@ -76,7 +76,7 @@ pub(super) fn route(
     if missing.is_empty() {
         return Ok(route);
     }
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the upgrade from {from} to {to} needs etcd {}",
         missing.join(", then ")
     ))

@@ -1,7 +1,7 @@
 //! The faults that `status` shows. Each message names its subject itself.
 
 use super::{KubernetesOverview, NodeLine, api_hosts};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::etcd_hosts;
 use crate::facts::certs::list_certs::{self, CertificateListing};
@@ -36,8 +36,8 @@ pub(crate) fn renew_kubelet_hint(host: &str) -> OperatorHint {
 pub(super) fn list_unread_parts(
     site: &ClusterSite,
     listing: &CertificateListing,
-    kubernetes: Option<&StepFailure>,
-    etcd: Option<&StepFailure>,
+    kubernetes: Option<&OperationError>,
+    etcd: Option<&OperationError>,
 ) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     for message in list_certs::describe_unread(&listing.unread) {

@@ -2,7 +2,7 @@
 
 use super::FindingSeverity::{Fine, Warning};
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::fence::{self, DeviceReading};
 use crate::facts::node;
 use crate::hint::suggest_command;
@@ -58,7 +58,7 @@ fn check_device(host: &str, device: &DeviceReading, is_running: bool) -> DoctorF
         fence::describe_state(&device.power)
     );
     if is_running && device.power != PowerState::Running {
-        let failure = StepFailure::new(format!("{report}, but the host answers"))
+        let failure = OperationError::new(format!("{report}, but the host answers"))
             .hint("`fence` probably leads to another machine: correct it in the inventory");
         return FindingCheck::Fence.fail_host(host, failure);
     }

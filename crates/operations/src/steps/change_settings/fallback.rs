@@ -4,7 +4,7 @@
 //! OpenShift has such a fallback: <https://github.com/openshift/enhancements/pull/833>.
 
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::configuration::update::FileUpdate;
 use futures::future::join_all;
 use indexmap::IndexMap;
@@ -30,7 +30,7 @@ pub(super) struct PendingChange<'a> {
     count: AtomicUsize,
 }
 
-pub(super) async fn is_pending(remote: &RemoteHost) -> Result<bool, StepFailure> {
+pub(super) async fn is_pending(remote: &RemoteHost) -> Result<bool, OperationError> {
     Ok(remote.stat(&format!("{DIR}/run")).await?.is_some())
 }
 
@@ -39,7 +39,10 @@ pub(super) async fn is_pending(remote: &RemoteHost) -> Result<bool, StepFailure>
 ///
 /// # Errors
 /// A change doesn't end in time, for example because another run is working on that host.
-pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Result<(), StepFailure> {
+pub(crate) async fn wait_for_reverts(
+    cx: &RunContext,
+    hosts: &[String],
+) -> Result<(), OperationError> {
     if cx.mode.plan_only {
         return Ok(());
     }
@@ -61,7 +64,7 @@ pub(crate) async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Resul
             })
         };
         let on_timeout = |_| {
-            StepFailure::new(format!("a change of the settings of {host} has not ended")).hint(
+            OperationError::new(format!("a change of the settings of {host} has not ended")).hint(
                 format!(
                     "if no other kopsrun is at work, read on {host}: journalctl -u kopsrun-revert"
                 ),
@@ -87,7 +90,7 @@ impl<'a> PendingChange<'a> {
     pub(super) async fn begin(
         cx: &'a RunContext,
         remote: &'a RemoteHost,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let change = Self {
             cx,
             remote,
@@ -101,7 +104,7 @@ impl<'a> PendingChange<'a> {
         &self,
         tag: &str,
         mut variables: IndexMap<String, Value>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         variables.extend(vars([("settings_run", json!(self.cx.run.id()))]));
         self.cx
             .step_file(STEP_FILE)
@@ -123,7 +126,7 @@ impl<'a> PendingChange<'a> {
         files: &[FileUpdate],
         units: &[&str],
         state_files: &[String],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let mut lines = Vec::new();
         for file in files {
             let number = format!("{:04}", self.count.fetch_add(1, Ordering::Relaxed));
@@ -145,11 +148,11 @@ impl<'a> PendingChange<'a> {
         self.run_tag("install", variables).await
     }
 
-    pub(super) async fn commit(&self) -> Result<(), StepFailure> {
+    pub(super) async fn commit(&self) -> Result<(), OperationError> {
         self.run_tag("commit", IndexMap::new()).await
     }
 
-    pub(super) async fn revert(&self) -> Result<(), StepFailure> {
+    pub(super) async fn revert(&self) -> Result<(), OperationError> {
         self.run_tag("revert", IndexMap::new()).await
     }
 }

@@ -7,7 +7,7 @@ mod verify;
 pub(crate) use fallback::{STEP_FILE, wait_for_reverts};
 
 use crate::engine::host_files;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::installed::{add_stamp, has_stamp, settings_path};
 use crate::facts::configuration::update::{ComponentUpdate, FileUpdate};
@@ -95,7 +95,7 @@ pub(crate) fn check_components(
 fn check_component(host: ClusterHost<'_>, update: &ComponentUpdate) -> PlanResult<()> {
     let Some(component) = host.machine()?.component(update.kind) else {
         let program = update.kind.program();
-        return Err(StepFailure::new(format!("{} has no {program}", host.name)).into());
+        return Err(OperationError::new(format!("{} has no {program}", host.name)).into());
     };
 
     match update.kind {
@@ -110,16 +110,16 @@ fn check_kubelet_flags(
     host: &str,
     config: &ComponentConfig,
     update: &ComponentUpdate,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if config.flag("config") != Some(KUBEADM_KUBELET_CONFIG) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host}: the kubelet doesn't read {KUBEADM_KUBELET_CONFIG}"
         )));
     }
 
     let mut changes = update.changes.iter();
     if let Some(flag) = changes.find_map(|one| rules::find_overriding_flag(one, config)) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host}: the kubelet has the flag --{flag}, which wins over its configuration file"
         ))
         .hint(format!(
@@ -144,7 +144,7 @@ fn check_etcd_flags(host: ClusterHost<'_>, update: &ComponentUpdate) -> PlanResu
         && (answer.starts_with("invalid ") || answer.starts_with("flag provided"))
     {
         let why = format!("{}: etcd would not start: {}", host.name, answer.trim());
-        return Err(StepFailure::new(why).into());
+        return Err(OperationError::new(why).into());
     }
     Ok(())
 }
@@ -153,14 +153,14 @@ async fn has_content(
     remote: &RemoteHost,
     path: &str,
     content: Option<&Secret<Vec<u8>>>,
-) -> Result<bool, StepFailure> {
+) -> Result<bool, OperationError> {
     let now = remote.read(path).await;
-    let now = now.map_err(|error| StepFailure::from_host_io(&remote.name, error))?;
+    let now = now.map_err(|error| OperationError::from_host_io(&remote.name, error))?;
     Ok(now.as_ref().map(Secret::expose) == content.map(Secret::expose))
 }
 
 /// Returns an update that gives the manifest a new revision, so that the kubelet restarts the pod.
-async fn touch_manifest(remote: &RemoteHost, path: &str) -> Result<FileUpdate, StepFailure> {
+async fn touch_manifest(remote: &RemoteHost, path: &str) -> Result<FileUpdate, OperationError> {
     let files = host_files::files(remote, &[path]).await?;
     let before = files.get(path).map_or(&[][..], |file| file.bytes.expose());
     let pod = settings::require_document(before, &format!("{}: {path}", remote.name))?;
@@ -178,7 +178,7 @@ async fn touch_manifest(remote: &RemoteHost, path: &str) -> Result<FileUpdate, S
 /// Restarts the stopped static pods of the control plane. The controller manager and the scheduler
 /// exit while their API server is down, and the kubelet doubles its back-off each time, up to five
 /// minutes. A new pod starts at once.
-async fn end_backoff(cx: &RunContext, remote: &RemoteHost) -> Result<(), StepFailure> {
+async fn end_backoff(cx: &RunContext, remote: &RemoteHost) -> Result<(), OperationError> {
     let machine = read_machine(remote).await?;
     let mut files = Vec::new();
     for state in control_plane::list_stopped(&machine) {
@@ -218,7 +218,7 @@ impl SettingsChange {
         &self,
         rollout: &RollingContext,
         target: &RollingTarget,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let cx = &rollout.cx;
         let host = &target.host;
         let note_rolled_back = || {
@@ -241,7 +241,7 @@ impl SettingsChange {
         };
         let (watches, pending) = prepare
             .await
-            .inspect_err(|_: &StepFailure| note_rolled_back())?;
+            .inspect_err(|_: &OperationError| note_rolled_back())?;
 
         let result = tokio::select! {
             result = Box::pin(self.install_and_verify(rollout, node, &pending, &watches)) => result,
@@ -309,7 +309,7 @@ impl SettingsChange {
     async fn begin_watches<'a>(
         &self,
         node: ChangedNode<'a>,
-    ) -> Result<Vec<(ComponentWatch<'a>, bool)>, StepFailure> {
+    ) -> Result<Vec<(ComponentWatch<'a>, bool)>, OperationError> {
         let host = &node.remote.name;
         let machine = read_machine(node.remote).await?;
 
@@ -317,7 +317,7 @@ impl SettingsChange {
         for update in self.updates_of(host) {
             for file in &update.files {
                 if !has_content(node.remote, &file.path, file.before.as_ref()).await? {
-                    return Err(StepFailure::new(format!(
+                    return Err(OperationError::new(format!(
                         "{host}: {} has changed since the plan was made",
                         file.path
                     )));
@@ -343,7 +343,7 @@ impl SettingsChange {
         node: ChangedNode<'_>,
         pending: &PendingChange<'_>,
         watches: &[(ComponentWatch<'_>, bool)],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let limit = rollout.options.ready_timeout.0.min(START_LIMIT);
         // The controllers are tested afterwards only if they work now. Otherwise this change may be
         // their repair, and the leader may be on another node.
@@ -355,7 +355,7 @@ impl SettingsChange {
         let needs_proof =
             changes_controllers && prove_controllers(controllers::TAKEOVER_LIMIT).await.is_ok();
         if node.cx.stop.is_cancelled() {
-            return Err(StepFailure::stopped_by_operator());
+            return Err(OperationError::stopped_by_operator());
         }
 
         let mut started = Vec::new();
@@ -422,7 +422,7 @@ impl SettingsChange {
         update: &ComponentUpdate,
         watch: &ComponentWatch<'_>,
         limit: Duration,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let ChangedNode {
             cx,
             kube,
@@ -472,7 +472,7 @@ impl SettingsChange {
                         PAUSE,
                         PAUSE * 10,
                         probe,
-                        StepFailure::new,
+                        OperationError::new,
                     )
                     .await?;
             }

@@ -1,6 +1,6 @@
 //! Checks that a component works with its new settings, and finds the reason if it doesn't.
 
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::api_requests::{self, ClientCredentials};
 use crate::facts::configuration::pod::{self, HttpProbe};
 use crate::facts::etcd::host_members;
@@ -47,7 +47,10 @@ pub(super) struct ComponentWatch<'a> {
 }
 
 /// Returns the paths of the logs of a static pod's containers, the newest first.
-async fn list_logs(remote: &RemoteHost, kind: ComponentKind) -> Result<Vec<String>, StepFailure> {
+async fn list_logs(
+    remote: &RemoteHost,
+    kind: ComponentKind,
+) -> Result<Vec<String>, OperationError> {
     let script = format!(
         "ls -t /var/log/pods/kube-system_{0}-*/{0}/*.log 2>/dev/null; :",
         kind.program()
@@ -81,7 +84,7 @@ pub(super) async fn wait_for_control_plane(
     cx: &RunContext,
     remote: &RemoteHost,
     limit: Duration,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let probe = async || {
         find_process(remote, ComponentKind::ApiServer).await?;
         api::readiness(&cx.site, &remote.name).await
@@ -93,7 +96,7 @@ pub(super) async fn wait_for_control_plane(
             PAUSE,
             limit,
             async || Ok(probe().await),
-            StepFailure::new,
+            OperationError::new,
         )
         .await
 }
@@ -102,7 +105,7 @@ impl<'a> ComponentWatch<'a> {
     pub(super) async fn begin(
         node: ChangedNode<'a>,
         before: ComponentState,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let was_reachable = api_requests::reach_kubelet(node.kube, node.name)
             .await
             .is_ok();
@@ -199,7 +202,7 @@ impl<'a> ComponentWatch<'a> {
     ///
     /// # Errors
     /// The component crashes, or doesn't work within the limit.
-    pub(super) async fn wait_until_working(&self, limit: Duration) -> Result<u32, StepFailure> {
+    pub(super) async fn wait_until_working(&self, limit: Duration) -> Result<u32, OperationError> {
         let old = self.before.process.as_ref().map(|process| process.pid);
         let probe = async || {
             self.require_no_crash().await?;
@@ -230,7 +233,7 @@ impl<'a> ComponentWatch<'a> {
         waited
     }
 
-    pub(super) async fn wait_for_crash(&self) -> StepFailure {
+    pub(super) async fn wait_for_crash(&self) -> OperationError {
         loop {
             if let Err(why) = self.require_no_crash().await {
                 return why;
@@ -239,7 +242,7 @@ impl<'a> ComponentWatch<'a> {
         }
     }
 
-    async fn require_no_crash(&self) -> Result<(), StepFailure> {
+    async fn require_no_crash(&self) -> Result<(), OperationError> {
         match self.read_crash(MAX_STARTS).await? {
             Some(log) => Err(self.fail(&format!(
                 "ends after each start: {}",
@@ -257,13 +260,13 @@ impl<'a> ComponentWatch<'a> {
         )
     }
 
-    pub(super) fn fail(&self, why: &str) -> StepFailure {
-        StepFailure::new(format!("with the new settings, {} {why}", self.describe()))
+    pub(super) fn fail(&self, why: &str) -> OperationError {
+        OperationError::new(format!("with the new settings, {} {why}", self.describe()))
     }
 
     /// Returns the end of the component's log if its unit has crashed, or if its pod was started at
     /// least `starts` times. Returns `None` otherwise.
-    async fn read_crash(&self, starts: usize) -> Result<Option<String>, StepFailure> {
+    async fn read_crash(&self, starts: usize) -> Result<Option<String>, OperationError> {
         let remote = self.node.remote;
         if let Some(unit) = self.before.supervisor.unit() {
             // A manual restart resets `NRestarts`, so only crashes since the change count.

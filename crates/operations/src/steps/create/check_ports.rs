@@ -1,7 +1,7 @@
 //! Checks that the ports of a new cluster are free, and that no firewall closes them.
 
 use super::create_context::{CreateContext, PlannedNode};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::ports::{PortListener, PortProbe};
 use crate::facts::spec::ApiEndpoint;
 use crate::state::{ClusterState, PlanResult, collect_all};
@@ -30,7 +30,7 @@ fn refuse_used_ports(node: &PlannedNode, state: &ClusterState) -> PlanResult<()>
         return Ok(());
     };
 
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{}: another program listens on port {port}, which Kubernetes needs",
         node.host
     ))

@@ -6,7 +6,7 @@ use super::{ClusterSeed, SeedFile};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::variables;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::configuration::declared::DeclaredNodeFiles;
 use crate::facts::creation::{CreationMark, CreationState, DIR};
 use crate::facts::node::{self, api};
@@ -52,7 +52,7 @@ impl PlannedNode {
         state: &ClusterState,
     ) -> PlanResult<Self> {
         let address = node::address(site, host).ok_or_else(|| {
-            StepFailure::new(format!("the IP address of {host} is unknown"))
+            OperationError::new(format!("the IP address of {host} is unknown"))
                 .hint("set `ip` for it in the inventory")
         })?;
 
@@ -72,7 +72,7 @@ impl PlannedNode {
             .map(serde_json::from_value)
             .transpose()
             .map_err(|_| {
-                StepFailure::new(format!(
+                OperationError::new(format!(
                     "{host}: `kubeadm_ignore_preflight_errors` must be a list such as [NumCPU]"
                 ))
             })?;
@@ -106,7 +106,7 @@ impl CreateContext {
         let version = spec.require_version()?;
         if !spec.is_control_plane(init_host) {
             let why = format!("{init_host} is not a control-plane host of the inventory");
-            return Err(StepFailure::new(why).into());
+            return Err(OperationError::new(why).into());
         }
         let init_machine = state.host(init_host).creation_state()?;
 
@@ -194,21 +194,24 @@ impl CreateContext {
         )
     }
 
-    pub(super) async fn connect_node(&self, node: &PlannedNode) -> Result<RemoteHost, StepFailure> {
+    pub(super) async fn connect_node(
+        &self,
+        node: &PlannedNode,
+    ) -> Result<RemoteHost, OperationError> {
         Ok(self.cx.site.host(&node.host).await?)
     }
 
     pub(super) async fn read_state(
         &self,
         node: &PlannedNode,
-    ) -> Result<CreationState, StepFailure> {
+    ) -> Result<CreationState, OperationError> {
         CreationState::read(&self.connect_node(node).await?).await
     }
 
     pub(super) async fn read_states(
         &self,
         nodes: Vec<&PlannedNode>,
-    ) -> Result<Vec<CreationState>, StepFailure> {
+    ) -> Result<Vec<CreationState>, OperationError> {
         try_join_all(nodes.into_iter().map(|node| self.read_state(node))).await
     }
 
@@ -219,7 +222,7 @@ impl CreateContext {
         node: &PlannedNode,
         name: &str,
         text: &str,
-    ) -> Result<String, StepFailure> {
+    ) -> Result<String, OperationError> {
         let path = format!("{DIR}/{name}");
         let rights = ["0600", "root", "root"];
         let remote = self.connect_node(node).await?;
@@ -227,7 +230,7 @@ impl CreateContext {
         Ok(path)
     }
 
-    pub(super) async fn open_kube(&self) -> Result<KubeClient, StepFailure> {
+    pub(super) async fn open_kube(&self) -> Result<KubeClient, OperationError> {
         let probe = async || {
             Ok(
                 api::connect_control_plane(&self.cx.site, &self.init_node().host)
@@ -238,12 +241,16 @@ impl CreateContext {
         self.wait_until("the API server", probe).await
     }
 
-    pub(super) async fn run_tag(&self, node: &PlannedNode, tag: &str) -> Result<(), StepFailure> {
+    pub(super) async fn run_tag(
+        &self,
+        node: &PlannedNode,
+        tag: &str,
+    ) -> Result<(), OperationError> {
         self.run_stage(node, tag, "", "").await
     }
 
     /// Records on the machine of `kubeadm init` that a stage is done.
-    pub(super) async fn record_stage(&self, stage: &str, note: &str) -> Result<(), StepFailure> {
+    pub(super) async fn record_stage(&self, stage: &str, note: &str) -> Result<(), OperationError> {
         self.run_stage(self.init_node(), "record", stage, note)
             .await
     }
@@ -254,7 +261,7 @@ impl CreateContext {
         tag: &str,
         stage: &str,
         note: &str,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let variables = vars([
             (
                 "cluster_mark",
@@ -282,12 +289,12 @@ impl CreateContext {
         &self,
         what: &str,
         probe: impl Fn() -> F,
-    ) -> Result<T, StepFailure>
+    ) -> Result<T, OperationError>
     where
-        F: Future<Output = Result<Result<T, String>, StepFailure>>,
+        F: Future<Output = Result<Result<T, String>, OperationError>>,
     {
         let on_timeout = |why| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{what} isn't ready after {} s: {why}",
                 self.patience.as_secs()
             ))
@@ -301,9 +308,11 @@ impl CreateContext {
 }
 
 /// Runs all futures concurrently and returns the first error. A failure doesn't cancel the others.
-pub(super) async fn finish_all<F>(futures: impl IntoIterator<Item = F>) -> Result<(), StepFailure>
+pub(super) async fn finish_all<F>(
+    futures: impl IntoIterator<Item = F>,
+) -> Result<(), OperationError>
 where
-    F: Future<Output = Result<(), StepFailure>>,
+    F: Future<Output = Result<(), OperationError>>,
 {
     join_all(futures).await.into_iter().collect()
 }

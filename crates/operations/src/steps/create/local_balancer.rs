@@ -1,7 +1,7 @@
 //! nginx on a worker node, between its clients and all API servers. Laid out as kubespray does it, so that
 //! [`crate::steps::route::balancers`] keeps it up to date and `add-node` copies it.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::nginx::{SETTINGS, has_other_nginx};
 use crate::facts::urls::url_host;
 use crate::state::{ClusterHost, PlanResult};
@@ -20,8 +20,8 @@ pub(crate) fn refuse_other_nginx(host: ClusterHost<'_>) -> PlanResult<()> {
     Ok(())
 }
 
-fn describe_other_nginx(host: &str) -> StepFailure {
-    StepFailure::new(format!(
+fn describe_other_nginx(host: &str) -> OperationError {
+    OperationError::new(format!(
         "{host}: the local load balancer needs {SETTINGS}, but another nginx uses that file"
     ))
 }
@@ -84,7 +84,7 @@ pub(crate) async fn write_files(
     remote: &RemoteHost,
     image: &str,
     addresses: &[String],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if has_other_nginx(remote).await? {
         return Err(describe_other_nginx(&remote.name));
     }

@@ -5,7 +5,7 @@ use super::kubeadm_config::OLDEST_MINOR;
 use super::prepare::MachinePreparation;
 use super::ranges::{AddressRange, check_add_on, check_overlap, read_ranges, refuse_dual_stack};
 use super::{ClusterPresence, ClusterSeed, RESET};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::kubespray_variables;
@@ -40,23 +40,23 @@ pub(super) fn check_inventory(
 
 fn check_manifests(spec: &ClusterSpec, state: &ClusterState) -> PlanResult<()> {
     if spec.network_manifests.is_empty() {
-        return Err(StepFailure::new("the inventory has no `kube_network_manifest`, and no node becomes Ready without a network add-on")
+        return Err(OperationError::new("the inventory has no `kube_network_manifest`, and no node becomes Ready without a network add-on")
             .hint("download the manifest of flannel, Calico or Cilium, put it beside the inventory, and set: kube_network_manifest: FILE")
             .into());
     }
     state.declared_manifests(spec).map(drop)
 }
 
-fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailure> {
+fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), OperationError> {
     let version = spec.require_version()?;
     if version.major != 1 || version.minor < OLDEST_MINOR {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the version is {version}, but a new cluster needs 1.{OLDEST_MINOR} or newer"
         )));
     }
 
     if ![1, 3, 5].contains(&spec.control_plane_hosts.len()) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the group 'kube_control_plane' has {} hosts, but a new cluster needs 1, 3 or 5",
             spec.control_plane_hosts.len()
         ))
@@ -65,18 +65,18 @@ fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailur
     let members: BTreeSet<_> = members.iter().collect();
     let control_plane_hosts: BTreeSet<_> = spec.control_plane_hosts.iter().collect();
     if members != control_plane_hosts {
-        return Err(StepFailure::new("the groups 'etcd' and 'kube_control_plane' differ, but etcd runs on the control-plane nodes of a new cluster")
+        return Err(OperationError::new("the groups 'etcd' and 'kube_control_plane' differ, but etcd runs on the control-plane nodes of a new cluster")
             .hint(format!("list exactly these hosts in the group 'etcd': {}", spec.control_plane_hosts.join(", "))));
     }
 
     if !["systemd", "cgroupfs"].contains(&spec.cgroup_driver.as_str()) {
-        return Err(StepFailure::new(
+        return Err(OperationError::new(
             "`kubelet_cgroup_driver` must be systemd or cgroupfs",
         ));
     }
     let endpoint = spec.endpoint.host_and_port();
     if !is_plain(&endpoint) || endpoint.contains('/') {
-        return Err(StepFailure::new(format!("the API endpoint '{endpoint}' is not a DNS name or an IP address"))
+        return Err(OperationError::new(format!("the API endpoint '{endpoint}' is not a DNS name or an IP address"))
             .hint("write it without https:// and without a port; the port goes into `loadbalancer_apiserver`"));
     }
 
@@ -86,7 +86,7 @@ fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailur
     };
     match spec.hosts().iter().find(|host| !is_name(host)) {
         Some(host) => Err(
-            StepFailure::new(format!("'{host}' can't be the name of a node"))
+            OperationError::new(format!("'{host}' can't be the name of a node"))
                 .hint("rename the host in the inventory: use letters, digits, dots and hyphens"),
         ),
         None => Ok(()),
@@ -98,9 +98,9 @@ fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), StepFailur
 pub(super) fn check_origin(
     presence: &ClusterPresence,
     seed: Option<&ClusterSeed>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     match presence {
-        ClusterPresence::Exists { evidence } => Err(StepFailure::new(format!(
+        ClusterPresence::Exists { evidence } => Err(OperationError::new(format!(
             "the machines already hold a cluster: {evidence}"
         ))
         .hint(suggest_command(
@@ -120,7 +120,7 @@ pub(super) fn check_origin(
                     suggest_command("to finish it", "kopsrun apply"),
                 ),
             };
-            Err(StepFailure::new(format!(
+            Err(OperationError::new(format!(
                 "{what} was begun on {init_host} and is not finished"
             ))
             .hint(format!("to discard it, run on all its machines: {RESET}"))
@@ -147,15 +147,15 @@ pub(super) fn check_machines(creation: &CreateContext, state: &ClusterState) -> 
     if problems.is_empty() {
         return Ok(());
     }
-    let why = StepFailure::new("the machines can't form a cluster yet");
+    let why = OperationError::new("the machines can't form a cluster yet");
     Err(why.hints(problems).into())
 }
 
-fn refuse_external_etcd(creation: &CreateContext) -> Result<(), StepFailure> {
+fn refuse_external_etcd(creation: &CreateContext) -> Result<(), OperationError> {
     if creation.documents.cluster["etcd"]["external"].is_null() {
         return Ok(());
     }
-    Err(StepFailure::new(
+    Err(OperationError::new(
         "kubeadm's configuration has `etcd.external`, but etcd runs on the control-plane nodes of a new cluster",
     ))
 }
@@ -167,7 +167,7 @@ fn check_fixed_settings(creation: &CreateContext, state: &ClusterState) -> PlanR
         && let Some(begun) = init.stage("joined")
         && begun != creation.describe_fixed_settings()
     {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the cluster was begun with other settings: {begun}"
         ))
         .hint("restore these in the inventory until the cluster is finished")

@@ -9,7 +9,7 @@ use crate::engine::groups;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::variables::{self, Variable};
-use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, RunContext, SharedStep, StepCheck};
 use crate::facts::creation::{CreationMark, CreationState};
 use crate::facts::host::PREPARED;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
@@ -80,7 +80,7 @@ pub(crate) fn prepare_machines(
 
 /// Returns true if kopsrun creates the cluster from this inventory, so that its nodes have the
 /// packages that kopsrun installs.
-pub(crate) fn has_own_packages(site: &ClusterSite) -> Result<bool, StepFailure> {
+pub(crate) fn has_own_packages(site: &ClusterSite) -> Result<bool, OperationError> {
     let Some(host) = groups::control_plane_hosts(site).into_iter().next() else {
         return Ok(false);
     };
@@ -162,7 +162,7 @@ impl MachinePreparation {
 
         let managers = ["/usr/bin/apt-get", "/usr/bin/dnf"].map(|path| machine.has_path(path));
         if !collect_all(managers)?.contains(&true) {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{host}: it has neither apt nor dnf, and this cluster's nodes get packages"
             ))
             .hint("use a machine with Debian, Ubuntu or a system of Red Hat's family")
@@ -235,7 +235,7 @@ impl MachinePreparation {
     }
 
     /// Returns the hash of all settings that decide how the machine is prepared.
-    fn hash_settings(&self, host: &str) -> Result<String, StepFailure> {
+    fn hash_settings(&self, host: &str) -> Result<String, OperationError> {
         let settings = SETTINGS
             .iter()
             .map(|name| self.cx.site.variable(host, *name));
@@ -257,7 +257,7 @@ impl MachinePreparation {
 
     /// Returns true if the machine is not prepared with the current settings, and is not in use
     /// by a cluster other than the one that is being created.
-    fn needs_work(&self, state: &CreationState) -> Result<bool, StepFailure> {
+    fn needs_work(&self, state: &CreationState) -> Result<bool, OperationError> {
         let host = &state.host;
         let is_in_use =
             !state.traces.is_empty() && (self.mark.is_none() || state.mark() != self.mark);
@@ -269,21 +269,21 @@ impl MachinePreparation {
     }
 
     /// Reads the machine again, and returns true if it [needs work](Self::needs_work).
-    async fn is_pending(&self, host: &str) -> Result<bool, StepFailure> {
+    async fn is_pending(&self, host: &str) -> Result<bool, OperationError> {
         self.needs_work(&CreationState::read(&self.cx.site.host(host).await?).await?)
     }
 
-    async fn check_all(&self) -> Result<StepCheck, StepFailure> {
+    async fn check_all(&self) -> Result<StepCheck, OperationError> {
         let pending = try_join_all(self.hosts.iter().map(|host| self.is_pending(host))).await?;
         let done = format!("containerd and Kubernetes {} are installed", self.version);
         Ok(StepCheck::done_if(!pending.contains(&true), done))
     }
 
-    async fn prepare_all(&self) -> Result<(), StepFailure> {
+    async fn prepare_all(&self) -> Result<(), OperationError> {
         finish_all(self.hosts.iter().map(|host| self.prepare_one(host))).await
     }
 
-    async fn prepare_one(&self, host: &str) -> Result<(), StepFailure> {
+    async fn prepare_one(&self, host: &str) -> Result<(), OperationError> {
         if !self.is_pending(host).await? {
             return Ok(());
         }

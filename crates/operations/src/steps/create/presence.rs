@@ -1,7 +1,7 @@
 //! Finds out if the inventory's machines hold a cluster. It reads their disks and asks no API
 //! server, because a cluster that is down still exists.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::creation::{CreationState, DIR};
@@ -73,8 +73,8 @@ fn describe_trace(machine: &CreationState) -> String {
     format!("{} has {trace}", machine.host)
 }
 
-fn refuse_machine(machine: &CreationState, why: &str) -> StepFailure {
-    StepFailure::new(format!("{}, {why}", describe_trace(machine)))
+fn refuse_machine(machine: &CreationState, why: &str) -> OperationError {
+    OperationError::new(format!("{}, {why}", describe_trace(machine)))
         .hint("if the machine belongs to another cluster, remove it from the inventory")
         .hint(format!(
             "if its data is no longer needed, reinstall it, or run on it: {}",
@@ -86,7 +86,7 @@ fn refuse_machine(machine: &CreationState, why: &str) -> StepFailure {
 fn classify(
     machines: &[CreationState],
     servers: &[String],
-) -> Result<ClusterPresence, StepFailure> {
+) -> Result<ClusterPresence, OperationError> {
     let is_server = |machine: &CreationState| servers.contains(&machine.host);
     let used = || machines.iter().filter(|machine| !machine.traces.is_empty());
     let Some(any) = used().next() else {
@@ -152,7 +152,7 @@ mod tests {
     const DATA: &str = "trace /var/lib/etcd/member";
 
     /// Classifies the machines cp1, cp2 and w1, given the lines of their states in that order.
-    fn classify_lines(lines: [&[&str]; 3]) -> Result<ClusterPresence, StepFailure> {
+    fn classify_lines(lines: [&[&str]; 3]) -> Result<ClusterPresence, OperationError> {
         let machines = ["cp1", "cp2", "w1"]
             .into_iter()
             .zip(lines)

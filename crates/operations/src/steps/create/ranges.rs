@@ -1,6 +1,6 @@
 //! The address ranges of pods and services. They can't be changed after `kubeadm init`.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::manifests::{ManifestText, NetworkAddOn};
 use serde_json::Value as Json;
 use std::net::IpAddr;
@@ -51,7 +51,7 @@ impl<'a> AddressRange<'a> {
 /// Each comes with the name of the variable that sets it.
 pub(super) fn read_ranges(
     networking: &Json,
-) -> Result<Vec<(&'static str, AddressRange<'_>)>, StepFailure> {
+) -> Result<Vec<(&'static str, AddressRange<'_>)>, OperationError> {
     let mut ranges = Vec::new();
     for (key, variable) in [("podSubnet", PODS), ("serviceSubnet", SERVICES)] {
         for text in networking[key]
@@ -60,7 +60,7 @@ pub(super) fn read_ranges(
             .flat_map(|all| all.split(','))
         {
             let range = AddressRange::parse(text).ok_or_else(|| {
-                StepFailure::new(format!(
+                OperationError::new(format!(
                     "{variable} is '{text}', but must be a range such as 10.244.0.0/16"
                 ))
             })?;
@@ -70,7 +70,7 @@ pub(super) fn read_ranges(
     Ok(ranges)
 }
 
-pub(super) fn check_overlap(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), StepFailure> {
+pub(super) fn check_overlap(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), OperationError> {
     for (index, (variable, range)) in ranges.iter().enumerate() {
         let overlaps = |other: AddressRange<'_>| other.covers(*range) || range.covers(other);
         if let Some((name, other)) = ranges[..index].iter().find(|(_, other)| overlaps(*other)) {
@@ -78,19 +78,21 @@ pub(super) fn check_overlap(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), S
                 "{variable} ({}) overlaps {name} ({})",
                 range.text, other.text
             );
-            return Err(StepFailure::new(why).hint("choose ranges that have no address in common"));
+            return Err(
+                OperationError::new(why).hint("choose ranges that have no address in common")
+            );
         }
     }
     Ok(())
 }
 
 /// Refuses ranges of both IP families, because each node would need an address of both.
-pub(super) fn refuse_dual_stack(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), StepFailure> {
+pub(super) fn refuse_dual_stack(ranges: &[(&str, AddressRange<'_>)]) -> Result<(), OperationError> {
     let is_mixed =
         |pair: &&[(&str, AddressRange<'_>)]| pair[0].1.first.is_ipv4() != pair[1].1.first.is_ipv4();
     ranges.windows(2).find(is_mixed).map_or(Ok(()), |pair| {
         let why = format!("the ranges {} and {} are of two IP families, and kopsrun creates no dual-stack network", pair[0].1.text, pair[1].1.text);
-        Err(StepFailure::new(why).hint(format!("give {PODS} and {SERVICES} one range each, of the same family")))
+        Err(OperationError::new(why).hint(format!("give {PODS} and {SERVICES} one range each, of the same family")))
     })
 }
 
@@ -102,7 +104,7 @@ pub(super) fn refuse_dual_stack(ranges: &[(&str, AddressRange<'_>)]) -> Result<(
 pub(super) fn check_add_on<'a>(
     ranges: &[(&str, AddressRange<'_>)],
     manifest: &'a ManifestText,
-) -> Result<Vec<(&'static str, AddressRange<'a>)>, StepFailure> {
+) -> Result<Vec<(&'static str, AddressRange<'a>)>, OperationError> {
     let mut others = Vec::new();
     for (add_on, text) in &manifest.pod_ranges {
         let Some(declared) = AddressRange::parse(text) else {
@@ -119,7 +121,7 @@ pub(super) fn check_add_on<'a>(
             continue;
         };
 
-        let advise = |why: StepFailure| {
+        let advise = |why: OperationError| {
             why.hint(format!(
                 "in {}, replace {text} with {}",
                 manifest.path.display(),
@@ -127,7 +129,7 @@ pub(super) fn check_add_on<'a>(
             ))
         };
         let differs = |name| {
-            Err(advise(StepFailure::new(format!(
+            Err(advise(OperationError::new(format!(
                 "{PODS} is {}, but {name}'s manifest has the range {text}",
                 pods.text
             ))))

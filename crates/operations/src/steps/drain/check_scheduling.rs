@@ -2,7 +2,7 @@
 //! controller, admission and the scheduler.
 
 use super::{DrainSettings, advise_downtime};
-use crate::engine::{RunContext, StepFailure, WaitControl};
+use crate::engine::{OperationError, RunContext, WaitControl};
 use crate::facts::{admission, controllers};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, StateReader, collect_all};
 use kopsrun_cluster::kube::{KubeClient, Pod};
@@ -17,8 +17,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 const LABEL: &str = "kopsrun.io/scheduler-probe";
 
 /// Adds the hint about `--allow-downtime`, except after Ctrl-C, where no check has failed.
-fn offer_downtime(why: StepFailure) -> StepFailure {
-    if why.message == StepFailure::STOPPED {
+fn offer_downtime(why: OperationError) -> OperationError {
+    if why.message == OperationError::STOPPED {
         why
     } else {
         why.hint(advise_downtime())
@@ -77,7 +77,7 @@ pub(crate) async fn prove_scheduler(
     kube: &KubeClient,
     node: &str,
     wait: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let owner = kube.node(node).await?.map(|object| {
         [json!({ "apiVersion": "v1", "kind": "Node", "name": node, "uid": object.metadata.uid, "controller": true })]
     });
@@ -86,7 +86,7 @@ pub(crate) async fn prove_scheduler(
         "spec": controllers::describe_unschedulable_pod(&json!({ LABEL: "" })),
     });
     let pod: Pod =
-        serde_json::from_value(pod).map_err(|error| StepFailure::new(error.to_string()))?;
+        serde_json::from_value(pod).map_err(|error| OperationError::new(error.to_string()))?;
 
     // A run that was killed may have left such a pod behind.
     kube.force_delete_pod(&pod).await?;
@@ -102,7 +102,7 @@ pub(crate) async fn prove_scheduler(
         Ok(if is_seen { Ok(()) } else { Err(String::new()) })
     };
     let on_timeout = |_| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "no scheduler has looked at a test pod within {} s",
             SCHEDULER_LIMIT.as_secs()
         ))
@@ -127,7 +127,7 @@ impl DrainSettings {
         cx: &RunContext,
         node: &str,
         pods: &[Pod],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         if choose_samples(pods, self).is_empty() {
             return Ok(());
         }

@@ -1,6 +1,6 @@
 //! Explains why a drain has timed out, and what helps. This module does no I/O.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::classify_pods::describe_owner;
 use crate::facts::workloads::{is_terminating, pod_label};
 use indexmap::IndexSet;
@@ -14,8 +14,8 @@ pub(super) fn failure(
     left: &[(&Pod, Option<&str>)],
     budgets: &[DisruptionBudget],
     limit: Duration,
-) -> StepFailure {
-    let mut failure = StepFailure::new(format!(
+) -> OperationError {
+    let mut failure = OperationError::new(format!(
         "{node} isn't drained after {} s; pods left: {}",
         limit.as_secs(),
         left.len()
@@ -56,7 +56,7 @@ pub(super) fn failure(
     if can_time_help {
         advice.insert("to wait longer, raise --drain-timeout".to_owned());
     }
-    advice.into_iter().fold(failure, StepFailure::hint)
+    advice.into_iter().fold(failure, OperationError::hint)
 }
 
 const MORE_REPLICAS: &str = "add replicas (kubectl scale), repair replicas that aren't Ready, or relax the PodDisruptionBudget";

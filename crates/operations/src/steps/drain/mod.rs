@@ -7,7 +7,7 @@ mod explain_timeout;
 pub use crate::facts::classify_pods::PodLoss;
 pub(crate) use check_scheduling::{check_successors, prove_scheduler};
 
-use crate::engine::{self, RunContext, StepFailure, WaitControl};
+use crate::engine::{self, OperationError, RunContext, WaitControl};
 use crate::facts::classify_pods::{
     AllowedLosses, PodAction, classify_pod, describe_owner, has_returned, ignores_cordon,
 };
@@ -170,7 +170,7 @@ impl DrainSettings {
 }
 
 /// Refuses if there is any loss. Each loss comes with its pod, as `namespace/name`.
-pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), StepFailure> {
+pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), OperationError> {
     /// The kubelet's default limit of pods, so that all pods of one node are named.
     const MAX_NAMED_PODS: usize = 110;
 
@@ -189,7 +189,7 @@ pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), StepFail
         return Ok(());
     }
 
-    let mut failure = StepFailure::new("the drain would lose pods or data permanently");
+    let mut failure = OperationError::new("the drain would lose pods or data permanently");
     if !emptydir.is_empty() {
         failure = failure
             .hint(format!(
@@ -228,7 +228,7 @@ impl PodSurvey {
     }
 
     /// Refuses if the drain would cause a loss that the operator has not accepted.
-    pub fn check_allowed_losses(&self) -> Result<(), StepFailure> {
+    pub fn check_allowed_losses(&self) -> Result<(), OperationError> {
         refuse_losses(&self.list_losses())
     }
 
@@ -292,7 +292,7 @@ pub async fn count_remaining_pods(
     kube: &KubeClient,
     node: &str,
     settings: &DrainSettings,
-) -> Result<usize, StepFailure> {
+) -> Result<usize, OperationError> {
     let survey = settings.survey(kube, node).await?;
     Ok(survey.refuse.len() + remaining_pods(kube, node, &survey.evict).await?.len())
 }
@@ -303,7 +303,7 @@ pub async fn drain(
     node: &str,
     settings: &DrainSettings,
     control: WaitControl<'_>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let mut wait = control.begin("the drain");
     let limit = Duration::from_secs(settings.timeout);
     let mut attempts_by_uid: BTreeMap<String, EvictionAttempt> = BTreeMap::new();
@@ -409,7 +409,7 @@ impl ApiSilence {
     async fn tolerate_outage<T>(
         &mut self,
         answer: Result<T, KubeError>,
-    ) -> Result<Option<T>, StepFailure> {
+    ) -> Result<Option<T>, OperationError> {
         let error = match answer {
             Ok(answer) => {
                 self.0 = None;

@@ -6,7 +6,7 @@ pub(crate) mod release_pods;
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanPart, RunContext, StepFailure, groups};
+use crate::engine::{OperationError, PlanPart, RunContext, groups};
 use crate::facts::fence::{self, DeviceReading, HostPower, describe_state};
 use crate::facts::node;
 use crate::hint::suggest_command;
@@ -51,7 +51,7 @@ pub(crate) struct HostFence {
 }
 
 /// Refuses if the inventory gives the host's fence device to another host too.
-pub(crate) fn require_own_device(site: &ClusterSite, host: &str) -> Result<(), StepFailure> {
+pub(crate) fn require_own_device(site: &ClusterSite, host: &str) -> Result<(), OperationError> {
     let shared = fence::list_shared_devices(site);
     match shared
         .iter()
@@ -73,7 +73,7 @@ pub(crate) fn check_quorum(cx: &RunContext, host: &str, state: &ClusterState) ->
     ];
     roles.retain(|(_, hosts)| hosts.iter().any(|other| other == host));
     let refuse = |why: &str| {
-        StepFailure::new(format!("{host} can't be powered off: {why}")).hint(suggest_command(
+        OperationError::new(format!("{host} can't be powered off: {why}")).hint(suggest_command(
             "if the cluster is down",
             "kopsrun recover --plan",
         ))
@@ -97,7 +97,7 @@ pub(crate) fn check_quorum(cx: &RunContext, host: &str, state: &ClusterState) ->
 }
 
 /// Does the check of [`check_quorum`] in the live cluster.
-pub(crate) async fn check_live_quorum(cx: &RunContext, host: &str) -> Result<(), StepFailure> {
+pub(crate) async fn check_live_quorum(cx: &RunContext, host: &str) -> Result<(), OperationError> {
     let cx = &cx.with_new_clients();
     let mut reader = StateReader::new(cx);
     Ok(reader.decide(|state| check_quorum(cx, host, state)).await?)
@@ -182,7 +182,7 @@ pub(crate) async fn switch_power(
     cx: &RunContext,
     power: &HostPower,
     target: PowerTarget,
-) -> Result<bool, StepFailure> {
+) -> Result<bool, OperationError> {
     let is_on = target == PowerTarget::On;
     let wanted = if is_on {
         PowerState::Running
@@ -211,7 +211,7 @@ pub(crate) async fn switch_power(
     };
     let on_timeout = |why| {
         refusal.unwrap_or_else(|| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{why}, {} s after the request",
                 SWITCH_LIMIT.as_secs()
             ))

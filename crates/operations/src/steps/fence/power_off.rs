@@ -2,7 +2,7 @@
 //! with a wrong address or outlet it is about another machine.
 
 use super::{HostFence, PAUSE, PowerTarget, QuorumStatus, check_live_quorum, switch_power};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::fence::HostPower;
 use crate::facts::settings::to_text;
 use jiff::Timestamp;
@@ -18,7 +18,7 @@ const SSH_LIMIT: Duration = Duration::from_secs(3);
 
 type LeaseRenewals = BTreeMap<String, Timestamp>;
 
-pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
+pub(super) async fn run(fence: &HostFence) -> Result<String, OperationError> {
     let power = &HostPower::require(&fence.cx.site, &fence.host, fence.node.as_ref())?;
     let host = &power.host;
     let device = power.device_name();
@@ -35,7 +35,7 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
             .as_ref()
             .is_some_and(is_ready)
     {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host} has become Ready since the plan, so it is not powered off"
         )));
     }
@@ -61,9 +61,9 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, StepFailure> {
         return Ok(format!("{device} reports off"));
     };
 
-    let mut failure = StepFailure::new(format!("{device} reports off, but {doubt}")).hint(format!(
-        "`fence` of {host} probably leads to another machine: correct it in the inventory"
-    ));
+    let mut failure = OperationError::new(format!("{device} reports off, but {doubt}")).hint(
+        format!("`fence` of {host} probably leads to another machine: correct it in the inventory"),
+    );
     if has_switched {
         let undone = switch_power(&fence.cx, power, PowerTarget::On).await;
         failure = failure.hint(match undone {
@@ -91,7 +91,7 @@ impl HostFence {
     }
 
     /// Returns when each node's Lease was last renewed. The map is empty if the host is no node.
-    async fn read_renewals(&self) -> Result<LeaseRenewals, StepFailure> {
+    async fn read_renewals(&self) -> Result<LeaseRenewals, OperationError> {
         let mut all = LeaseRenewals::new();
         if self.has_node() {
             let mut note = |lease: serde_json::Value| {
@@ -110,7 +110,7 @@ impl HostFence {
 
     /// Returns the other nodes whose kubelets renew their Leases right now. Ready is not enough:
     /// nodes often fail together, and stay Ready for a while.
-    async fn find_witnesses(&self) -> Result<Vec<String>, StepFailure> {
+    async fn find_witnesses(&self) -> Result<Vec<String>, OperationError> {
         let mut silent = self.read_renewals().await?;
         silent.retain(|name, _| self.node_name().is_some_and(|own| own != name));
 
@@ -130,7 +130,7 @@ impl HostFence {
 
     /// Checks that the host's kubelet has stopped renewing its Lease, and that all `witnesses`
     /// still renew theirs. Returns what is wrong, or `None` if both are true.
-    async fn watch_kubelets(&self, witnesses: &[String]) -> Result<Option<String>, StepFailure> {
+    async fn watch_kubelets(&self, witnesses: &[String]) -> Result<Option<String>, OperationError> {
         let Some(own) = self.node_name() else {
             return Ok(None);
         };

@@ -2,7 +2,7 @@
 
 use super::PAUSE;
 use crate::engine::step::StepDefinition;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::fence::OUT_OF_SERVICE;
 use crate::facts::workloads::{is_bound_to_node, pod_label};
 use crate::steps::taints::retaint;
@@ -29,7 +29,10 @@ pub(super) fn step(node: &str) -> StepDefinition<FencedNode> {
 }
 
 /// Sets the out-of-service taint on the node.
-pub(crate) async fn set_out_of_service(kube: &KubeClient, node: &str) -> Result<(), StepFailure> {
+pub(crate) async fn set_out_of_service(
+    kube: &KubeClient,
+    node: &str,
+) -> Result<(), OperationError> {
     let taint = NodeTaint {
         key: OUT_OF_SERVICE.to_owned(),
         value: VALUE.to_owned(),
@@ -47,7 +50,10 @@ pub(crate) async fn set_out_of_service(kube: &KubeClient, node: &str) -> Result<
 }
 
 /// Removes every out-of-service taint from the node.
-pub(crate) async fn clear_out_of_service(kube: &KubeClient, node: &str) -> Result<(), StepFailure> {
+pub(crate) async fn clear_out_of_service(
+    kube: &KubeClient,
+    node: &str,
+) -> Result<(), OperationError> {
     let change = |now: &[NodeTaint]| {
         let mut all = now.to_vec();
         all.retain(|taint| taint.key != OUT_OF_SERVICE);
@@ -73,7 +79,7 @@ fn tolerates_taint(pod: &Pod) -> bool {
     })
 }
 
-async fn run(FencedNode { cx, name }: &FencedNode) -> Result<String, StepFailure> {
+async fn run(FencedNode { cx, name }: &FencedNode) -> Result<String, OperationError> {
     let kube = cx.kube().await?;
     let pods = kube.pods_on(name, "").await?.use_for_this_object_only();
     set_out_of_service(kube, name).await?;
@@ -92,7 +98,7 @@ async fn run(FencedNode { cx, name }: &FencedNode) -> Result<String, StepFailure
             .ok_or_else(|| list_some(left)))
     };
     let on_timeout = |left| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{name} is off and tainted, but these volumes are still attached: {left}"
         ))
         .hint("check the log of the CSI attacher, and: kubectl describe volumeattachment")

@@ -1,7 +1,7 @@
 //! Applies the rules of `machine_rules` to the machines that join.
 
 use super::join_context::{JoinContext, NewNode};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::variables;
 use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::create::prepare::MachinePreparation;
@@ -59,7 +59,7 @@ impl JoinContext {
     }
 
     /// Returns true if the new kubelet, which gets the template's settings, may run with cgroup v1.
-    fn allows_cgroup_v1(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
+    fn allows_cgroup_v1(&self, new_node: &NewNode) -> Result<bool, OperationError> {
         let ignored = self
             .cx
             .site

@@ -1,6 +1,6 @@
 //! Chooses the template: the healthy node from which new nodes get their programs and settings.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::variables;
@@ -65,7 +65,7 @@ pub(super) fn choose_template<'a>(
         } else {
             "node"
         };
-        let failure = StepFailure::new(format!(
+        let failure = OperationError::new(format!(
             "no healthy {kind} is available as a template for the new node"
         ));
         return Err(failure.with_causes(&search.rejected).into());
@@ -129,7 +129,7 @@ struct CandidateSearch<'s, 'a> {
     /// The suitable nodes. Those with the role of the new nodes come first.
     found: Vec<&'a TemplateNode>,
     /// The unsuitable hosts, each with the reason.
-    rejected: Vec<(String, StepFailure)>,
+    rejected: Vec<(String, OperationError)>,
 }
 
 impl<'a> CandidateSearch<'_, 'a> {
@@ -206,7 +206,7 @@ impl<'a> CandidateSearch<'_, 'a> {
         // A control-plane node may be NotReady only because its kubelet asks the API server that has
         // died.
         if !(is_ready(node) || self.is_control_plane && host.is_api_server_ready()?) {
-            return Err(StepFailure::new("the node is NotReady").into());
+            return Err(OperationError::new("the node is NotReady").into());
         }
         if waits_if_slow {
             host.require_reachable()
@@ -220,7 +220,7 @@ impl<'a> CandidateSearch<'_, 'a> {
         let template = self.state.template_of(host, self.is_control_plane)?;
         match self.architecture {
             Some(wanted) if wanted != template.system.architecture => {
-                Err(StepFailure::new(format!("its binaries don't run on {wanted}")).into())
+                Err(OperationError::new(format!("its binaries don't run on {wanted}")).into())
             }
             _ => Ok(template),
         }
@@ -270,7 +270,7 @@ fn find_copied_architecture<'a>(
     let mut all: BTreeSet<&str> = attempts.into_iter().flatten().collect();
     if all.len() > 1 {
         return Err(
-            StepFailure::new("the new machines have different processor architectures")
+            OperationError::new("the new machines have different processor architectures")
                 .hint("add the machines of one architecture at a time")
                 .into(),
         );
@@ -279,7 +279,7 @@ fn find_copied_architecture<'a>(
 }
 
 /// Returns true if the inventory names the Kubernetes packages for this host.
-pub(super) fn has_packages(site: &ClusterSite, host: &str) -> Result<bool, StepFailure> {
+pub(super) fn has_packages(site: &ClusterSite, host: &str) -> Result<bool, OperationError> {
     let packages = site.variable(host, variables::KUBERNETES_PACKAGES)?;
     Ok(packages.is_some_and(|packages| packages != "" && packages != serde_json::json!([])))
 }

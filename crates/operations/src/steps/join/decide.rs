@@ -6,7 +6,7 @@ use super::join_context::{self, JoinContext};
 use super::new_machines::NewMachines;
 use super::{JoinFindings, JoinRequest, install_packages, plan};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::node::kubeconfig;
 use crate::facts::template::template_node::TemplateNode;
@@ -103,12 +103,12 @@ pub(crate) fn decide(
     })
 }
 
-fn require_listed(site: &ClusterSite, hosts: &[String]) -> Result<(), StepFailure> {
+fn require_listed(site: &ClusterSite, hosts: &[String]) -> Result<(), OperationError> {
     let Some(unknown) = hosts.iter().find(|host| !site.inventory.has_host(host)) else {
         return Ok(());
     };
     Err(
-        StepFailure::new(format!("{unknown} is not in the inventory"))
+        OperationError::new(format!("{unknown} is not in the inventory"))
             .suggest(unknown, &site.inventory.hosts())
             .hint("add it to the inventory first, with its address and in the group kube_node"),
     )

@@ -3,7 +3,7 @@
 
 use super::choose_template::has_packages;
 use crate::engine::variables;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::spec::ClusterSpec;
 use crate::state::{ClusterState, PlanResult};
 use crate::steps::create::{self, prepare::MachinePreparation};
@@ -29,7 +29,8 @@ pub(super) fn decide(
         return Ok(None);
     }
 
-    let version = ReleaseVersion::parse(version)
-        .ok_or_else(|| StepFailure::new(format!("'{version}' is not a valid kubelet version")))?;
+    let version = ReleaseVersion::parse(version).ok_or_else(|| {
+        OperationError::new(format!("'{version}' is not a valid kubelet version"))
+    })?;
     create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version, state).map(Some)
 }

@@ -4,7 +4,7 @@ use super::endpoint_access::HostEntries;
 use super::machine_plan::MachinePlan;
 use crate::engine::groups;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::new_machine::NewMachineInspection;
 use crate::facts::node::kubeconfig::{self, KubeconfigCluster};
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};
@@ -74,11 +74,11 @@ impl JoinContext {
         }
     }
 
-    pub(super) async fn connect(&self, new_node: &NewNode) -> Result<RemoteHost, StepFailure> {
+    pub(super) async fn connect(&self, new_node: &NewNode) -> Result<RemoteHost, OperationError> {
         Ok(self.cx.site.host(&new_node.host).await?)
     }
 
-    pub(super) async fn connect_template(&self) -> Result<RemoteHost, StepFailure> {
+    pub(super) async fn connect_template(&self) -> Result<RemoteHost, OperationError> {
         Ok(self.cx.site.host(&self.peer.host).await?)
     }
 
@@ -125,7 +125,7 @@ impl JoinContext {
         new_node: &NewNode,
         part: &str,
         variables: [(&str, Json); N],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let file = match part {
             "prepare" | "join" | "start" => self.main_step_file(),
             // The operator's own playbook has only the three tags above.
@@ -143,17 +143,17 @@ impl JoinContext {
     }
 
     /// Returns the node with the machine's name, or `None` if none runs on this very machine.
-    pub(super) async fn node_of(&self, new_node: &NewNode) -> Result<Option<Node>, StepFailure> {
+    pub(super) async fn node_of(&self, new_node: &NewNode) -> Result<Option<Node>, OperationError> {
         let node = self.cx.kube().await?.node(&new_node.identity.name).await?;
         Ok(node.filter(|node| is_on(node, &new_node.inspection.id)))
     }
 
     /// Returns true if this very machine is a Ready node.
-    pub(super) async fn is_node(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
+    pub(super) async fn is_node(&self, new_node: &NewNode) -> Result<bool, OperationError> {
         Ok(self.node_of(new_node).await?.as_ref().is_some_and(is_ready))
     }
 
-    pub(super) async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
+    pub(super) async fn cordon(&self, name: &str) -> Result<(), OperationError> {
         let mark = maintenance_cordon::join_mark(&self.cx.run);
         maintenance_cordon::cordon_for_run(self.cx.kube().await?, name, &mark).await
     }
@@ -162,7 +162,7 @@ impl JoinContext {
     pub(super) async fn cluster(
         &self,
         new_node: &NewNode,
-    ) -> Result<KubeconfigCluster, StepFailure> {
+    ) -> Result<KubeconfigCluster, OperationError> {
         let api_host = self.cx.kube().await?.host();
         self.derive_cluster(new_node, api_host.as_deref())
     }
@@ -172,7 +172,7 @@ impl JoinContext {
         &self,
         new_node: &NewNode,
         api_host: Option<&str>,
-    ) -> Result<KubeconfigCluster, StepFailure> {
+    ) -> Result<KubeconfigCluster, OperationError> {
         let text = self.adoption(new_node).settings(&self.peer.kubeconfig);
         // If this kubelet will run etcd, the node's own API server doesn't exist yet.
         let has_own = self.is_control_plane && !self.peer.etcd_pod;
@@ -187,7 +187,7 @@ impl JoinContext {
             Some(file.bytes.expose().clone())
         };
         let mut cluster = KubeconfigCluster::read(text, read).ok_or_else(|| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{}: {} has no server or no CA certificate",
                 self.peer.host, self.peer.kubeconfig_path
             ))
@@ -203,12 +203,12 @@ impl JoinContext {
 
     /// Returns the URL of one API server, preferably that of `api_host`, to which kopsrun is
     /// connected.
-    pub(super) fn choose_server(&self, api_host: Option<&str>) -> Result<String, StepFailure> {
+    pub(super) fn choose_server(&self, api_host: Option<&str>) -> Result<String, OperationError> {
         let control_plane_hosts = groups::control_plane_hosts(&self.cx.site);
         let host = api_host.or(control_plane_hosts.first().map(String::as_str));
         let address = host.and_then(|host| node::address(&self.cx.site, host));
         let address = address.ok_or_else(|| {
-            StepFailure::new("the IP address of the control-plane node is unknown")
+            OperationError::new("the IP address of the control-plane node is unknown")
                 .hint("set `ip` for the control-plane hosts in the inventory")
         })?;
         Ok(format!("https://{}:{}", url_host(&address), self.api_port))

@@ -6,7 +6,7 @@ use super::choose_template::has_packages;
 use super::join_context::{JoinContext, NewNode};
 use super::node_packages::PackagePlan;
 use super::saved_settings::SavedSettings;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::node::field_writers::without_machine_labels;
 use crate::facts::node::kubeconfig;
 use crate::facts::node::rewrite_settings::HostSubstitution;
@@ -126,7 +126,7 @@ impl JoinContext {
             _ => SavedSettings::default(),
         };
         if self.peer.units.is_empty() && !self.is_kubesprays() {
-            return Err(StepFailure::new(format!("no systemd unit on {} starts containerd, CRI-O or Docker, so its runtime can't be copied", self.peer.host))
+            return Err(OperationError::new(format!("no systemd unit on {} starts containerd, CRI-O or Docker, so its runtime can't be copied", self.peer.host))
                 .hint("add the node with the installer of the cluster")
                 .into());
         }
@@ -252,7 +252,7 @@ impl JoinContext {
         &self,
         host: &str,
         own: &NodeSystem,
-    ) -> Result<Vec<NodeProgram>, StepFailure> {
+    ) -> Result<Vec<NodeProgram>, OperationError> {
         let template = &self.peer.system;
         let mut programs: Vec<_> = template.programs.iter().cloned().collect();
         if has_packages(&self.cx.site, host)? && self.bundles.for_host(host).is_none() {
@@ -268,7 +268,7 @@ impl JoinContext {
         if own.architecture != template.architecture
             && let Some(program) = programs.first()
         {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{host} is {}, so it can't run {} of {}",
                 own.architecture, program.path, self.peer.host
             ))
@@ -312,7 +312,7 @@ impl JoinContext {
         let others = self.list_named_hosts(new_node, &sources);
         let files = files_to_copy(&sources, &names, &others, &BTreeMap::new());
         let mut files =
-            files.map_err(|why| StepFailure::new(format!("{}: {why}", self.peer.host)))?;
+            files.map_err(|why| OperationError::new(format!("{}: {why}", self.peer.host)))?;
 
         let from_old = HostSubstitution {
             from: saved.names.clone(),
@@ -359,7 +359,7 @@ impl JoinContext {
                 let own = state.host(host).text_of_file(path)?;
                 let source = &names.from.name;
                 rewritten_file.text = own.filter(|own| rewritten_file.is_corrected_by(own, text)).map(|own| rewrite_file(own, names, witness).text).ok_or_else(|| {
-                    StepFailure::new(format!("{path}, line {line}, has the {what} of {source}, and kopsrun doesn't know the value for the new machine"))
+                    OperationError::new(format!("{path}, line {line}, has the {what} of {source}, and kopsrun doesn't know the value for the new machine"))
                         .hint(format!("copy the file to {host} yourself, correct that line there, then run this command again"))
                 })?;
                 notes.push(format!("{host} keeps its own {path}"));

@@ -4,7 +4,7 @@
 use super::join_context::JoinContext;
 use super::machine_plan::MachinePlan;
 use super::saved_settings::SavedSettings;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::variables::KOPSRUN_KEEP_NODE_SETTINGS;
 use crate::facts::node::kubeconfig;
 use crate::facts::template::container_runtime::list_paths;
@@ -45,7 +45,7 @@ impl JoinContext {
 
     /// Refuses a machine with a file that overrides a needed sysctl at boot. Such a node would work
     /// only until its first reboot.
-    fn check_sysctls(&self, host: &str, own: &NodeSystem) -> Result<(), StepFailure> {
+    fn check_sysctls(&self, host: &str, own: &NodeSystem) -> Result<(), OperationError> {
         let wanted = self.peer.system.wanted_sysctls();
         for (key, _) in USUAL_SYSCTLS {
             // A kubelet sets the others itself, unless it is configured not to.
@@ -55,7 +55,7 @@ impl JoinContext {
                 && value != wanted[key]
                 && file.as_str() > SYSCTL_FILE
             {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{host}: {file} sets {key} to {value} at each boot, but a node needs {}",
                     wanted[key]
                 ))
@@ -79,7 +79,7 @@ impl JoinContext {
             "{} lacks the kernel module {name}, which {} uses",
             host.name, self.peer.host
         );
-        Err(StepFailure::new(why).hint(INSTALL_MODULES).into())
+        Err(OperationError::new(why).hint(INSTALL_MODULES).into())
     }
 
     /// Requires that each planned program and file exists or can be created. On Flatcar and similar
@@ -108,7 +108,7 @@ impl JoinContext {
             "{} has it there; use a machine with the same system as that node",
             self.peer.host
         );
-        Err(StepFailure::new(why).hint(hint).into())
+        Err(OperationError::new(why).hint(hint).into())
     }
 
     fn require_files(
@@ -128,7 +128,7 @@ impl JoinContext {
         };
 
         let why = format!("{} lacks {}", host.name, file.what);
-        Err(StepFailure::new(why).hint(file.hint).into())
+        Err(OperationError::new(why).hint(file.hint).into())
     }
 
     /// Returns the files that the planned settings refer to: the kubelet's `resolvConf` below

@@ -4,7 +4,7 @@ use super::join_context::NewNode;
 use super::machine_plan::MachinePlan;
 use super::plan::{self, AddFacts, MachineFacts};
 use super::{JoinRequest, endpoint_access, node_names};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node::{self, kubeconfig};
 use crate::facts::template::template_node::TemplateNode;
@@ -136,7 +136,7 @@ impl NewMachines<'_> {
 
 /// Refuses a machine that is another node already. Otherwise it would get the advice for a cloned
 /// disk, which would reset a healthy node.
-fn refuse_other_node(new_node: &NewNode, nodes: &[Node]) -> Result<(), StepFailure> {
+fn refuse_other_node(new_node: &NewNode, nodes: &[Node]) -> Result<(), OperationError> {
     let own = &new_node.identity;
     let is_this_machine = |other: &&Node| {
         machine_id(other).use_with_cross_check() == Some(&new_node.inspection.id)
@@ -150,7 +150,7 @@ fn refuse_other_node(new_node: &NewNode, nodes: &[Node]) -> Result<(), StepFailu
     };
 
     let host = &new_node.host;
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{} is the address of the node {other}",
         own.address
     ))

@@ -1,7 +1,7 @@
 //! Finds the node name and addresses of a new machine. The name may differ from the inventory's.
 
 use super::join_context::NewNode;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
 use crate::facts::node::rewrite_settings::NodeNames;
@@ -23,7 +23,7 @@ pub(super) fn of_new_machine(
     let host = machine.name;
     let all = state.nodes()?;
     let address = node::address(site, host).ok_or_else(|| {
-        StepFailure::new("its IP address is unknown")
+        OperationError::new("its IP address is unknown")
             .hint("set `ip` or `ansible_host` in the inventory")
     })?;
     // kubespray chooses the address itself.
@@ -37,7 +37,7 @@ pub(super) fn of_new_machine(
         let known = site.addresses(host);
         second_address = known.all().find(|other| is_of_other_family(other, &address)).map(str::to_owned)
             .ok_or_else(|| {
-                StepFailure::new(format!(
+                OperationError::new(format!(
                     "the cluster is dual-stack ({} also has {of_peer}), but this host's second address is unknown",
                     peer.identity.name
                 ))
@@ -88,9 +88,9 @@ fn address_by_same_rule(site: &ClusterSite, host: &str, peer: &TemplateNode) -> 
 
 /// Refuses if `listed` is not a real address of the peer. A rule that gives the peer a wrong
 /// address is wrong for the new machine too.
-fn check_network(peer: &NodeNames, listed: Option<String>) -> Result<(), StepFailure> {
+fn check_network(peer: &NodeNames, listed: Option<String>) -> Result<(), OperationError> {
     match listed.filter(|listed| *listed != peer.address && *listed != peer.second_address) {
-        Some(listed) => Err(StepFailure::new(format!(
+        Some(listed) => Err(OperationError::new(format!(
             "its address in the cluster is unknown: {} has {} there, but {listed} in the inventory",
             peer.name, peer.address
         ))
@@ -114,7 +114,7 @@ pub(super) fn check_hostname(
     let own = state.host(&new_node.host).hostname()?;
     let name = &new_node.identity.name;
     if of_peer? == peer.identity.name && own != name {
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
             "its kubelet would register under the hostname {own:?} instead of {name}"
         ))
         .hint(format!("on the machine: hostnamectl set-hostname {name}"))
@@ -141,7 +141,7 @@ fn name_by_hostname(
     if is_plain && !is_taken {
         Ok(name.to_owned())
     } else {
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
         "this cluster names nodes by hostname, but the hostname {name:?} is invalid or already in use"
     ))
     .hint("on the machine: hostnamectl set-hostname NAME")

@@ -3,7 +3,7 @@
 
 use super::choose_template::has_packages;
 use super::join_context::{JoinContext, NewNode};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::variables;
 use crate::facts::template::node_files::NodeFile;
 use crate::facts::template::node_system::{KUBERNETES_PACKAGES, NodePackage};
@@ -35,7 +35,7 @@ pub(super) struct PackagePlan {
 impl JoinContext {
     /// Returns true if the host gets this package as the template has it. That is not so if
     /// kopsrun, a bundle or the inventory provides the package, or if its files are copied.
-    fn follows_template(&self, host: &str, package: &str) -> Result<bool, StepFailure> {
+    fn follows_template(&self, host: &str, package: &str) -> Result<bool, OperationError> {
         let site = &self.cx.site;
         let is_chosen = if KUBERNETES_PACKAGES.contains(&package) {
             has_packages(site, host)?
@@ -115,7 +115,7 @@ impl JoinContext {
             } else {
                 format!("{template} has another package manager")
             };
-            let mut failure = StepFailure::new(format!("{host} needs {names}, but {why}")).hint(
+            let mut failure = OperationError::new(format!("{host} needs {names}, but {why}")).hint(
                 format!("install that on {host} yourself, then run this command again"),
             );
             if unavailable

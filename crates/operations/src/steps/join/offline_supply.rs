@@ -2,7 +2,7 @@
 //! healthy nodes.
 
 use super::join_context::{JoinContext, NewNode};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::node;
 use crate::facts::template::container_runtime::ContainerRuntime;
 use crate::steps::probe_pod;
@@ -16,7 +16,10 @@ use std::collections::BTreeSet;
 impl JoinContext {
     /// Installs the packages of the host's bundle, if it has one. Anything that the bundle lacks is
     /// copied from the template afterwards.
-    pub(super) async fn install_from_bundle(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    pub(super) async fn install_from_bundle(
+        &self,
+        new_node: &NewNode,
+    ) -> Result<(), OperationError> {
         let Some(bundle) = self.bundles.for_host(&new_node.host) else {
             return Ok(());
         };
@@ -62,12 +65,12 @@ impl JoinContext {
     ///
     /// # Errors
     /// The machine can't get the sandbox image, without which no pod starts.
-    pub(super) async fn provide_images(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    pub(super) async fn provide_images(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let host = &new_node.host;
         let remote = self.connect(new_node).await?;
         let sandbox = ImageName::parse(&probe_pod::read_sandbox_image(&remote).await?);
         let sandbox = sandbox.ok_or_else(|| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{host}: the runtime's settings have no valid sandbox image"
             ))
         })?;
@@ -85,7 +88,7 @@ impl JoinContext {
             ("node_sandbox_image", json!(sandbox.to_string())),
         ];
         self.run_part(new_node, "sandbox-image", variables).await.map_err(|why| {
-            StepFailure::new(format!("{host} lacks the sandbox image {sandbox}, and the pull failed: {why}"))
+            OperationError::new(format!("{host} lacks the sandbox image {sandbox}, and the pull failed: {why}"))
                 .hint("let the machine reach the registry, or import the image there; then run this command again")
         })
     }
@@ -94,7 +97,7 @@ impl JoinContext {
         &self,
         new_node: &NewNode,
         sandbox: &ImageName,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let bundle = self.bundles.for_host(&new_node.host);
         if let Some(bundle) = bundle.filter(|bundle| bundle.has_version(&self.version)) {
             bundle.import_images(&self.cx.site).await?;
@@ -113,7 +116,7 @@ impl JoinContext {
         &self,
         new_node: &NewNode,
         sandbox: &ImageName,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let nodes = self.cx.kube().await?.nodes().await?;
         let template = node::require_node(&self.cx.site, &nodes, &self.peer.host)?;
         let info = system_info(template).use_with_cross_check();
@@ -131,7 +134,10 @@ impl JoinContext {
     }
 
     /// Returns the images of the template's static pods and DaemonSet pods, and of the cluster's DNS.
-    async fn list_system_images(&self, template: &str) -> Result<BTreeSet<ImageName>, StepFailure> {
+    async fn list_system_images(
+        &self,
+        template: &str,
+    ) -> Result<BTreeSet<ImageName>, OperationError> {
         let has_same_role = self.peer.has_same_role;
         let kube = self.cx.kube().await?;
         let mut pods = kube.pods_on(template, "").await?.use_for_this_object_only();

@@ -1,7 +1,7 @@
 //! Decides from facts if machines may become nodes. This module does no I/O, so that a test can
 //! set up every situation.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::new_machine::NewMachineInspection;
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::kube::Node;
@@ -16,7 +16,7 @@ pub(super) struct AddFacts<'a> {
     pub(super) template_swaps: bool,
     pub(super) provisioner: &'a NodeProvisioner,
     /// Each host with its facts, or with the reason why it can't be read.
-    pub(super) machines: Vec<(&'a str, Result<MachineFacts, StepFailure>)>,
+    pub(super) machines: Vec<(&'a str, Result<MachineFacts, OperationError>)>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -31,7 +31,7 @@ pub(super) struct MachineFacts {
     pub(super) no_api: Option<String>,
     /// A fault in the hostname, or in the labels or taints of the inventory. It is reported only if
     /// the machine has no other problem.
-    pub(super) wrong_setting: Option<StepFailure>,
+    pub(super) wrong_setting: Option<OperationError>,
 }
 
 /// Returns true if the hosts become control-plane nodes. A host that replaces a control-plane node
@@ -43,13 +43,13 @@ pub(super) fn joins_control_plane(
     hosts: &[String],
     replaced: Option<&String>,
     control_plane_hosts: &[String],
-) -> Result<bool, StepFailure> {
+) -> Result<bool, OperationError> {
     let is_control_plane = hosts
         .iter()
         .chain(replaced)
         .any(|host| control_plane_hosts.contains(host));
     if is_control_plane && hosts.len() > 1 {
-        Err(StepFailure::new(
+        Err(OperationError::new(
             "control-plane nodes must be added one at a time, and not together with worker nodes",
         )
         .hint("add one host, wait until it is Ready, then add the next"))
@@ -62,7 +62,7 @@ pub(super) fn joins_control_plane(
 ///
 /// # Errors
 /// A machine is unsuitable. All such machines are named, so that they can be repaired at once.
-pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
+pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, OperationError> {
     let mut names = BTreeSet::new();
     let mut unfit = Vec::new();
     for (host, machine) in &facts.machines {
@@ -71,7 +71,7 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
             if names.insert(&machine.name) {
                 Ok(())
             } else {
-                Err(StepFailure::new(
+                Err(OperationError::new(
                     "another new machine has the same hostname",
                 ))
             }
@@ -86,7 +86,7 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
     let mut unfit = unfit.into_iter();
     if let Some((first, hints)) = unfit.next() {
         let others = unfit.map(|(other, _)| other);
-        return Err(StepFailure::new(first).hints(hints).hints(others));
+        return Err(OperationError::new(first).hints(hints).hints(others));
     }
 
     let how = match facts.provisioner {
@@ -98,7 +98,7 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, StepFailure> {
     Ok(format!("template node {}: {how}", facts.template))
 }
 
-fn check_machine(machine: &MachineFacts, facts: &AddFacts<'_>) -> Result<(), StepFailure> {
+fn check_machine(machine: &MachineFacts, facts: &AddFacts<'_>) -> Result<(), OperationError> {
     let name = &machine.name;
     let mut problems = machine
         .inspection
@@ -113,7 +113,7 @@ fn check_machine(machine: &MachineFacts, facts: &AddFacts<'_>) -> Result<(), Ste
     }
     let mut problems = problems.into_iter().chain(machine.no_api.clone());
     match problems.next() {
-        Some(first) => Err(problems.fold(StepFailure::new(first), StepFailure::hint)),
+        Some(first) => Err(problems.fold(OperationError::new(first), OperationError::hint)),
         None => machine.wrong_setting.clone().map_or(Ok(()), Err),
     }
 }
@@ -135,8 +135,8 @@ mod tests {
     }
 
     fn plan_for(
-        machines: Vec<(&str, Result<MachineFacts, StepFailure>)>,
-    ) -> Result<String, StepFailure> {
+        machines: Vec<(&str, Result<MachineFacts, OperationError>)>,
+    ) -> Result<String, OperationError> {
         plan(&AddFacts {
             nodes: &[],
             template: "node4",
@@ -157,7 +157,7 @@ mod tests {
         let foreign = MachineFacts {
             is_of_another_cluster: true,
             no_api: Some("a firewall?".to_owned()),
-            wrong_setting: Some(StepFailure::new("no taint")),
+            wrong_setting: Some(OperationError::new("no taint")),
             ..machine("b")
         };
         let taken = MachineFacts {
@@ -168,7 +168,7 @@ mod tests {
             ("a", Ok(machine("a"))),
             ("b", Ok(foreign)),
             ("c", Ok(machine("a"))),
-            ("d", Err(StepFailure::new("no connection"))),
+            ("d", Err(OperationError::new("no connection"))),
             ("e", Ok(taken)),
         ])
         .expect_err("refused");

@@ -1,14 +1,14 @@
 //! Undoes the join of a node.
 
 use super::join_context::{JoinContext, NewNode};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::template::template_node::CONTROL_PLANE_SERVICES;
 use crate::steps::maintenance_cordon::is_joining;
 use crate::steps::{drain, leave};
 
 impl JoinContext {
     /// Removes the new nodes that haven't finished their join. Nodes that were in service stay.
-    pub(super) async fn undo_join(&self, new_nodes: &[NewNode]) -> Result<String, StepFailure> {
+    pub(super) async fn undo_join(&self, new_nodes: &[NewNode]) -> Result<String, OperationError> {
         let mut outcomes = Vec::new();
         for new_node in new_nodes {
             let host = &new_node.host;
@@ -23,7 +23,7 @@ impl JoinContext {
     }
 
     /// Undoes the step `start-kubelet`. The node's etcd member is gone by now, or never existed.
-    pub(super) async fn undo_enlist(&self) -> Result<String, StepFailure> {
+    pub(super) async fn undo_enlist(&self) -> Result<String, OperationError> {
         let leave = self
             .new_nodes
             .iter()
@@ -34,7 +34,7 @@ impl JoinContext {
 
     /// Stops the machine's components and deletes its node, unless the node was in service or runs
     /// pods. Returns the outcome for the operator.
-    async fn leave(&self, new_node: &NewNode, is_member: bool) -> Result<String, StepFailure> {
+    async fn leave(&self, new_node: &NewNode, is_member: bool) -> Result<String, OperationError> {
         let host = &new_node.host;
         let name = &new_node.identity.name;
         let kube = self.cx.kube().await?;

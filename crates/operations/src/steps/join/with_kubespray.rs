@@ -2,7 +2,7 @@
 
 use super::JoinRequest;
 use super::join_context::JoinContext;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::groups;
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::node;
@@ -31,7 +31,10 @@ impl JoinContext {
         let host = &hosts[0];
         let control_plane_hosts = groups::control_plane_hosts(site);
         let refuse = |why: String, hint: OperatorHint| {
-            Err(StepFailure::new(why).hint(hint).hint(COPY_INSTEAD).into())
+            Err(OperationError::new(why)
+                .hint(hint)
+                .hint(COPY_INSTEAD)
+                .into())
         };
 
         if self.is_control_plane && self.peer.etcd_pod {

@@ -2,7 +2,7 @@
 
 use super::rules::{check_rules, compact_to, defragment, describe_member, find_member, sizes};
 use super::{CheckedChange, MemberChange, remove_by_id};
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::status;
 use crate::hint::suggest_command;
 use crate::state::{ClusterState, StateReader};
@@ -20,7 +20,7 @@ const MAX_QUOTA_FRACTION: f64 = 0.9;
 impl CheckedChange {
     /// Checks the rules again, because the confirmation prompt may have waited for a long time, and
     /// then makes the change.
-    pub(crate) async fn run(&self) -> Result<String, StepFailure> {
+    pub(crate) async fn run(&self) -> Result<String, OperationError> {
         let etcd = self.cx.etcd().await?;
         let view = etcd.cluster_view().await?;
         check_rules(&view, &self.member_change)?;
@@ -33,7 +33,7 @@ impl CheckedChange {
         &self,
         etcd: &EtcdCluster,
         view: &ClusterView,
-    ) -> Result<String, StepFailure> {
+    ) -> Result<String, OperationError> {
         let cx = &self.cx;
         match &self.member_change {
             MemberChange::Add(url) => {
@@ -81,7 +81,7 @@ impl CheckedChange {
         &self,
         view: &ClusterView,
         corrupt: bool,
-    ) -> Result<String, StepFailure> {
+    ) -> Result<String, OperationError> {
         let etcd = self.cx.etcd().await?;
         if view.has_alarm("NOSPACE") {
             self.has_room(etcd, &etcd.cluster_view().await?)?;
@@ -97,7 +97,7 @@ impl CheckedChange {
         let left = etcd.cluster_view().await?.alarms;
         match left.as_slice() {
             [] => Ok("no alarm is left".to_owned()),
-            left => Err(StepFailure::new(format!(
+            left => Err(OperationError::new(format!(
                 "alarms still active: {}",
                 left.join(", ")
             ))),
@@ -105,12 +105,12 @@ impl CheckedChange {
     }
 
     /// Fails unless every database is well below its quota, since the alarm would return at once.
-    fn has_room(&self, etcd: &EtcdCluster, view: &ClusterView) -> Result<(), StepFailure> {
+    fn has_room(&self, etcd: &EtcdCluster, view: &ClusterView) -> Result<(), OperationError> {
         let quota = status::quota(etcd) as f64;
         for seen in &view.members {
             let size = seen.status.as_ref().map_or(0.0, |s| s.db_size as f64);
             if size > quota * MAX_QUOTA_FRACTION {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "{} uses {:.0} % of its quota, so the alarm would come back",
                     seen.member.label(),
                     100.0 * size / quota
@@ -134,7 +134,7 @@ async fn defragment_members(
     view: &ClusterView,
     member: Option<&str>,
     free: u8,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let chosen = defragment(view, member, free)?;
     for seen in &chosen {
         wait_until_healthy(cx, etcd).await?;
@@ -153,7 +153,7 @@ async fn defragment_members(
     })
 }
 
-async fn wait_until_healthy(cx: &RunContext, etcd: &EtcdCluster) -> Result<(), StepFailure> {
+async fn wait_until_healthy(cx: &RunContext, etcd: &EtcdCluster) -> Result<(), OperationError> {
     let probe = async || {
         let view = etcd.cluster_view().await?;
         let unhealthy = view.members.iter().find(|seen| !seen.healthy());
@@ -162,7 +162,7 @@ async fn wait_until_healthy(cx: &RunContext, etcd: &EtcdCluster) -> Result<(), S
         }))
     };
     let on_timeout = |why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{why} after {} s, so no more members are defragmented",
             HEALTHY_LIMIT.as_secs()
         ))
@@ -177,18 +177,18 @@ async fn wait_until_healthy(cx: &RunContext, etcd: &EtcdCluster) -> Result<(), S
 pub(crate) async fn erase_history(
     cx: &RunContext,
     etcd: &EtcdCluster,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     etcd.compact(etcd.revision().await?).await?;
     defragment_members(cx, etcd, &etcd.cluster_view().await?, None, 0).await
 }
 
 /// Removes the members whose data differs from the quorum's, and disarms the CORRUPT alarms.
 /// Refuses if these are no longer the members that the operator has `agreed` to remove.
-async fn remove_outliers(cx: &RunContext, agreed: &[u64]) -> Result<String, StepFailure> {
+async fn remove_outliers(cx: &RunContext, agreed: &[u64]) -> Result<String, OperationError> {
     let mut reader = StateReader::new(cx);
     if reader.decide(ClusterState::etcd_outliers).await? != agreed {
         return Err(
-            StepFailure::new("the cluster has changed since the plan was made")
+            OperationError::new("the cluster has changed since the plan was made")
                 .hint(suggest_command("make a new plan", "kopsrun recover")),
         );
     }

@@ -8,7 +8,7 @@ pub(crate) use rules::check_quorum;
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationReport;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::corruption::DataAgreement;
 use crate::facts::etcd::status;
 use crate::state::{ClusterState, PlanResult};
@@ -126,7 +126,7 @@ pub async fn check_consistency(
     etcd: &EtcdCluster,
     view: &ClusterView,
     leaving: Option<u64>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     status::refuse_split(etcd.describe_split().await.as_deref())?;
     if needs_equal_data(view, leaving) {
         DataAgreement::read(etcd, view).await?.require_equal(view)?;
@@ -138,7 +138,7 @@ pub async fn check_consistency(
 ///
 /// # Errors
 /// The quorum would be lost, or the member is healthy and etcd would then tolerate no failure.
-pub fn can_remove(view: &ClusterView, id: u64) -> Result<Vec<String>, StepFailure> {
+pub fn can_remove(view: &ClusterView, id: u64) -> Result<Vec<String>, OperationError> {
     check_rules(view, &MemberChange::Remove(format!("{id:x}")))
 }
 
@@ -151,7 +151,7 @@ pub async fn move_leader_away(
     etcd: &EtcdCluster,
     view: &ClusterView,
     id: u64,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if view.leader == Some(id)
         && let Ok(successor) = best_successor(view, id)
     {
@@ -168,7 +168,7 @@ pub async fn remove_by_id(
     etcd: &EtcdCluster,
     view: &ClusterView,
     id: u64,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if view.leader == Some(id) {
         let successor = best_successor(view, id)?;
         etcd.move_leader(successor.id).await?;
@@ -177,22 +177,24 @@ pub async fn remove_by_id(
 }
 
 /// Returns the healthy voter, other than `leaving`, with the highest applied index.
-fn best_successor(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, StepFailure> {
+fn best_successor(view: &ClusterView, leaving: u64) -> Result<&EtcdMember, OperationError> {
     view.members
         .iter()
         .filter(|s| s.healthy() && !s.member.learner && s.member.id != leaving)
         .max_by_key(|s| s.status.as_ref().map(|s| s.applied_index))
         .map(|s| &s.member)
-        .ok_or_else(|| StepFailure::new("no other healthy voter can become the leader"))
+        .ok_or_else(|| OperationError::new("no other healthy voter can become the leader"))
 }
 
 /// Compares the keys and history of all members by etcd's own hash at one revision. Returns that
 /// revision, true if all members are equal, and one line for each member with its hash.
-pub async fn compare_hashes(site: &ClusterSite) -> Result<(i64, bool, Vec<String>), StepFailure> {
+pub async fn compare_hashes(
+    site: &ClusterSite,
+) -> Result<(i64, bool, Vec<String>), OperationError> {
     let (etcd, _) = status::open(site).await?;
     let view = etcd.cluster_view().await?;
     if let Some(unhealthy) = view.members.iter().find(|s| !s.healthy()) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{} is unhealthy, so its hash can't be compared",
             unhealthy.member.label()
         )));

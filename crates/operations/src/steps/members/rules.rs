@@ -2,7 +2,7 @@
 //! change will do. This module does no I/O.
 
 use super::MemberChange;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::hint::suggest_command;
 use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{MembershipChange, VoterCount, may_remove};
@@ -12,10 +12,10 @@ use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember};
 const MAX_LEARNER_LAG: u64 = 1_000;
 
 /// Refuses every change if etcd has no quorum.
-pub(crate) fn check_quorum(view: &ClusterView) -> Result<(), StepFailure> {
+pub(crate) fn check_quorum(view: &ClusterView) -> Result<(), OperationError> {
     let voters = view.voters();
     if view.stale || !voters.has_quorum() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "quorum is lost: {} of {} voters are healthy, {} are needed, so nothing can be changed",
             voters.healthy,
             voters.total,
@@ -33,7 +33,7 @@ pub(crate) fn check_quorum(view: &ClusterView) -> Result<(), StepFailure> {
 pub(super) fn check_rules(
     view: &ClusterView,
     member_change: &MemberChange,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     check_quorum(view)?;
 
     let voters = view.voters();
@@ -90,10 +90,13 @@ pub(super) fn check_rules(
     }
 }
 
-fn describe_outcome(voters: VoterCount, change: MembershipChange) -> Result<String, StepFailure> {
+fn describe_outcome(
+    voters: VoterCount,
+    change: MembershipChange,
+) -> Result<String, OperationError> {
     let after = voters
         .step(change)
-        .map_err(|why| StepFailure::new(why.to_string()))?;
+        .map_err(|why| OperationError::new(why.to_string()))?;
     Ok(format!(
         "afterwards: {}, {} healthy, {} needed, {} more may fail",
         count_of(after.total, "voter"),
@@ -103,12 +106,12 @@ fn describe_outcome(voters: VoterCount, change: MembershipChange) -> Result<Stri
     ))
 }
 
-fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>, StepFailure> {
+fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>, OperationError> {
     let rest = url
         .strip_prefix("https://")
         .or_else(|| url.strip_prefix("http://"));
     if !rest.is_some_and(|rest| rest.contains(':') && !rest.contains('/')) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "'{url}' is not a peer URL (expected https://ADDRESS:2380)"
         )));
     }
@@ -118,19 +121,19 @@ fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>,
         .iter()
         .find(|s| s.member.peer_urls.iter().any(|u| u == url))
     {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{url} already belongs to {}",
             taken.member.label()
         )));
     }
 
     if voters.learners > 0 {
-        return Err(StepFailure::new(
+        return Err(OperationError::new(
             "the cluster already has a learner: promote or remove it first",
         ));
     }
     if let Some(dead) = view.members.iter().find(|s| !s.healthy()) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{} is unhealthy: etcd adds no member while a voter is down",
             dead.member.label()
         ))
@@ -143,7 +146,11 @@ fn add(view: &ClusterView, voters: VoterCount, url: &str) -> Result<Vec<String>,
     ])
 }
 
-fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<String>, StepFailure> {
+fn remove(
+    view: &ClusterView,
+    voters: VoterCount,
+    name: &str,
+) -> Result<Vec<String>, OperationError> {
     let seen = find_member(view, name)?;
     if seen.member.learner {
         return Ok(vec![format!(
@@ -153,7 +160,7 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
     }
 
     if seen.healthy() && voters.total <= 3 {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{} is healthy, and {} would be left, with a failure tolerance of 0",
             seen.member.label(),
             count_of(voters.total - 1, "voter")
@@ -163,7 +170,7 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
             "kopsrun replace-node NODE --with OTHER",
         )));
     }
-    may_remove(voters, !seen.healthy()).map_err(|why| StepFailure::new(why.to_string()))?;
+    may_remove(voters, !seen.healthy()).map_err(|why| OperationError::new(why.to_string()))?;
 
     let change = if seen.healthy() {
         MembershipChange::RemoveHealthy
@@ -182,10 +189,14 @@ fn remove(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Stri
     Ok(plan)
 }
 
-fn promote(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<String>, StepFailure> {
+fn promote(
+    view: &ClusterView,
+    voters: VoterCount,
+    name: &str,
+) -> Result<Vec<String>, OperationError> {
     let seen = find_member(view, name)?;
     if !seen.member.learner {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{} is already a voter",
             seen.member.label()
         )));
@@ -194,12 +205,12 @@ fn promote(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Str
     let index = |seen: &ObservedMember| seen.status.as_ref().map(|s| s.applied_index);
     let leader = view.leader.and_then(|id| view.by_id(id)).and_then(index);
     match (index(seen), leader) {
-        (None, _) => Err(StepFailure::new(format!(
+        (None, _) => Err(OperationError::new(format!(
             "{} doesn't answer: promoting it would add an unhealthy voter",
             seen.member.label()
         ))),
         (Some(learner), Some(leader)) if learner + MAX_LEARNER_LAG < leader => {
-            Err(StepFailure::new(format!(
+            Err(OperationError::new(format!(
                 "{} is {} entries behind the leader",
                 seen.member.label(),
                 leader - learner
@@ -213,14 +224,14 @@ fn promote(view: &ClusterView, voters: VoterCount, name: &str) -> Result<Vec<Str
     }
 }
 
-fn move_leader(view: &ClusterView, name: &str) -> Result<Vec<String>, StepFailure> {
+fn move_leader(view: &ClusterView, name: &str) -> Result<Vec<String>, OperationError> {
     let seen = find_member(view, name)?;
     match seen {
-        seen if seen.member.learner => Err(StepFailure::new(format!(
+        seen if seen.member.learner => Err(OperationError::new(format!(
             "{} is a learner and can't become the leader",
             seen.member.label()
         ))),
-        seen if !seen.healthy() => Err(StepFailure::new(format!(
+        seen if !seen.healthy() => Err(OperationError::new(format!(
             "{} is unhealthy",
             seen.member.label()
         ))),
@@ -237,9 +248,9 @@ pub(super) fn defragment<'a>(
     view: &'a ClusterView,
     member: Option<&str>,
     free: u8,
-) -> Result<Vec<&'a ObservedMember>, StepFailure> {
+) -> Result<Vec<&'a ObservedMember>, OperationError> {
     if let Some(unhealthy) = view.members.iter().find(|s| !s.healthy()) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{} is unhealthy: defragmentation blocks one member at a time, so all members must be healthy",
             unhealthy.member.label()
         ))
@@ -247,7 +258,7 @@ pub(super) fn defragment<'a>(
         .hint(suggest_command("if the member is lost and kopsrun doesn't detect that", "kopsrun etcd remove").value(&format!("{:x}", unhealthy.member.id))));
     }
     if let Some(alarm) = view.alarms.iter().find(|a| a.starts_with("CORRUPT")) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "etcd has raised an alarm: {alarm}"
         )));
     }
@@ -291,14 +302,14 @@ pub(super) fn compact_to(view: &ClusterView, keep: i64) -> i64 {
     (revision - keep.max(1)).max(1)
 }
 
-fn disarm(view: &ClusterView, corrupt: bool) -> Result<Vec<String>, StepFailure> {
+fn disarm(view: &ClusterView, corrupt: bool) -> Result<Vec<String>, OperationError> {
     if view.alarms.is_empty() {
         return Ok(Vec::new());
     }
     if let Some(alarm) = view.alarms.iter().find(|a| a.starts_with("CORRUPT"))
         && !corrupt
     {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "etcd reports corrupt data ({alarm}), and disarming the alarm doesn't repair it"
         ))
         .hint(suggest_command(
@@ -314,7 +325,7 @@ fn disarm(view: &ClusterView, corrupt: bool) -> Result<Vec<String>, StepFailure>
 pub(super) fn find_member<'a>(
     view: &'a ClusterView,
     name: &str,
-) -> Result<&'a ObservedMember, StepFailure> {
+) -> Result<&'a ObservedMember, OperationError> {
     let id = u64::from_str_radix(name, 16).ok();
     let mut matching = view
         .members
@@ -322,7 +333,7 @@ pub(super) fn find_member<'a>(
         .filter(|s| s.member.name == name || Some(s.member.id) == id);
     match (matching.next(), matching.next()) {
         (Some(seen), None) => Ok(seen),
-        (Some(_), Some(_)) => Err(StepFailure::new(format!(
+        (Some(_), Some(_)) => Err(OperationError::new(format!(
             "several members are called {name}: use the member id instead"
         ))),
         (None, _) => {
@@ -331,7 +342,7 @@ pub(super) fn find_member<'a>(
             members.sort_by(|a, b| a.name.cmp(&b.name));
             let all: Vec<String> = members.iter().copied().map(describe_member).collect();
             let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
-            Err(StepFailure::new(format!("there is no member {name}"))
+            Err(OperationError::new(format!("there is no member {name}"))
                 .suggest(name, &names)
                 .hint(format!("the members are {}", all.join(", "))))
         }

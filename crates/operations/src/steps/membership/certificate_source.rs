@@ -1,7 +1,7 @@
 //! Decides where the new member's certificates come from: the machine, a backup set, or the etcd CA.
 
 use super::facts::CertificateSource;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::certificate_order::CertificateOrder;
 use crate::facts::certs::etcd_files::named_paths;
 use crate::facts::certs::etcd_member_certs::FileVerdict;
@@ -27,7 +27,7 @@ pub(super) fn choose_source(
     let ca_path = locate_authority(order);
     if template.certificate_at(ca_path)?.is_none() {
         let text = format!("{} has no etcd CA certificate at {ca_path}", template.name);
-        return Err(StepFailure::new(text).into());
+        return Err(OperationError::new(text).into());
     }
     let live = live?;
 
@@ -78,7 +78,7 @@ fn find_in_backup(order: &CertificateOrder, state: &ClusterState) -> PlanResult<
     let newest = state.newest_archive(host)?;
     let name = &newest.set_name;
     if !newest.is_of_member {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host} was a worker when {name} was taken, so an etcd member gets nothing from its archive"
         ))
         .into());
@@ -93,7 +93,9 @@ fn find_in_backup(order: &CertificateOrder, state: &ClusterState) -> PlanResult<
 
     match CertificateProblem::find(state.archived_certificates(order)?) {
         None => Ok(name.clone()),
-        Some(wrong) => Err(StepFailure::new(format!("in backup set {name}, {}", wrong.why)).into()),
+        Some(wrong) => {
+            Err(OperationError::new(format!("in backup set {name}, {}", wrong.why)).into())
+        }
     }
 }
 
@@ -141,12 +143,12 @@ impl CertificateProblem {
 
 fn describe_missing(
     host: &str,
-    why: StepFailure,
+    why: OperationError,
     on_machine: Option<CertificateProblem>,
     unissued: Option<String>,
-) -> StepFailure {
+) -> OperationError {
     let unissued = unissued.map(|why| format!("; new ones can't be issued: {why}"));
-    let mut failure = StepFailure::new(format!(
+    let mut failure = OperationError::new(format!(
         "there are no usable certificates for {host}: {}{}",
         why.message,
         unissued.as_deref().unwrap_or_default()
@@ -175,7 +177,7 @@ mod tests {
             absent: false,
         };
 
-        let without_backup = StepFailure::new("there is no set");
+        let without_backup = OperationError::new("there is no set");
         let unissued = Some("node1 has no CA key".to_owned());
         let text = describe_missing("node3", without_backup, Some(on_machine), unissued).to_line();
 

@@ -5,7 +5,7 @@ use super::member_survey::MemberSurvey;
 use super::plan::{self, MembershipPlan};
 use super::planned_member::{CheckedMemberChange, PlannedMember};
 use super::{MemberFindings, MembershipRequest, title};
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::etcd_service::describe_other_instances;
 use crate::facts::etcd::{events, status};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
@@ -146,7 +146,7 @@ impl MemberDecision<'_> {
 
         status::refuse_split(split?)?;
         let planned = plan::plan(&survey.facts, overrides);
-        let mut plan = planned.map_err(|why| left_out.iter().fold(why, StepFailure::hint))?;
+        let mut plan = planned.map_err(|why| left_out.iter().fold(why, OperationError::hint))?;
         plan.notes.extend(left_out);
 
         let peer_url = &survey.facts.target.peer_url;
@@ -187,10 +187,10 @@ impl MemberDecision<'_> {
     }
 
     /// Refuses to do more than show a plan if the new machine is not connected.
-    fn check_connected(&self, main: &CheckedMemberChange) -> Result<(), StepFailure> {
+    fn check_connected(&self, main: &CheckedMemberChange) -> Result<(), OperationError> {
         if main.context.is_none() && !self.cx.mode.plan_only {
             let target = self.request.target_host();
-            return Err(StepFailure::new(format!("{target} is not connected")));
+            return Err(OperationError::new(format!("{target} is not connected")));
         }
         Ok(())
     }
@@ -218,13 +218,13 @@ impl MemberDecision<'_> {
     }
 }
 
-fn describe_left_out(why: &StepFailure) -> String {
+fn describe_left_out(why: &OperationError) -> String {
     let label = format!("{}: ", events::NAME);
     let reason = why.message.strip_prefix(&label).unwrap_or(&why.message);
     format!("{} is left out: {reason}", events::NAME)
 }
 
-fn describe_skipped_kubernetes(request: &MembershipRequest, why: &StepFailure) -> String {
+fn describe_skipped_kubernetes(request: &MembershipRequest, why: &OperationError) -> String {
     format!(
         "Kubernetes doesn't answer, so its steps are skipped ({why}); when it answers again: kopsrun add-node {}",
         request.target_host()

@@ -1,6 +1,6 @@
 //! The facts on which the plan is based. They are plain data, so a test can build any situation.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::etcd::inspect_member_machine::MachineState;
 use kopsrun_cluster::{ClusterView, EtcdMember};
 use serde::{Deserialize, Serialize};
@@ -88,7 +88,7 @@ pub enum CertificateSource {
     Backup(String),
     /// The etcd CA signs new certificates on this host, which has the CA's key.
     New(String),
-    Missing(StepFailure),
+    Missing(OperationError),
 }
 
 /// The change that a run set out to make. It is stored in the run record, so that a later run

@@ -3,7 +3,7 @@
 use super::facts::{HostsByMember, MemberHost};
 use super::member_urls;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::state::{ClusterState, PlanResult, collect_all};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::etcd_settings::{EtcdSettings, host_of};
@@ -72,7 +72,7 @@ impl<'a> MemberPlaces<'a> {
 
     /// Returns the name and the URLs of the member on `host`. They come from the host's own
     /// settings, from those of the other members, or from the inventory.
-    pub(super) fn locate_member(&self, host: &str) -> Result<MemberHost, StepFailure> {
+    pub(super) fn locate_member(&self, host: &str) -> Result<MemberHost, OperationError> {
         let own = self.settings.get(host);
         if self.moved_host.as_deref() != Some(host)
             && let Some(own) = own

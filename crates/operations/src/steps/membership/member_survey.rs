@@ -9,7 +9,7 @@ use super::membership_context::TemplateMember;
 use super::plan::{MembershipOverrides, quorum_lost};
 use super::steps::prepare::DOCKER_PROGRAMS;
 use super::{MembershipRequest, intent_file, member_urls};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::is_member;
 use crate::facts::etcd::etcd_service::EtcdService;
@@ -118,8 +118,8 @@ impl MemberSurvey {
     }
 }
 
-fn refuse_worker(host: &str) -> StepFailure {
-    StepFailure::new(format!(
+fn refuse_worker(host: &str) -> OperationError {
+    OperationError::new(format!(
         "{host} is not an etcd member and is not in the group 'etcd'"
     ))
     .hint(suggest_command("to remove a worker node", "kopsrun remove-node").value(&host))
@@ -151,7 +151,7 @@ impl TemplateSearch<'_> {
         let Some(first) = hosts.next() else {
             let all = self.request.list_hosts(self.site);
             let (_, unreachable) = self.state.split_reachable(all)?;
-            let why = StepFailure::new("no other host with a healthy etcd member is reachable");
+            let why = OperationError::new("no other host with a healthy etcd member is reachable");
             return Err(why.with_causes(&unreachable).into());
         };
         let template = self.describe_template(first)?;
@@ -179,7 +179,7 @@ impl TemplateSearch<'_> {
         let machine = self.state.host(host);
         let service = machine.etcd_service(self.site.etcd_cluster)?;
         let service =
-            service.ok_or_else(|| StepFailure::new(format!("{host} no longer has an etcd")))?;
+            service.ok_or_else(|| OperationError::new(format!("{host} no longer has an etcd")))?;
         service.check_copy(host)?;
         let inspection = machine.inspect_member(&service)?;
 
@@ -239,7 +239,7 @@ fn check_own_etcd(
     host: &str,
     own: &EtcdService,
     template_member: &TemplateMember,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let wanted = &template_member.service;
     let peer = &template_member.host;
     own.check_stop(host)?;
@@ -253,7 +253,7 @@ fn check_own_etcd(
         is_left(path) && (text.contains("ETCD_") || text.contains("ExecStart"))
     });
     if let Some((path, _)) = drop_in {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host}: {path} would still start or configure etcd beside the new member's files"
         ))
         .hint(format!("move {path} away, then run this command again")));
@@ -270,7 +270,7 @@ fn check_own_etcd(
         .into_iter()
         .zip(places(own).into_iter().zip(places(wanted)));
     match all.find(|(_, (here, there))| here != there) {
-        Some((what, (here, there))) => Err(StepFailure::new(format!(
+        Some((what, (here, there))) => Err(OperationError::new(format!(
             "etcd's {what} is {here} on {host} but {there} on {peer}, whose settings the new member would get"
         ))
         .hint(format!("to get {there}: stop etcd on {host}, move its unit or manifest away, then run this command again"))),

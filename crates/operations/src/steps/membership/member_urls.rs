@@ -3,7 +3,7 @@
 
 use super::facts::MemberHost;
 use super::member_settings::address;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::host_addresses::is_ip;
 use crate::facts::etcd::host_members::is_named_after;
@@ -30,7 +30,7 @@ pub(super) fn choose_urls(
     name: Option<String>,
     members: &[EtcdMember],
     peers: &[(&str, InventoryAddresses, &EtcdSettings)],
-) -> Result<MemberHost, StepFailure> {
+) -> Result<MemberHost, OperationError> {
     let name = name.unwrap_or_else(|| host.to_owned());
     let pattern = peers.iter().find_map(|(peer, addresses, settings)| {
         Some((
@@ -41,7 +41,7 @@ pub(super) fn choose_urls(
         ))
     });
     let (peer, of_peer, peer_url, client_url) = pattern.ok_or_else(|| {
-        StepFailure::new("no host has etcd settings with a peer URL and a client URL")
+        OperationError::new("no host has etcd settings with a peer URL and a client URL")
     })?;
 
     // Finds the name or address of this host that corresponds to the one in a peer's URL.
@@ -84,9 +84,11 @@ pub(super) fn choose_urls(
         (None, Some(at)) => (name, with_host(&peer_url, at)),
         (None, None) => {
             return Err(
-                StepFailure::new(format!("the etcd address of {host} is unknown")).hint(format!(
-                    "set `ip` or `ansible_host` of {host} in the inventory to an IP address"
-                )),
+                OperationError::new(format!("the etcd address of {host} is unknown")).hint(
+                    format!(
+                        "set `ip` or `ansible_host` of {host} in the inventory to an IP address"
+                    ),
+                ),
             );
         }
     };

@@ -2,7 +2,7 @@
 
 use super::facts::{MemberHost, MembershipOrder};
 use super::member_settings;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::etcd_service::EtcdService;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::inspect_member_machine::{self, MachineInspection};
@@ -65,19 +65,19 @@ pub(super) struct MembershipContext {
 }
 
 impl MembershipContext {
-    pub(super) async fn connect_target(&self) -> Result<RemoteHost, StepFailure> {
+    pub(super) async fn connect_target(&self) -> Result<RemoteHost, OperationError> {
         Ok(self.cx.site.host(&self.target.host).await?)
     }
 
-    pub(super) async fn connect_template(&self) -> Result<RemoteHost, StepFailure> {
+    pub(super) async fn connect_template(&self) -> Result<RemoteHost, OperationError> {
         Ok(self.cx.site.host(&self.template_member.host).await?)
     }
 
-    pub(super) async fn read_view(&self) -> Result<ClusterView, StepFailure> {
+    pub(super) async fn read_view(&self) -> Result<ClusterView, OperationError> {
         Ok(self.cx.etcd().await?.cluster_view().await?)
     }
 
-    pub(super) async fn read_members(&self) -> Result<Vec<EtcdMember>, StepFailure> {
+    pub(super) async fn read_members(&self) -> Result<Vec<EtcdMember>, OperationError> {
         Ok(self.cx.etcd().await?.members().await?)
     }
 
@@ -90,13 +90,13 @@ impl MembershipContext {
     }
 
     /// Returns the member on the target host, or `None` if there is none or it is the old member.
-    pub(super) async fn new_member(&self) -> Result<Option<EtcdMember>, StepFailure> {
+    pub(super) async fn new_member(&self) -> Result<Option<EtcdMember>, OperationError> {
         let members = self.read_members().await?;
         let found = self.target.find(members.iter()).cloned();
         Ok(found.filter(|m| Some(m.id) != self.old.as_ref().map(|o| o.id)))
     }
 
-    pub(super) async fn inspect_target(&self) -> Result<MachineInspection, StepFailure> {
+    pub(super) async fn inspect_target(&self) -> Result<MachineInspection, OperationError> {
         let remote = self.connect_target().await?;
         inspect_member_machine::inspect_machine(&remote, &self.template_member.service).await
     }
@@ -122,7 +122,9 @@ impl MembershipContext {
     }
 
     /// Returns the first thing that the machine lacks to start etcd, or `None` if it is ready.
-    pub(super) async fn missing_prerequisite(&self) -> Result<Option<&'static str>, StepFailure> {
+    pub(super) async fn missing_prerequisite(
+        &self,
+    ) -> Result<Option<&'static str>, OperationError> {
         let inspection = self.inspect_target().await?;
         if self.lacks_program(&inspection) {
             return Ok(Some("etcd of the same version"));

@@ -32,7 +32,7 @@ pub(crate) use steps::remove_member;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups::{self, ETCD};
 use crate::engine::report::OperationReport;
-use crate::engine::{PlanPart, RunContext, StepFailure, StepsEnd};
+use crate::engine::{OperationError, PlanPart, RunContext, StepsEnd};
 use crate::facts::etcd::events;
 use crate::facts::node;
 use crate::steps::host_key::UnconfirmedKey;
@@ -90,18 +90,20 @@ impl MembershipRequest {
     }
 
     /// Refuses if the inventory has no etcd hosts, or lacks the old or the new host.
-    fn check_inventory(&self, site: &ClusterSite) -> Result<(), StepFailure> {
+    fn check_inventory(&self, site: &ClusterSite) -> Result<(), OperationError> {
         let group = groups::require_etcd_hosts(site).map_err(|why| {
             why.hint("list the etcd hosts in this group, as in a kubespray inventory")
         })?;
         for name in [self.node.as_str(), self.target_host()] {
             if !site.inventory.has_host(name) {
-                return Err(StepFailure::new(format!("{name} is not in the inventory"))
-                    .suggest(name, &site.inventory.hosts())
-                    .hint(format!(
-                        "hosts of the group '{ETCD}' are: {}",
-                        group.join(", ")
-                    )));
+                return Err(
+                    OperationError::new(format!("{name} is not in the inventory"))
+                        .suggest(name, &site.inventory.hosts())
+                        .hint(format!(
+                            "hosts of the group '{ETCD}' are: {}",
+                            group.join(", ")
+                        )),
+                );
             }
         }
         Ok(())

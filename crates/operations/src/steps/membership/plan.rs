@@ -5,7 +5,7 @@ use super::facts::{
     CertificateSource, HostsByMember, MembershipFacts, MembershipIntent, MembershipOrder,
 };
 use super::steps::{self, MembershipStep, PlanInput, StepForecast};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::etcd::inspect_member_machine::{DataDirState, MachineState};
 use crate::hint::{suggest_command, suggest_options};
 use crate::wording::count_of;
@@ -69,7 +69,7 @@ impl MembershipPlan {
 pub fn plan(
     facts: &MembershipFacts,
     overrides: MembershipOverrides,
-) -> Result<MembershipPlan, StepFailure> {
+) -> Result<MembershipPlan, OperationError> {
     cluster_gates(facts)?;
     let (old, new) = identify_members(facts, overrides);
     others_gate(facts, old, new)?;
@@ -93,14 +93,14 @@ pub fn plan(
 }
 
 /// Refuses if the cluster as a whole isn't ready for a change, whichever node is to be changed.
-fn cluster_gates(facts: &MembershipFacts) -> Result<(), StepFailure> {
+fn cluster_gates(facts: &MembershipFacts) -> Result<(), OperationError> {
     let view = &facts.view;
     let voters = view.voters();
     if view.stale || !voters.has_quorum() {
         return Err(quorum_lost(view, &facts.hosts));
     }
     if !view.alarms.is_empty() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "etcd has raised an alarm: {}",
             view.alarms.join(", ")
         ))
@@ -114,7 +114,7 @@ fn cluster_gates(facts: &MembershipFacts) -> Result<(), StepFailure> {
     }
 
     if view.leader.is_none() {
-        return Err(StepFailure::new(
+        return Err(OperationError::new(
             "a leader election is in progress: the healthy members report different leaders, or none",
         )
         .hint(
@@ -123,7 +123,7 @@ fn cluster_gates(facts: &MembershipFacts) -> Result<(), StepFailure> {
     }
     if !facts.term_stable {
         return Err(
-            StepFailure::new("leadership changed while kopsrun was checking the cluster")
+            OperationError::new("leadership changed while kopsrun was checking the cluster")
                 .hint("try again when the leader is stable; slow disks and packet loss cause frequent elections"),
         );
     }
@@ -133,11 +133,11 @@ fn cluster_gates(facts: &MembershipFacts) -> Result<(), StepFailure> {
 }
 
 /// Returns the failure for a cluster in which no quorum answers, with hints on how to recover.
-pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFailure {
+pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> OperationError {
     let voters = view.voters();
     let quorum = voters.quorum();
     if view.quorum_is_running() {
-        return StepFailure::new(format!(
+        return OperationError::new(format!(
             "etcd has no leader: enough of the {} voters are running, but none answers a linearizable read",
             voters.total
         ))
@@ -154,7 +154,7 @@ pub(super) fn quorum_lost(view: &ClusterView, hosts: &HostsByMember) -> StepFail
         .partition(|s| s.status.is_some());
     let missing = quorum.saturating_sub(running.len()).max(1);
 
-    let mut failure = StepFailure::new(format!(
+    let mut failure = OperationError::new(format!(
         "quorum is lost: {} of {} voters are running, {quorum} are needed, so etcd accepts no membership change",
         running.len(),
         voters.total
@@ -180,7 +180,7 @@ fn describe(hosts: &HostsByMember, seen: &ObservedMember) -> String {
 }
 
 /// Refuses members that are more than one minor version apart, the limit that etcd supports.
-fn versions(facts: &MembershipFacts) -> Result<(), StepFailure> {
+fn versions(facts: &MembershipFacts) -> Result<(), OperationError> {
     let seen: Vec<(String, &str, (u64, u64))> = facts
         .view
         .members
@@ -201,7 +201,7 @@ fn versions(facts: &MembershipFacts) -> Result<(), StepFailure> {
     let newest = seen.iter().max_by_key(|(.., v)| *v);
     match (oldest, newest) {
         (Some((a, old, x)), Some((b, new, y))) if x.0 != y.0 || y.1 - x.1 > 1 => {
-            Err(StepFailure::new(format!(
+            Err(OperationError::new(format!(
                 "{a} runs etcd {old} and {b} runs {new}: more than one minor version apart"
             ))
             .hint("finish the upgrade first; a member must not skip a minor version"))
@@ -211,7 +211,7 @@ fn versions(facts: &MembershipFacts) -> Result<(), StepFailure> {
 }
 
 /// Refuses if a healthy member is more than [`MAX_LAG`] entries behind the most advanced one.
-fn lag(facts: &MembershipFacts) -> Result<(), StepFailure> {
+fn lag(facts: &MembershipFacts) -> Result<(), OperationError> {
     let applied: Vec<(String, u64)> = facts
         .view
         .members
@@ -227,7 +227,7 @@ fn lag(facts: &MembershipFacts) -> Result<(), StepFailure> {
 
     let most = applied.iter().map(|(_, a)| *a).max().unwrap_or_default();
     match applied.iter().find(|(_, a)| most - a > MAX_LAG) {
-        Some((label, a)) => Err(StepFailure::new(format!(
+        Some((label, a)) => Err(OperationError::new(format!(
             "{label} is {} entries behind and is not keeping up",
             most - a
         ))
@@ -285,7 +285,7 @@ fn others_gate(
     facts: &MembershipFacts,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let others = facts.view.members.iter().filter(|s| {
         let id = Some(s.member.id);
         id != old.map(|m| m.id) && id != new.map(|m| m.id)
@@ -293,7 +293,7 @@ fn others_gate(
     for seen in others {
         let label = facts.hosts.call(&seen.member);
         if seen.member.learner {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{label} ({:x}) is a learner that this run did not add: another membership change may be in progress",
                 seen.member.id
             ))
@@ -319,7 +319,7 @@ fn others_gate(
                 )
                 .value(&facts.hosts.host(&seen.member))
             };
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "another member is unhealthy: {}; changing {node} now would put quorum at risk",
                 describe(&facts.hosts, seen)
             ))
@@ -343,7 +343,7 @@ fn branch(
     overrides: MembershipOverrides,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
-) -> Result<MembershipOrder, StepFailure> {
+) -> Result<MembershipOrder, OperationError> {
     let elsewhere = facts.target.host != facts.node.host;
     let earlier = facts.earlier.as_ref().map(|e| e.branch);
     let Some(old) = old else {
@@ -363,12 +363,12 @@ fn branch(
     }
     if overrides.in_place {
         may_replace(facts.view.voters(), false, true).map_err(|why| {
-            StepFailure::new(why.to_string()).hint("add a member first, or use --with NEWNODE")
+            OperationError::new(why.to_string()).hint("add a member first, or use --with NEWNODE")
         })?;
         return Ok(MembershipOrder::InPlace);
     }
 
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the etcd member of {node} is healthy (it answers linearizable reads); nothing was changed"
     ))
     .hint(
@@ -399,11 +399,11 @@ fn machine_gates(
     overrides: MembershipOverrides,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let host = &facts.target.host;
     let (running, data) = match &facts.machine {
         MachineState::Unreachable(why) => {
-            let mut failure = StepFailure::new(format!(
+            let mut failure = OperationError::new(format!(
                 "the machine for the new member is not usable: {}",
                 why.message
             ));
@@ -423,7 +423,7 @@ fn machine_gates(
 
     let listed = |id: u64| facts.view.by_id(id).is_some();
     match data {
-        DataDirState::None if running && new.is_none() => Err(StepFailure::new(format!(
+        DataDirState::None if running && new.is_none() => Err(OperationError::new(format!(
             "{host} runs an unidentified etcd process: the etcd data directory is empty"
         ))
         .hint(suggest_command("stop that process, then run this command again; to find it", "kopsrun exec").value(&host).words("-b -m command -a").value("ps -C etcd -f"))),
@@ -437,7 +437,7 @@ fn machine_gates(
             } else {
                 "is stopped"
             };
-            Err(StepFailure::new(format!(
+            Err(OperationError::new(format!(
                 "{host} still has the data of its member, and etcd {state}: it may not need replacing"
             ))
             .hint(match &facts.unit {
@@ -452,7 +452,7 @@ fn machine_gates(
         {
             Ok(())
         }
-        DataDirState::Of(_) | DataDirState::Unreadable => Err(StepFailure::new(format!(
+        DataDirState::Of(_) | DataDirState::Unreadable => Err(OperationError::new(format!(
             "the etcd data directory on {host} has data that is unreadable or belongs to another member"
         ))
         .hint(suggest_options("inspect the directory; to move the data aside (nothing is deleted)", "--discard-data"))),
@@ -467,7 +467,7 @@ fn build_steps(
     branch: MembershipOrder,
     old: Option<&EtcdMember>,
     new: Option<&EtcdMember>,
-) -> Result<Vec<MembershipPlanStep>, StepFailure> {
+) -> Result<Vec<MembershipPlanStep>, OperationError> {
     let input = PlanInput {
         facts,
         old: old.and_then(|member| facts.view.by_id(member.id)),
@@ -483,7 +483,7 @@ fn build_steps(
             StepForecast::Omitted => continue,
             StepForecast::Changes(change) => {
                 now = now.step(change).map_err(|why| {
-                    StepFailure::new(format!("{why}; nothing was changed"))
+                    OperationError::new(format!("{why}; nothing was changed"))
                         .hint("add members first, so that the cluster tolerates the loss of one")
                 })?;
             }

@@ -282,7 +282,7 @@ fn every_gate_of_the_cluster_holds() {
             f.view.members.push(seen(9, MemberHealth::Learning));
         }),
         ("is not usable: refused", |f| {
-            f.machine = MachineState::Unreachable(StepFailure::new("refused"));
+            f.machine = MachineState::Unreachable(OperationError::new("refused"));
         }),
         ("its etcd is stopped".trim_start_matches("its "), |f| {
             f.machine = MachineState::Reachable {
@@ -305,7 +305,7 @@ fn every_gate_of_the_cluster_holds() {
         }),
         ("no backup", |f| {
             f.certificates =
-                CertificateSource::Missing(StepFailure::new("no backup").hint("take one"));
+                CertificateSource::Missing(OperationError::new("no backup").hint("take one"));
         }),
     ];
 

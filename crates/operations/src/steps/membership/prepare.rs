@@ -4,7 +4,7 @@ use super::MembershipRequest;
 use super::member_places::MemberPlaces;
 use super::plan::quorum_lost;
 use crate::engine::report::OperationStop;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::connect_hosts;
 use crate::steps::host_key;
 use futures::future::join;
@@ -41,7 +41,7 @@ pub(crate) async fn prepare(
 
 /// Returns as soon as a quorum answers, because no lock can be taken without one. Waits for a leader
 /// election: the member that is being replaced may be a leader that has just died.
-async fn wait_for_leader(cx: &RunContext, etcd: &EtcdCluster) -> Result<(), StepFailure> {
+async fn wait_for_leader(cx: &RunContext, etcd: &EtcdCluster) -> Result<(), OperationError> {
     let mut wait = cx.wait().begin("etcd to elect a leader");
     loop {
         let view = etcd.cluster_view().await?;

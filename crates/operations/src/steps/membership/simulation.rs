@@ -10,7 +10,7 @@ use super::plan::{MembershipOverrides, MembershipPlan, plan};
 use super::step_rules;
 use super::steps;
 use crate::engine::step::StepDefinition;
-use crate::engine::{self, SharedStep, StepCheck, StepFailure};
+use crate::engine::{self, OperationError, SharedStep, StepCheck};
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::hint::HintCompleter;
 use kopsrun_cluster::ClusterView;
@@ -86,7 +86,7 @@ impl SharedWorld {
 
     /// Takes the lock, or confirms that `run` still holds it (`Leased::take` and `confirm`). A lock
     /// of an earlier run on `controller` is taken over, because that run is dead.
-    fn lock(&self, run: &str, controller: Option<&str>) -> Result<(), StepFailure> {
+    fn lock(&self, run: &str, controller: Option<&str>) -> Result<(), OperationError> {
         let mut world = self.lock_world();
         match &world.lock {
             Some(held)
@@ -94,7 +94,7 @@ impl SharedWorld {
                     && !controller.is_some_and(|name| held.run.starts_with(name))
                     && held.ends.is_none_or(|ends| ends > Instant::now()) =>
             {
-                Err(StepFailure::new(format!("the lock is {}'s", held.run)))
+                Err(OperationError::new(format!("the lock is {}'s", held.run)))
             }
             _ => {
                 world.lock = Some(SimulatedLock {
@@ -119,9 +119,9 @@ impl SimulatedWorld {
         who: &str,
         action: &str,
         plan: &MembershipPlan,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         if !self.has_quorum() {
-            return Err(StepFailure::new("etcdserver: request timed out"));
+            return Err(OperationError::new("etcdserver: request timed out"));
         }
 
         let peers = &self.model.peers;
@@ -136,13 +136,13 @@ impl SimulatedWorld {
                 "a healthy member is removed"
             ),
             "add-learner" if on_target.is_some() => {
-                return Err(StepFailure::new("Peer URLs already exists"));
+                return Err(OperationError::new("Peer URLs already exists"));
             }
             "add-learner" if peers.iter().any(|peer| !peer.alive) => {
-                return Err(StepFailure::new("unhealthy cluster"));
+                return Err(OperationError::new("unhealthy cluster"));
             }
             "promote" if on_target.is_none_or(|peer| !peer.alive) => {
-                return Err(StepFailure::new(
+                return Err(OperationError::new(
                     "can only promote a learner member which is in sync with leader",
                 ));
             }
@@ -228,13 +228,13 @@ impl SimulatedStep {
         self.plan.old.as_ref().is_some_and(|old| old.id == peer.id)
     }
 
-    fn check_model(&self) -> Result<StepCheck, StepFailure> {
+    fn check_model(&self) -> Result<StepCheck, OperationError> {
         let world = self.world.lock_world();
         let model = &world.model;
         let facts = model.facts();
         let view: &ClusterView = &facts.view;
         if !view.voters().has_quorum() {
-            return Err(StepFailure::new("etcdserver: request timed out"));
+            return Err(OperationError::new("etcdserver: request timed out"));
         }
 
         let new = model
@@ -260,14 +260,14 @@ impl SimulatedStep {
             "remove-member" => done(!model.peers.iter().any(|peer| self.is_old(peer))),
             "add-learner" => done(new.is_some()),
             "start" => match new {
-                None => StepCheck::Blocked(StepFailure::new(
+                None => StepCheck::Blocked(OperationError::new(
                     "the new member is not in the list any more",
                 )),
                 Some(new) => done(new.started && new.alive),
             },
             "catch-up" => done(new.is_some_and(|new| new.alive)),
             "promote" => match new {
-                None => StepCheck::Blocked(StepFailure::new(
+                None => StepCheck::Blocked(OperationError::new(
                     "the new member is not in the list any more",
                 )),
                 Some(new) => done(!new.learner),
@@ -284,7 +284,7 @@ impl SimulatedStep {
     }
 
     /// Mirrors `check_removal` of the real step.
-    fn check_removal(&self) -> Result<(), StepFailure> {
+    fn check_removal(&self) -> Result<(), OperationError> {
         let world = self.world.lock_world();
         let model = &world.model;
         let view = model.facts().view;
@@ -294,11 +294,11 @@ impl SimulatedStep {
         step_rules::removal("node3", self.plan.branch, &view, old)?;
         match step_rules::check_old_etcd("node3", model.running, model.data, &view, None) {
             StepCheck::Done(_) => Ok(()),
-            _ => Err(StepFailure::new("an earlier etcd has appeared again")),
+            _ => Err(OperationError::new("an earlier etcd has appeared again")),
         }
     }
 
-    async fn act(&self) -> Result<(), StepFailure> {
+    async fn act(&self) -> Result<(), OperationError> {
         let id = &self.run;
         let changes_members = matches!(self.action, "remove-member" | "add-learner" | "promote");
         if self.action == "remove-member" {
@@ -312,7 +312,7 @@ impl SimulatedStep {
         // 0 loses the request, 1 loses the answer, and 2 also interrupts a step on the machine.
         let fate = self.world.roll(40);
         if fate == 0 {
-            return Err(StepFailure::new("connection refused"));
+            return Err(OperationError::new("connection refused"));
         }
 
         {
@@ -326,13 +326,13 @@ impl SimulatedStep {
                         .iter()
                         .any(|peer| peer.host == 3 && !self.is_old(peer));
                     if !is_listed {
-                        return Err(StepFailure::new("it didn't join"));
+                        return Err(OperationError::new("it didn't join"));
                     }
                     // A learner that has started and lost its data can't restart with the same id.
                     let lost = world.model.data == DataDirState::None;
                     let new = world.model.peers.iter().find(|peer| peer.host == 3);
                     if lost && new.is_some_and(|new| new.started) {
-                        return Err(StepFailure::new("it didn't join"));
+                        return Err(OperationError::new("it didn't join"));
                     }
                     // A learner that has its data just continues, so it can't be half started.
                     let half = lost && fate == 2;
@@ -345,13 +345,13 @@ impl SimulatedStep {
 
         self.world.wait(id).await;
         match fate {
-            1 | 2 => Err(StepFailure::new("connection lost")),
+            1 | 2 => Err(OperationError::new("connection lost")),
             _ => Ok(()),
         }
     }
 
     /// Mirrors `undo` of the steps `add_learner` and `start`.
-    async fn undo(&self) -> Result<String, StepFailure> {
+    async fn undo(&self) -> Result<String, OperationError> {
         let mut world = self.world.lock_world();
         let learner = |peer: &ModelMember| peer.host == 3 && peer.learner && !self.is_old(peer);
         let voter = |peer: &ModelMember| peer.host == 3 && !peer.learner && !self.is_old(peer);
@@ -372,7 +372,7 @@ impl SimulatedStep {
         Ok(String::new())
     }
 
-    async fn check(&self) -> Result<StepCheck, StepFailure> {
+    async fn check(&self) -> Result<StepCheck, OperationError> {
         self.world.wait(&self.run).await;
         self.check_model()
     }

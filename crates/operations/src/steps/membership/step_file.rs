@@ -3,7 +3,7 @@
 
 use super::member_settings::{host_pairs, rewrite_file};
 use super::membership_context::MembershipContext;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::facts::etcd::etcd_service::{EtcdService, read_instances};
 use crate::state::{ClusterState, PlanResult};
@@ -33,7 +33,7 @@ impl MembershipContext {
         host: &str,
         part: &str,
         more: &[(&str, Json)],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let vars = self.vars(more).await?;
         self.parts().run(host, part, vars).await
     }
@@ -61,7 +61,7 @@ impl MembershipContext {
     }
 
     /// Stops whatever member the host has, waits until its process is gone, and moves the data aside.
-    pub(super) async fn stop_old_etcd(&self, remote: &RemoteHost) -> Result<(), StepFailure> {
+    pub(super) async fn stop_old_etcd(&self, remote: &RemoteHost) -> Result<(), OperationError> {
         let mut all = self.vars(&[]).await?;
         // The host's unit and container may have other names than the template member's.
         let own = read_instances(remote).await?.member.map(EtcdService::new);
@@ -84,7 +84,7 @@ impl MembershipContext {
             })
         };
         let on_timeout = |_| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "etcd is still running on {} two minutes after the stop request",
                 remote.name
             ))
@@ -111,7 +111,7 @@ impl MembershipContext {
     pub(super) fn member_files(
         &self,
         members: &[EtcdMember],
-    ) -> Result<Vec<(String, String)>, StepFailure> {
+    ) -> Result<Vec<(String, String)>, OperationError> {
         let template = &self.template_member;
         let pairs = host_pairs(&template.settings, &self.target, &template.address_pairs);
         let hosts = [template.host.as_str(), self.target.host.as_str()];
@@ -141,7 +141,7 @@ impl MembershipContext {
     }
 
     /// Returns the variables for the step file, for the current members.
-    async fn vars(&self, more: &[(&str, Json)]) -> Result<IndexMap<String, Value>, StepFailure> {
+    async fn vars(&self, more: &[(&str, Json)]) -> Result<IndexMap<String, Value>, OperationError> {
         let files = self.member_files(&self.read_members().await?)?;
         let mut all = self.build_vars(&files, Timestamp::now());
         all.extend(vars(more.iter().cloned()));

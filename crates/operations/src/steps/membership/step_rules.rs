@@ -3,7 +3,7 @@
 
 use super::facts::MembershipOrder;
 use super::membership_context::is_new;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use kopsrun_cluster::{ClusterView, EtcdMember, ObservedMember, etcd::quorum};
 
@@ -33,7 +33,7 @@ pub(super) fn check_old_etcd(
                 .by_id(identity.member)
                 .is_some_and(ObservedMember::healthy) =>
         {
-            StepCheck::Blocked(StepFailure::new(format!(
+            StepCheck::Blocked(OperationError::new(format!(
                 "{target} runs a healthy etcd member ({:x}), which kopsrun will not stop",
                 identity.member
             )))
@@ -48,10 +48,10 @@ pub(super) fn removal(
     branch: MembershipOrder,
     view: &ClusterView,
     seen: &ObservedMember,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let dead = !seen.healthy();
     if !dead && branch == MembershipOrder::RemoveFirst {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the etcd member of {node} is healthy again: it answers linearizable reads"
         ))
         .hint("nothing was removed; check whether it still needs replacing"));
@@ -62,7 +62,7 @@ pub(super) fn removal(
     quorum::may_remove(view.voters(), dead)
         .map(drop)
         .map_err(|why| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{} can't be removed now: {why}",
                 seen.member.label()
             ))

@@ -1,7 +1,7 @@
 //! Checks that the cluster can do without the components of one host for a while.
 
 use super::{PAUSE, Reconfigure};
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::node::api;
@@ -42,7 +42,7 @@ pub(super) struct ServingBefore {
 
 impl Reconfigure<'_> {
     /// Waits until the rule holds, and transfers the etcd leadership away from the host.
-    pub(super) async fn pass_gate(&self) -> Result<ServingBefore, StepFailure> {
+    pub(super) async fn pass_gate(&self) -> Result<ServingBefore, OperationError> {
         if self.gate == GateRule::Repair {
             if let Ok(Some(why)) = self.find_obstacle().await {
                 let text = format!("{why}: the service pauses during this restart");
@@ -55,7 +55,7 @@ impl Reconfigure<'_> {
                 Ok(obstacle.map_or(Ok(()), Err))
             };
             let on_timeout = |why| {
-                StepFailure::new(why).hint(suggest_command("see what to do", "kopsrun doctor"))
+                OperationError::new(why).hint(suggest_command("see what to do", "kopsrun doctor"))
             };
             let what = format!("the cluster to allow a restart on {}", self.host);
             self.cx
@@ -86,7 +86,7 @@ impl Reconfigure<'_> {
     ///
     /// # Errors
     /// etcd is unreachable.
-    pub(crate) async fn find_obstacle(&self) -> Result<Option<String>, StepFailure> {
+    pub(crate) async fn find_obstacle(&self) -> Result<Option<String>, OperationError> {
         let cx = self.cx.with_new_clients();
         let mut reader = StateReader::new(&cx);
         Ok(reader.decide(|state| self.find_obstacle_in(state)).await?)

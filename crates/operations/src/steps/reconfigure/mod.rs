@@ -11,7 +11,7 @@ pub(crate) mod replace_files;
 
 pub(crate) use gate::GateRule;
 
-use crate::engine::{RunContext, StepFailure, WaitControl};
+use crate::engine::{OperationError, RunContext, WaitControl};
 use crate::facts::etcd::status;
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
@@ -66,8 +66,8 @@ impl Reconfigure<'_> {
     /// the host doesn't serve again within the limit.
     pub(crate) async fn run(
         &self,
-        change: impl Future<Output = Result<Vec<ComponentState>, StepFailure>>,
-    ) -> Result<(), StepFailure> {
+        change: impl Future<Output = Result<Vec<ComponentState>, OperationError>>,
+    ) -> Result<(), OperationError> {
         let before = Box::pin(self.pass_gate()).await?;
         let stale = Box::pin(change).await?;
         if !stale.is_empty() {
@@ -84,7 +84,11 @@ impl Reconfigure<'_> {
     }
 
     /// Waits for the node's next heartbeat. The old kubelet has exited, so the new one sends it.
-    async fn wait_for_heartbeat(&self, kube: &KubeClient, node: &str) -> Result<(), StepFailure> {
+    async fn wait_for_heartbeat(
+        &self,
+        kube: &KubeClient,
+        node: &str,
+    ) -> Result<(), OperationError> {
         let before = kube.heartbeat(node).await?;
         let probe = async || {
             Ok(if kube.heartbeat(node).await? != before {
@@ -94,7 +98,7 @@ impl Reconfigure<'_> {
             })
         };
         let on_timeout = |_| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "the kubelet on {node} sends no heartbeat {} s after its restart",
                 self.limit.as_secs()
             ))
@@ -108,7 +112,7 @@ impl Reconfigure<'_> {
 
     /// Restarts the components, and waits until their old processes have exited. Until then, the
     /// old processes would pass the health checks.
-    async fn restart(&self, stale: &[ComponentState]) -> Result<(), StepFailure> {
+    async fn restart(&self, stale: &[ComponentState]) -> Result<(), OperationError> {
         let remote = self.cx.site.host(self.host).await?;
         supervise::restart(self.cx, &remote, stale).await?;
 
@@ -129,7 +133,7 @@ impl Reconfigure<'_> {
             Ok(left.map_or(Ok(()), |old| Err(old.kind.program().to_owned())))
         };
         let on_timeout = |program| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{}: the old {program} still runs {} s after its restart was requested",
                 self.host,
                 self.limit.as_secs()
@@ -144,7 +148,7 @@ impl Reconfigure<'_> {
 
     /// Waits until the member `id` is healthy. If `id` is `None`, waits for whichever member the
     /// host has: an interrupted run may have left it down, so that the gate has not recorded it.
-    async fn wait_for_member(&self, id: Option<u64>) -> Result<(), StepFailure> {
+    async fn wait_for_member(&self, id: Option<u64>) -> Result<(), OperationError> {
         let probe = async || {
             let view = match status::read_view_anew(&self.cx.site).await {
                 Ok(view) => view,
@@ -159,7 +163,7 @@ impl Reconfigure<'_> {
         let what = format!("the etcd member on {}", self.host);
         let on_timeout = |why| {
             let waited = self.limit.as_secs();
-            StepFailure::new(format!("{what} isn't back after {waited} s: {why}"))
+            OperationError::new(format!("{what} isn't back after {waited} s: {why}"))
                 .hint(suggest_command("check the members", "kopsrun etcd status"))
         };
         self.wait
@@ -167,7 +171,7 @@ impl Reconfigure<'_> {
             .await
     }
 
-    async fn wait_until_serving(&self, before: ServingBefore) -> Result<(), StepFailure> {
+    async fn wait_until_serving(&self, before: ServingBefore) -> Result<(), OperationError> {
         if before.member.is_some() {
             self.wait_for_member(before.member).await?;
         }

@@ -15,7 +15,7 @@
 use super::{GateRule, Reconfigure};
 use crate::engine::fan_out::join_hosts;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::configuration::update::FileUpdate;
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::events;
@@ -76,7 +76,7 @@ pub(crate) fn check_restarts(
     host: &str,
     machine: &MachineModel,
     kinds: &BTreeSet<ComponentKind>,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     // A kube-proxy from a DaemonSet has no supervisor on the host, and reads no files of the host.
     let kinds: Vec<_> = kinds
         .iter()
@@ -92,9 +92,9 @@ pub(crate) fn check_restarts(
 /// `before_wave` may refuse to continue. A wave is finished even if one of its hosts fails.
 pub(crate) async fn change_in_waves(
     hosts: &[String],
-    before_wave: impl AsyncFn() -> Result<(), StepFailure>,
-    change: impl AsyncFn(&str) -> Result<(), StepFailure>,
-) -> Result<(), StepFailure> {
+    before_wave: impl AsyncFn() -> Result<(), OperationError>,
+    change: impl AsyncFn(&str) -> Result<(), OperationError>,
+) -> Result<(), OperationError> {
     let (first, others) = hosts.split_at(hosts.len().min(1));
     for wave in std::iter::once(first).chain(others.chunks((hosts.len() / 10).max(1))) {
         before_wave().await?;
@@ -131,7 +131,7 @@ impl FileReplacement<'_> {
         &self,
         files: &[FileUpdate],
         readers: BTreeSet<ComponentKind>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         Box::pin(self.run_with_finish(files, readers, async { Ok(()) })).await
     }
 
@@ -141,8 +141,8 @@ impl FileReplacement<'_> {
         &self,
         files: &[FileUpdate],
         mut readers: BTreeSet<ComponentKind>,
-        finish: impl Future<Output = Result<(), StepFailure>>,
-    ) -> Result<(), StepFailure> {
+        finish: impl Future<Output = Result<(), OperationError>>,
+    ) -> Result<(), OperationError> {
         let due = self.mark.read(self.remote).await?;
         readers.extend(
             ComponentKind::ALL
@@ -177,7 +177,7 @@ impl FileReplacement<'_> {
         files: &[FileUpdate],
         readers: &BTreeSet<ComponentKind>,
         due: &[String],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         // Trust store updates are recorded like restarts: once the files are in place, nothing else
         // shows that a bundle is outdated.
         let stores = TRUST_STORES.into_iter().filter(|(directory, program)| {
@@ -205,7 +205,7 @@ impl FileReplacement<'_> {
         &self,
         files: &[FileUpdate],
         due_programs: &[&str],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let stage = files.iter().map(async |file| {
             let (directory, name) = file.path.rsplit_once('/').unwrap_or_default();
             // Stage under a hidden name, which a kubelet doesn't read as a manifest.
@@ -216,7 +216,7 @@ impl FileReplacement<'_> {
                     .write(&staged, content.expose(), [mode, owner, group])
                     .await?;
             }
-            Ok::<_, StepFailure>([
+            Ok::<_, OperationError>([
                 file.after.as_ref().map_or(String::new(), |_| staged),
                 file.path.clone(),
             ])
@@ -242,8 +242,8 @@ impl FileReplacement<'_> {
     async fn repair_components(
         &self,
         readers: &BTreeSet<ComponentKind>,
-        install: impl Future<Output = Result<(), StepFailure>>,
-    ) -> Result<(), StepFailure> {
+        install: impl Future<Output = Result<(), OperationError>>,
+    ) -> Result<(), OperationError> {
         // Read the components and pass the gate first: a new manifest alone restarts its pod.
         let machine = read_machine(self.remote).await?;
         let stale: Vec<ComponentState> = readers
@@ -271,7 +271,7 @@ impl FileReplacement<'_> {
     async fn restart_without_waiting(
         &self,
         readers: &BTreeSet<ComponentKind>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let mut all = read_machine(self.remote).await?.components;
         all.retain(|state| readers.contains(&state.kind) && state.is_in_use());
         // Don't block: the start of etcd's unit completes only when etcd has a quorum.
@@ -284,7 +284,7 @@ impl FileReplacement<'_> {
         supervise::restart(self.cx, self.remote, &all).await
     }
 
-    async fn restart_etcd(&self) -> Result<(), StepFailure> {
+    async fn restart_etcd(&self) -> Result<(), OperationError> {
         let instances = read_instances(self.remote).await?;
         let of_events = self.cx.with_site(events::select_site(&self.cx.site));
         for (cx, instance) in [
@@ -310,7 +310,7 @@ impl FileReplacement<'_> {
     async fn restart_kubernetes(
         &self,
         readers: &BTreeSet<ComponentKind>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let cx = self.cx;
         let host = self.remote.name.as_str();
         let select = async |kinds: &[ComponentKind]| {
@@ -318,7 +318,7 @@ impl FileReplacement<'_> {
             all.retain(|state| {
                 kinds.contains(&state.kind) && readers.contains(&state.kind) && state.is_in_use()
             });
-            Ok::<_, StepFailure>(all)
+            Ok::<_, OperationError>(all)
         };
 
         let restarts: Vec<_> = select(&ComponentKind::CONTROL_PLANE)

@@ -6,7 +6,7 @@ use super::losses::{self, NodeLosses};
 use super::remove_context::list_own_units;
 use super::{RemoveContext, RemoveFacts, RemoveFindings, RemoveGoal, RemoveOptions, plan};
 use crate::engine::hooks::HookFiles;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::machine::{check_node_layout, refuse_obstacles};
 use crate::facts::workloads::pod_label;
@@ -394,7 +394,7 @@ impl NodeRemoval<'_> {
         }
 
         if !identity.is_control_plane && control_plane::api_address(&instances.machine).is_some() {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{} runs an API server, but is not in the inventory group '{}'",
                 identity.node,
                 groups::CONTROL_PLANE[0]
@@ -426,7 +426,7 @@ impl NodeRemoval<'_> {
             return Ok(());
         };
         let host = self.host.name;
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
             "{directory} on {host} is on a network file system: the removal would delete its files for all hosts"
         ))
         .hint(format!(
@@ -474,8 +474,8 @@ impl NodeRemoval<'_> {
     }
 }
 
-fn refuse_unlisted_member(node: &str) -> StepFailure {
-    StepFailure::new(format!(
+fn refuse_unlisted_member(node: &str) -> OperationError {
+    OperationError::new(format!(
         "{node} runs an etcd member, but is not in the inventory group '{}'",
         groups::ETCD
     ))

@@ -3,7 +3,7 @@
 
 use super::RemoveContext;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::etcd::host_members::identify_member;
 use crate::facts::etcd::{events, status};
 use crate::state::{ClusterState, PlanChecks, PlanResult};
@@ -81,7 +81,7 @@ impl MemberRemoval for RemoveContext {
         self.member_id
     }
 
-    async fn etcd(&self) -> Result<&EtcdCluster, StepFailure> {
+    async fn etcd(&self) -> Result<&EtcdCluster, OperationError> {
         Ok(self.cx.etcd().await?)
     }
 
@@ -94,7 +94,7 @@ impl MemberRemoval for RemoveContext {
         &self,
         view: &ClusterView,
         member: &ObservedMember,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         members::can_remove(view, member.member.id).map(drop)
     }
 }
@@ -104,9 +104,9 @@ impl MemberRemoval for EventsMembership {
         self.id
     }
 
-    async fn etcd(&self) -> Result<&EtcdCluster, StepFailure> {
+    async fn etcd(&self) -> Result<&EtcdCluster, OperationError> {
         let etcd = self.cx.events_etcd().await?.map(AsRef::as_ref);
-        etcd.ok_or_else(|| events::label_failure(StepFailure::new("no host has a member of it")))
+        etcd.ok_or_else(|| events::label_failure(OperationError::new("no host has a member of it")))
     }
 
     fn cx(&self) -> &RunContext {
@@ -117,7 +117,7 @@ impl MemberRemoval for EventsMembership {
         &self,
         view: &ClusterView,
         member: &ObservedMember,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let allowed = members::can_remove(view, member.member.id);
         allowed.map(drop).map_err(events::label_failure)
     }

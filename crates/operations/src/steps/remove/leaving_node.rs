@@ -2,7 +2,7 @@
 
 use super::{RemoveFacts, RemoveGoal, RemoveOptions};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::api_route::former_address;
 use crate::facts::fence;
 use crate::facts::node;
@@ -103,7 +103,7 @@ pub(super) fn identify_node(
     } else if is_removal && in_inventory {
         identify_machine(site, host, node, nodes, &mut facts)?;
     } else if is_removal && node.is_some_and(is_unreachable) {
-        facts.unreachable = Some(StepFailure::new("it is not in the inventory"));
+        facts.unreachable = Some(OperationError::new("it is not in the inventory"));
     }
 
     if node.is_none() && !options.replaced {
@@ -157,7 +157,7 @@ fn refuse_machine_in_use(
     host: ClusterHost<'_>,
 ) -> PlanResult<()> {
     if host.is_of_other_cluster()? {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the machine of {} belongs to another cluster; nothing was changed on it",
             host.name
         ))
@@ -173,7 +173,7 @@ fn refuse_machine_in_use(
     };
 
     let address = node::addresses(node).use_to_refuse_or_wait().next();
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "the machine of {} runs the node {}, but the inventory doesn't link the two",
         host.name,
         node::name(node)

@@ -2,7 +2,7 @@
 //! is stored on the node's machine.
 
 use super::{RemoveFacts, RemoveGoal, RemoveOptions};
-use crate::engine::{PlanEffects, StepFailure};
+use crate::engine::{OperationError, PlanEffects};
 use crate::facts::node::{self, selector::HOSTNAME};
 use crate::facts::placement::{PodPlacement, StrandedPod};
 use crate::facts::pod_census::PodCensus;
@@ -225,7 +225,7 @@ impl RemoveFacts {
 
     /// Refuses losses that the operator has not agreed to. Data that is already lost needs no
     /// consent, but a machine that is only powered off, or has a new address, still has its disks.
-    pub(super) fn check_volumes(&self, options: &RemoveOptions) -> Result<(), StepFailure> {
+    pub(super) fn check_volumes(&self, options: &RemoveOptions) -> Result<(), OperationError> {
         let node = &self.node;
         let at_stake = &self.at_stake;
         let has_disks = self.there && (!self.other_machine || self.former_address.is_some());
@@ -234,7 +234,7 @@ impl RemoveFacts {
             && has_disks
             && !options.abandon_volumes
         {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "these volumes have their data on the machine of {node}, which leaves the cluster: {}",
                 at_stake.list_volumes()
             ))
@@ -244,7 +244,7 @@ impl RemoveFacts {
     }
 
     /// Refuses if pods would stay Pending, and the operator has not agreed to that.
-    pub(super) fn check_downtime(&self, options: &RemoveOptions) -> Result<(), StepFailure> {
+    pub(super) fn check_downtime(&self, options: &RemoveOptions) -> Result<(), OperationError> {
         let node = &self.node;
         let stranded = self.list_stranded(options);
         if stranded.is_empty()
@@ -254,7 +254,7 @@ impl RemoveFacts {
         {
             return Ok(());
         }
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
             "no other node can take these pods of {node}: {}",
             list_some(stranded.iter().map(|pod| &pod.description))
         ))

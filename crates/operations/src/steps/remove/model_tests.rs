@@ -8,7 +8,7 @@ use super::losses::NodeLosses;
 use super::plan::check_rules;
 use super::{RemoveFacts, RemoveGoal, RemoveOptions};
 use crate::engine::report::OperationReport;
-use crate::engine::{PlanEffects, StepFailure};
+use crate::engine::{OperationError, PlanEffects};
 use crate::facts::node::selector::HOSTNAME;
 use crate::facts::placement::PodPlacement;
 use crate::facts::pod_census::PodCensus;
@@ -176,7 +176,7 @@ impl ClusterModel {
 
     /// Applies the real rules to a drain, a removal or a replacement. Returns the effects of the
     /// plan, or the refusal.
-    fn plan_leaving(&self, index: usize, words: &[String]) -> Result<PlanEffects, StepFailure> {
+    fn plan_leaving(&self, index: usize, words: &[String]) -> Result<PlanEffects, OperationError> {
         let name = WORKERS[index];
         let worker = self.workers[index];
 
@@ -207,7 +207,7 @@ impl ClusterModel {
         let facts = RemoveFacts {
             there: !worker.is_removed,
             ready: if worker.is_ready() { "True" } else { "Unknown" }.to_owned(),
-            unreachable: (leaves && worker.is_off).then(|| StepFailure::new("no route")),
+            unreachable: (leaves && worker.is_off).then(|| OperationError::new("no route")),
             other_machine: leaves && worker.is_lost && !worker.is_off,
             at_stake: NodeLosses::find(
                 &options, name, &nodes, &pods, &VOLUMES, &placement, &evicted,
@@ -215,7 +215,7 @@ impl ClusterModel {
             ..RemoveFacts::for_test(name)
         };
 
-        check_rules(&facts, &options).map_err(StepFailure::from)?;
+        check_rules(&facts, &options).map_err(OperationError::from)?;
         Ok(facts.list_effects(&options))
     }
 
@@ -226,7 +226,7 @@ impl ClusterModel {
         index: usize,
         words: &[String],
         steps: usize,
-    ) -> Result<PlanEffects, StepFailure> {
+    ) -> Result<PlanEffects, OperationError> {
         let worker = self.workers[index];
         let verb = words[usize::from(words[0] == "node")].as_str();
 
@@ -250,7 +250,7 @@ impl ClusterModel {
                     self.join(index);
                 }
             }
-            _ => return Err(StepFailure::new("the worker is in no state for that")),
+            _ => return Err(OperationError::new("the worker is in no state for that")),
         }
 
         self.schedule();
@@ -258,7 +258,7 @@ impl ClusterModel {
     }
 }
 
-fn to_outcome(code: u8, why: StepFailure) -> ChaosOutcome {
+fn to_outcome(code: u8, why: OperationError) -> ChaosOutcome {
     let hints = list_commands(&why.hints).into_iter();
     ChaosOutcome {
         code: code.into(),

@@ -5,7 +5,7 @@ use super::losses::NodeLosses;
 use super::{REMOVE, RemoveContext, RemoveFindings, RemoveOptions, steps};
 use crate::engine::hooks::{self, HookMoment};
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanPart, StepFailure};
+use crate::engine::{OperationError, PlanPart};
 use crate::facts::concurrent_maintenance;
 use crate::facts::etcd::events;
 use crate::hint::{suggest_command, suggest_options};
@@ -46,7 +46,7 @@ pub struct RemoveFacts {
     pub other_api_servers: usize,
     pub in_inventory: bool,
     /// The reason why the machine is unreachable, if it is.
-    pub unreachable: Option<StepFailure>,
+    pub unreachable: Option<OperationError>,
     /// True if a fence device will power the machine off, so that `--fenced` is not needed.
     pub will_be_fenced: bool,
     /// True if the host's address leads to another machine than the one that Kubernetes knows.
@@ -232,10 +232,10 @@ impl RemoveFindings {
 fn require_other_api_server(
     facts: &RemoveFacts,
     options: &RemoveOptions,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let node = &facts.node;
     if facts.is_control_plane && facts.other_api_servers == 0 && !options.replaced {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{node} can't be removed: no other control-plane node has a ready API server"
         ))
         .hint(suggest_command(
@@ -246,10 +246,10 @@ fn require_other_api_server(
     Ok(())
 }
 
-fn refuse_pod_selector(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), StepFailure> {
+fn refuse_pod_selector(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), OperationError> {
     let node = &facts.node;
     if !options.drain.selector.is_empty() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "--pod-selector can't be used here: removing {node} removes all its pods"
         ))
         .hint("run the command without --pod-selector"));
@@ -261,17 +261,17 @@ fn refuse_pod_selector(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(
 fn require_stoppable_kubelet(
     facts: &RemoveFacts,
     options: &RemoveOptions,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let node = &facts.node;
     if !facts.in_inventory && !facts.is_unreachable() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{node} is not in the inventory, so its kubelet can't be stopped and would register the node again"
         ))
         .hint("add the host to the inventory, or stop its kubelet by hand first"));
     }
 
     if facts.other_machine && !facts.is_unreachable() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "a different machine now has the address of {node}, but the old kubelet still reports to the cluster"
         ))
         .hint("if the old machine runs at another address, power it off first")
@@ -288,7 +288,7 @@ fn require_stoppable_kubelet(
         } else {
             suggest_command(purpose, "kopsrun remove-node")
         };
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the inventory leads to a new machine for {node}, but the old one may still run at {address}"
         ))
         .hint("its containers may still write to volumes, and its kubelet could register the node again")
@@ -297,12 +297,12 @@ fn require_stoppable_kubelet(
 
     match &facts.unreachable {
         // The kubelet still reports, so the machine is running, even if `--fenced` was given.
-        Some(why) if !facts.is_unreachable() => Err(StepFailure::new(format!(
+        Some(why) if !facts.is_unreachable() => Err(OperationError::new(format!(
             "{node} is still running, but unreachable over SSH: {}",
             why.message
         ))
         .hint("its kubelet would register the node again: fix SSH, or power the machine off")),
-        Some(why) if !options.fenced && !facts.will_be_fenced => Err(StepFailure::new(format!(
+        Some(why) if !options.fenced && !facts.will_be_fenced => Err(OperationError::new(format!(
             "{node} is unreachable over SSH: {}",
             why.message
         ))

@@ -18,8 +18,8 @@ fn remove() -> RemoveOptions {
     }
 }
 
-fn plan(facts: &RemoveFacts, options: &RemoveOptions) -> Result<PlanPart, StepFailure> {
-    check_rules(facts, options).map_err(StepFailure::from)?;
+fn plan(facts: &RemoveFacts, options: &RemoveOptions) -> Result<PlanPart, OperationError> {
+    check_rules(facts, options).map_err(OperationError::from)?;
     Ok(RemoveFindings::for_test(&TestCluster::new(), facts.clone(), options.clone()).plan_part())
 }
 
@@ -53,7 +53,7 @@ fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
 
     let dead = RemoveFacts {
         ready: "Unknown".to_owned(),
-        unreachable: Some(StepFailure::new("no connection")),
+        unreachable: Some(OperationError::new("no connection")),
         ..worker()
     };
     assert!(refused(&dead, &remove()).contains("unreachable over SSH"));
@@ -71,7 +71,7 @@ fn a_node_goes_only_when_its_kubelet_cannot_come_back() {
     for says in ["True", "False"] {
         let alive = RemoveFacts {
             ready: says.to_owned(),
-            unreachable: Some(StepFailure::new("no connection")),
+            unreachable: Some(OperationError::new("no connection")),
             ..worker()
         };
         assert!(refused(&alive, &fenced).contains("is still running"));
@@ -197,7 +197,7 @@ fn data_that_still_exist_are_given_up_only_with_consent() {
     facts.other_machine = true;
     assert!(is_lost(&facts, &same_name), "the disks are gone already");
 
-    facts.unreachable = Some(StepFailure::new("off"));
+    facts.unreachable = Some(OperationError::new("off"));
     facts.other_machine = false;
     assert!(
         refused(

@@ -2,7 +2,7 @@
 
 use super::RemoveContext;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::etcd::events;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
@@ -60,7 +60,7 @@ impl RemoveContext {
     }
 
     /// Runs the tasks of the step file that have the tag `part` on the machine.
-    pub(super) async fn run_playbook_tag(&self, part: &str) -> Result<(), StepFailure> {
+    pub(super) async fn run_playbook_tag(&self, part: &str) -> Result<(), OperationError> {
         let kubeconfig = read_machine(&self.machine().await?)
             .await?
             .kubelet_kubeconfig();
@@ -72,7 +72,7 @@ impl RemoveContext {
         self.parts().run(&self.host, part, variables).await
     }
 
-    pub(super) async fn stop_components(&self) -> Result<(), StepFailure> {
+    pub(super) async fn stop_components(&self) -> Result<(), OperationError> {
         leave::stop_components(
             &self.cx,
             &self.machine().await?,
@@ -118,14 +118,14 @@ impl RemoveContext {
         state.check_step_file(STEP_FILE, &self.host, &tags)
     }
 
-    pub(super) async fn node(&self) -> Result<Option<Node>, StepFailure> {
+    pub(super) async fn node(&self) -> Result<Option<Node>, OperationError> {
         Ok(self.cx.kube().await?.node(&self.node).await?)
     }
 
-    pub(super) async fn machine(&self) -> Result<RemoteHost, StepFailure> {
+    pub(super) async fn machine(&self) -> Result<RemoteHost, OperationError> {
         // The host's address may lead to another machine.
         if !self.has_machine {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "there is no SSH connection to {}",
                 self.node
             )));
@@ -136,7 +136,7 @@ impl RemoveContext {
 
 /// Fails if the node's deletion was requested, by an earlier run or by somebody else. An undo needs
 /// this check: the node would accept pods again and then disappear with them.
-pub(super) fn require_no_deletion(node: &Node) -> Result<(), StepFailure> {
+pub(super) fn require_no_deletion(node: &Node) -> Result<(), OperationError> {
     match node.metadata.deletion_timestamp {
         Some(_) => Err(finalizer_failure(node::name(node), &finalizers(node))),
         None => Ok(()),
@@ -148,8 +148,8 @@ pub(super) fn finalizers(node: &Node) -> String {
     all.unwrap_or_default().join(", ")
 }
 
-pub(super) fn finalizer_failure(node: &str, finalizers: &str) -> StepFailure {
-    StepFailure::new(format!(
+pub(super) fn finalizer_failure(node: &str, finalizers: &str) -> OperationError {
+    OperationError::new(format!(
         "the deletion of {node} can't be undone and is waiting for finalizers: {finalizers}"
     ))
     .hint("check the log of the Kubernetes controller that owns them")
@@ -164,9 +164,9 @@ pub(super) fn already_gone() -> StepCheck {
 
 /// Fails if the kubelet is reporting again. The check is repeated before a step that can't be
 /// undone, because the machine may have been powered on since planning.
-pub(super) async fn require_unreachable(removal: &RemoveContext) -> Result<(), StepFailure> {
+pub(super) async fn require_unreachable(removal: &RemoveContext) -> Result<(), OperationError> {
     match removal.node().await? {
-        Some(node) if !is_unreachable(&node) => Err(StepFailure::new(format!(
+        Some(node) if !is_unreachable(&node) => Err(OperationError::new(format!(
             "the kubelet on {} is reporting again, so its machine is not powered off",
             removal.node
         ))

@@ -11,7 +11,7 @@ pub(crate) use survey_pods::survey_pods;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::try_join_hosts;
 use crate::engine::hooks::HookFiles;
-use crate::engine::{RunContext, StepFailure, WaitControl, groups};
+use crate::engine::{OperationError, RunContext, WaitControl, groups};
 use crate::facts::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
 use crate::facts::{node, package_manager};
 use crate::hint::OperatorHint;
@@ -139,7 +139,7 @@ pub(crate) fn names(targets: &[RollingTarget]) -> Vec<&str> {
     targets.iter().map(|target| target.name.as_str()).collect()
 }
 
-pub(crate) type ChangeResult<'a, T> = LocalBoxFuture<'a, Result<T, StepFailure>>;
+pub(crate) type ChangeResult<'a, T> = LocalBoxFuture<'a, Result<T, OperationError>>;
 
 /// Says whether a machine does its work, or is taken out of service for a change.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -177,7 +177,7 @@ pub(crate) trait NodeChange: Send + Sync {
         _rollout: &RollingContext,
         _host: &str,
         _availability: NodeAvailability,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         Ok(())
     }
 
@@ -229,7 +229,7 @@ impl RollingContext {
     async fn wait_for_package_managers(
         &self,
         is_selected: impl Fn(&str) -> bool,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let mut hosts = self.change.list_package_hosts();
         hosts.retain(|host| is_selected(host));
         let waits = hosts.into_iter().map(async |host| {
@@ -238,7 +238,7 @@ impl RollingContext {
         try_join_hosts(waits.collect::<Vec<_>>()).await.map(drop)
     }
 
-    async fn probe<'a>(&'a self, wait: WaitControl<'a>) -> Result<PodProbe<'a>, StepFailure> {
+    async fn probe<'a>(&'a self, wait: WaitControl<'a>) -> Result<PodProbe<'a>, OperationError> {
         Ok(PodProbe {
             site: &self.cx.site,
             kube: self.cx.kube().await?,
@@ -247,7 +247,11 @@ impl RollingContext {
     }
 
     /// Verifies that a test pod works on the host's node, if one worked on other nodes before.
-    pub(crate) async fn verify_pods(&self, host: &str, limit: Duration) -> Result<(), StepFailure> {
+    pub(crate) async fn verify_pods(
+        &self,
+        host: &str,
+        limit: Duration,
+    ) -> Result<(), OperationError> {
         let worked = self.progress.probe_worked.get().copied();
         let probe = self.probe(self.cx.wait().uninterruptible()).await?;
         probe.verify_node(host, limit, worked).await
@@ -272,7 +276,7 @@ impl RollingContext {
         }
     }
 
-    async fn is_half_done(&self, name: &str) -> Result<bool, StepFailure> {
+    async fn is_half_done(&self, name: &str) -> Result<bool, OperationError> {
         let node = self.cx.kube().await?.node(name).await?;
         Ok(maintenance_cordon::has_half_done_node(
             &self.cx.site,
@@ -280,7 +284,7 @@ impl RollingContext {
         ))
     }
 
-    async fn is_held(&self, name: &str) -> Result<bool, StepFailure> {
+    async fn is_held(&self, name: &str) -> Result<bool, OperationError> {
         let node = self.cx.kube().await?.node(name).await?;
         Ok(node.is_some_and(|node| maintenance_cordon::is_held(&node)))
     }
@@ -320,7 +324,7 @@ pub(crate) fn worker_waves(
     mut workers: Vec<BudgetNode>,
     budget: DisruptionLimit,
     is_tried: bool,
-) -> Result<Vec<Vec<String>>, StepFailure> {
+) -> Result<Vec<Vec<String>>, OperationError> {
     let single_node = DisruptionLimit {
         total: BudgetShare::Nodes(1),
         ..budget

@@ -2,7 +2,7 @@
 //! node, because the previous node may have failed and others may change the cluster too.
 
 use super::{RollingContext, RollingTarget, budget_nodes, names};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::groups;
 use crate::facts::concurrent_maintenance;
 use crate::facts::leaving_pods::AT_ONCE;
@@ -36,7 +36,7 @@ impl RollingContext {
         &self,
         waiting: &[&str],
         running: &[&str],
-    ) -> Result<BTreeSet<String>, StepFailure> {
+    ) -> Result<BTreeSet<String>, OperationError> {
         let mut next = Vec::new();
         if waiting.len() + running.len() > 1 {
             let probe = async || {
@@ -47,7 +47,7 @@ impl RollingContext {
             };
             let wait = self.cx.wait();
             let members = wait
-                .until(NEXT_STEP, PAUSE, HEALTHY_LIMIT, probe, StepFailure::new)
+                .until(NEXT_STEP, PAUSE, HEALTHY_LIMIT, probe, OperationError::new)
                 .await?;
             next = self.options.budget.wave(&members);
             // Nodes that are already out of service cost no budget, but a cordoned one has pods.
@@ -70,7 +70,7 @@ impl RollingContext {
         &self,
         waiting: &[&str],
         running: &[&str],
-    ) -> Result<Vec<BudgetNode>, StepFailure> {
+    ) -> Result<Vec<BudgetNode>, OperationError> {
         let site = &self.cx.site;
         let all = self.cx.kube().await?.nodes().await?;
 
@@ -78,7 +78,7 @@ impl RollingContext {
         let unready = all.iter().filter(|node| !is_ready(node)).map(node::name);
         let broken = list_some(unready.filter(|name| finished.contains(*name)));
         if !broken.is_empty() {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "no further node is begun, because these are NotReady since their change: {broken}"
             )));
         }
@@ -96,7 +96,7 @@ impl RollingContext {
         &self,
         wave: &[RollingTarget],
         running: &[&str],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         self.can_take_down(wave, running).await?;
 
         let restarts: Vec<_> = wave
@@ -132,7 +132,7 @@ impl RollingContext {
         &self,
         wave: &[RollingTarget],
         running: &[&str],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let mut is_begun = true;
         for target in wave {
             is_begun = is_begun && self.is_half_done(&target.name).await?;
@@ -147,7 +147,7 @@ impl RollingContext {
         &self,
         wave: &[RollingTarget],
         running: &[&str],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let kube = self.cx.kube().await?;
         let settings = &self.options.drain;
         let reads = wave
@@ -155,7 +155,7 @@ impl RollingContext {
             .filter(|target| target.is_node)
             .map(async |target| {
                 let survey = settings.survey(kube, &target.name).await?;
-                Ok::<_, StepFailure>((
+                Ok::<_, OperationError>((
                     &target.name,
                     self.is_half_done(&target.name).await?,
                     survey.evict,
@@ -200,7 +200,7 @@ impl RollingContext {
     /// Checks that the node works before it is drained. A node with an older fault, such as a dead
     /// kube-proxy, would fail the check after the change, so it is better left in service. A node
     /// that takes no pods is skipped: it has nothing to lose, and the change may repair it.
-    async fn check_node_works(&self, target: &RollingTarget) -> Result<(), StepFailure> {
+    async fn check_node_works(&self, target: &RollingTarget) -> Result<(), OperationError> {
         let name = &target.name;
         let host = &target.host;
         if !target.is_node || self.change.is_rollback() {
@@ -223,7 +223,7 @@ impl RollingContext {
                 .map_or(Ok(()), Err))
         };
         let mut proof = wait
-            .until(name, PAUSE, HEALTHY_LIMIT, probe, StepFailure::new)
+            .until(name, PAUSE, HEALTHY_LIMIT, probe, OperationError::new)
             .await;
 
         if proof.is_ok() && target.is_control_plane {
@@ -233,7 +233,7 @@ impl RollingContext {
             };
             proof = wait
                 .until(name, PAUSE, RESTART_LIMIT, probe, |why| {
-                    StepFailure::new(format!("{host}: {why}"))
+                    OperationError::new(format!("{host}: {why}"))
                 })
                 .await;
         }
@@ -254,7 +254,7 @@ impl RollingContext {
 
     /// Returns false if the kubelet would reject the test pod because the node is full or under
     /// pressure. The drain will cure both.
-    async fn has_room(&self, node: &Node) -> Result<bool, StepFailure> {
+    async fn has_room(&self, node: &Node) -> Result<bool, OperationError> {
         let allocatable = kopsrun_cluster::kube::allocatable(node).use_for_this_node_only();
         let most = allocatable.and_then(|all| all.get("pods")?.0.parse::<usize>().ok());
         let kube = self.cx.kube().await?;
@@ -280,12 +280,14 @@ impl RollingContext {
         wave: &[RollingTarget],
         running: &[&str],
         is_begun: bool,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         if let Some(window) = &self.options.window
             && !is_begun
-            && !window.is_open(Timestamp::now()).map_err(StepFailure::new)?
+            && !window
+                .is_open(Timestamp::now())
+                .map_err(OperationError::new)?
         {
-            return Err(StepFailure::new("the maintenance window is closed")
+            return Err(OperationError::new("the maintenance window is closed")
                 .hint("run the same command in the next window to continue"));
         }
 
@@ -303,7 +305,7 @@ impl RollingContext {
             })
         };
         let on_timeout = |why| {
-            StepFailure::new(why).hint(suggest_command("check the cluster", "kopsrun status"))
+            OperationError::new(why).hint(suggest_command("check the cluster", "kopsrun status"))
         };
         self.cx
             .wait()
@@ -316,7 +318,7 @@ impl RollingContext {
         &self,
         wave: &[RollingTarget],
         running: &[&str],
-    ) -> Result<Option<String>, StepFailure> {
+    ) -> Result<Option<String>, OperationError> {
         // kured may have begun since the plan was made.
         let kube = self.cx.kube().await?;
         let others = concurrent_maintenance::find_maintenance(kube, &[]).await?;

@@ -1,7 +1,7 @@
 //! Schedules nodes that share a budget. The next node starts as soon as any other has finished, so
 //! a slow node blocks only its own slot.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -17,9 +17,9 @@ use std::pin::pin;
 /// The first failure of `change`, or the refusal.
 pub(super) async fn change_nodes(
     count: usize,
-    admit: impl AsyncFn(&BTreeSet<usize>, &BTreeSet<usize>) -> Result<Vec<usize>, StepFailure>,
-    change: impl AsyncFn(usize) -> Result<(), StepFailure>,
-) -> Result<(), StepFailure> {
+    admit: impl AsyncFn(&BTreeSet<usize>, &BTreeSet<usize>) -> Result<Vec<usize>, OperationError>,
+    change: impl AsyncFn(usize) -> Result<(), OperationError>,
+) -> Result<(), OperationError> {
     let mut waiting: BTreeSet<_> = (0..count).collect();
     let mut window = WindowState::default();
     let mut changes = FuturesUnordered::new();
@@ -69,11 +69,11 @@ pub(super) async fn change_nodes(
 #[derive(Default)]
 struct WindowState {
     running: BTreeSet<usize>,
-    failure: Option<StepFailure>,
+    failure: Option<OperationError>,
 }
 
 impl WindowState {
-    fn note_end(&mut self, node: usize, result: Result<(), StepFailure>) {
+    fn note_end(&mut self, node: usize, result: Result<(), OperationError>) {
         self.running.remove(&node);
         self.failure = self.failure.take().or(result.err());
     }
@@ -98,7 +98,7 @@ mod tests {
             sleep(Duration::from_secs(5)).await;
             let next: Vec<_> = waiting.iter().copied().take(2 - running.len()).collect();
             if refuses(next[0], running.len()) {
-                return Err(StepFailure::new("refused"));
+                return Err(OperationError::new("refused"));
             }
             Ok(next)
         };
@@ -107,7 +107,7 @@ mod tests {
             sleep(Duration::from_secs(seconds[node])).await;
             events.borrow_mut().push(format!("-{node}"));
             if failing == Some(node) {
-                return Err(StepFailure::new("failed"));
+                return Err(OperationError::new("failed"));
             }
             Ok(())
         };

@@ -5,7 +5,7 @@
 use super::STEP_FILE;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, RunContext, SharedStep, StepCheck};
 use crate::engine::{groups, host_files};
 use crate::facts::api_route::{NodeRoute, former_address};
 use crate::facts::urls::{is_loopback, url_host};
@@ -207,7 +207,7 @@ impl UpdateBalancers {
         moved.is_some_and(|old| crate::engine::groups::is_member(&self.cx.site, old))
     }
 
-    async fn undo(&self) -> Result<String, StepFailure> {
+    async fn undo(&self) -> Result<String, OperationError> {
         let before = Self {
             without: self.with.clone(),
             with: self.without.clone(),
@@ -261,7 +261,7 @@ impl UpdateBalancers {
                 .chain(FILES.iter().copied())
                 .collect();
             let files = host_files::files(&remote, &paths).await?;
-            Ok::<_, StepFailure>((route, files))
+            Ok::<_, OperationError>((route, files))
         });
 
         let mut routes = Vec::new();
@@ -310,13 +310,13 @@ impl UpdateBalancers {
         (behind, warnings)
     }
 
-    async fn check_balancers(&self) -> Result<StepCheck, StepFailure> {
+    async fn check_balancers(&self) -> Result<StepCheck, OperationError> {
         let (behind, _) = self.outdated_balancers().await;
         let done = "no outdated API server list found";
         Ok(StepCheck::done_if(behind.is_empty(), done))
     }
 
-    async fn point(&self) -> Result<(), StepFailure> {
+    async fn point(&self) -> Result<(), OperationError> {
         let (behind, warnings) = self.outdated_balancers().await;
         for text in warnings {
             self.cx.warn(None, text);
@@ -331,7 +331,7 @@ impl UpdateBalancers {
 
 impl OutdatedFile {
     /// Installs the new file. Restores the old one if a route that worked no longer does.
-    async fn update(&self, cx: &RunContext) -> Result<(), StepFailure> {
+    async fn update(&self, cx: &RunContext) -> Result<(), OperationError> {
         let worked = self.route.answers(&cx.site).await;
         self.put(cx, self.text.as_bytes()).await?;
 
@@ -344,7 +344,7 @@ impl OutdatedFile {
             })
         };
         let on_timeout = |_| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{host}: the kubelet can't reach an API server with the new {}, so the old file was restored",
                 self.path
             ))
@@ -364,7 +364,7 @@ impl OutdatedFile {
     }
 
     /// Writes the configuration file and makes the load balancer reload it.
-    async fn put(&self, cx: &RunContext, text: &[u8]) -> Result<(), StepFailure> {
+    async fn put(&self, cx: &RunContext, text: &[u8]) -> Result<(), OperationError> {
         let remote = cx.site.host(&self.route.host).await?;
         let new = pending_path(&self.path);
         let [mode, owner, group] = &self.file.rights();

@@ -5,7 +5,7 @@ use super::keepalived_peers::PeerChange;
 use super::move_endpoint::EndpointMove;
 use super::{RouteFindings, virtual_address};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure, groups};
+use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::api_route::endpoint_change::{EndpointChange, LeavingControlPlane};
 use crate::facts::api_route::{AddressHolder, NodeRoute};
 use crate::facts::node;
@@ -195,13 +195,13 @@ fn find_cut_off_node(
     routes: &[NodeRoute],
     can_move: bool,
     state: &ClusterState,
-) -> PlanResult<Option<StepFailure>> {
+) -> PlanResult<Option<OperationError>> {
     let leaving = leaving_node.host;
     let old = leaving_node.names(site);
     if node::address(site, leaving).is_none() && routes.iter().any(|route| route.is_external(site))
     {
         return Ok(Some(
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "nodes may depend on {leaving}, but its IP address is not in the inventory"
             ))
             .hint("set `ip` for all control-plane nodes"),
@@ -212,7 +212,7 @@ fn find_cut_off_node(
         let Some((host, _)) = &route.kubelet else {
             continue;
         };
-        let only = StepFailure::new(format!(
+        let only = OperationError::new(format!(
             "{} reaches the API server only at {host}, which is {leaving}",
             route.host
         ));
@@ -254,7 +254,7 @@ fn find_cut_off_node(
         .map(node::name)
         .find(|name| !read.contains(name));
     Ok(unread.map(|name| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{leaving} is the cluster's API endpoint, and kopsrun can't update the kubeconfig on {name}"
         ))
         .hint(format!(

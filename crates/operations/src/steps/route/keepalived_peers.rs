@@ -8,7 +8,7 @@ use super::STEP_FILE;
 use crate::engine::RunContext;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::engine::{groups, host_files};
 use crate::facts::api_route::endpoint_change::LeavingControlPlane;
 use crate::facts::configuration::update::FileUpdate;
@@ -47,14 +47,14 @@ pub(super) fn step(change: &Arc<PeerChange>) -> SharedStep {
     step.bind_context(change)
 }
 
-async fn check(change: &PeerChange) -> Result<StepCheck, StepFailure> {
+async fn check(change: &PeerChange) -> Result<StepCheck, OperationError> {
     Ok(StepCheck::done_if(
         change.outdated_files().await.is_empty(),
         "peer lists are up to date",
     ))
 }
 
-async fn run(change: &PeerChange) -> Result<(), StepFailure> {
+async fn run(change: &PeerChange) -> Result<(), OperationError> {
     if let Some(leaving) = &change.leaving
         && change.is_old_machine
         && change.cx.site.host(leaving).await.is_ok()

@@ -4,7 +4,7 @@
 
 use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
-use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, RunContext, SharedStep, StepCheck};
 use crate::facts::api_route::endpoint_change::EndpointChange;
 use crate::facts::api_route::{NodeRoute, is_ready, list_kubeconfigs, read_all};
 use crate::facts::configuration::update::FileUpdate;
@@ -53,7 +53,7 @@ fn list_readers(machine: &MachineModel, path: &str) -> Vec<ComponentKind> {
 async fn locate_kubeconfigs(
     remote: &RemoteHost,
     machine: &MachineModel,
-) -> Result<BTreeMap<String, String>, StepFailure> {
+) -> Result<BTreeMap<String, String>, OperationError> {
     let mut paths = list_kubeconfigs(machine);
     paths.push(ROOT_KUBECONFIG.to_owned());
     paths.extend(list_matching(remote, KUBE_DIR, "*.conf").await?);
@@ -94,7 +94,7 @@ impl EndpointMove {
 
     /// Returns the next ConfigMap to write, with its new content, or `None` if all are done. The
     /// flag is true if the data changed, and false if only the restart of kube-proxy is due.
-    async fn stale_map(&self) -> Result<Option<(ConfigMap, bool)>, StepFailure> {
+    async fn stale_map(&self) -> Result<Option<(ConfigMap, bool)>, OperationError> {
         for (namespace, name) in CONFIG_MAPS {
             let Some(mut map) = self.cx.kube().await?.config_map(namespace, name).await? else {
                 continue;
@@ -119,14 +119,14 @@ impl EndpointMove {
         Ok(None)
     }
 
-    async fn move_node(&self, route: &NodeRoute, node: Option<&str>) -> Result<(), StepFailure> {
+    async fn move_node(&self, route: &NodeRoute, node: Option<&str>) -> Result<(), OperationError> {
         let remote = &self.cx.site.host(&route.host).await?;
         let new = &self.change.new;
         if let Some((host, port)) = &route.kubelet
             && self.change.old.contains(host)
             && !is_ready(remote, new, *port).await
         {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{} can't reach the API server at {new}, port {port}; its kubeconfigs are unchanged",
                 remote.name
             ))
@@ -157,7 +157,7 @@ impl EndpointMove {
         &self,
         remote: &RemoteHost,
         kubeconfigs: &BTreeMap<String, String>,
-    ) -> Result<Vec<FileUpdate>, StepFailure> {
+    ) -> Result<Vec<FileUpdate>, OperationError> {
         // Kubeconfigs hold keys, so fetch only those that mention the leaving node.
         let mut argv = vec!["grep", "-lsF"];
         for name in &self.change.old {
@@ -180,13 +180,13 @@ impl EndpointMove {
     }
 }
 
-async fn check(handover: &EndpointMove) -> Result<StepCheck, StepFailure> {
+async fn check(handover: &EndpointMove) -> Result<StepCheck, OperationError> {
     let is_done = handover.stale_map().await?.is_none() && handover.stale_nodes().await.is_empty();
     let done = format!("no reachable client uses {}", handover.leaving);
     Ok(StepCheck::done_if(is_done, done))
 }
 
-async fn run(handover: &EndpointMove) -> Result<(), StepFailure> {
+async fn run(handover: &EndpointMove) -> Result<(), OperationError> {
     let kube = handover.cx.kube().await?;
     let nodes = kube.nodes().await?;
     for route in handover.stale_nodes().await {

@@ -4,7 +4,7 @@
 use super::STEP_FILE;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{RunContext, SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, RunContext, SharedStep, StepCheck};
 use crate::facts::api_route::NodeRoute;
 use crate::facts::api_route::virtual_ip::{may_hold_address, runs_keepalived};
 use crate::facts::host::{has_path, list_addresses};
@@ -55,7 +55,7 @@ pub(super) fn step(handover: &Arc<AddressHandOver>) -> SharedStep {
 
 /// Checks that the leaving node no longer has the virtual IP, and that all clients reach an API
 /// server. The inner error says which of the two is not true yet.
-async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, StepFailure> {
+async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, OperationError> {
     let site = &handover.cx.site;
     let own = list_addresses(&site.host(&handover.leaving).await?).await?;
     for route in &handover.clients {
@@ -69,7 +69,7 @@ async fn is_moved(handover: &AddressHandOver) -> Result<Result<(), String>, Step
     Ok(Ok(()))
 }
 
-async fn check(handover: &AddressHandOver) -> Result<StepCheck, StepFailure> {
+async fn check(handover: &AddressHandOver) -> Result<StepCheck, OperationError> {
     let leaving = handover.cx.site.host(&handover.leaving).await?;
     let is_done = !may_hold_address(&leaving).await? && is_moved(handover).await?.is_ok();
     Ok(StepCheck::done_if(
@@ -78,16 +78,16 @@ async fn check(handover: &AddressHandOver) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-pub(super) async fn stop(cx: &RunContext, host: &str) -> Result<(), StepFailure> {
+pub(super) async fn stop(cx: &RunContext, host: &str) -> Result<(), OperationError> {
     cx.step_file(STEP_FILE)
         .run(host, "stop-vip", vars([]))
         .await
 }
 
-async fn run(handover: &AddressHandOver) -> Result<(), StepFailure> {
+async fn run(handover: &AddressHandOver) -> Result<(), OperationError> {
     stop(&handover.cx, &handover.leaving).await?;
     let on_timeout = |why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "no node took over the virtual IP from {}: {why}",
             handover.leaving
         ))
@@ -107,7 +107,7 @@ async fn run(handover: &AddressHandOver) -> Result<(), StepFailure> {
         .await
 }
 
-async fn undo(handover: &AddressHandOver) -> Result<String, StepFailure> {
+async fn undo(handover: &AddressHandOver) -> Result<String, OperationError> {
     let step_file = handover.cx.step_file(STEP_FILE);
     step_file
         .run(&handover.leaving, "start-vip", vars([]))
@@ -134,7 +134,7 @@ impl NewHolder {
             .bind_context(holder)
     }
 
-    async fn check(&self) -> Result<StepCheck, StepFailure> {
+    async fn check(&self) -> Result<StepCheck, OperationError> {
         let remote = self.cx.site.host(&self.host).await?;
         // kubespray doesn't install keepalived, and a hook may do so only after this step.
         if !has_path(&remote, KEEPALIVED_CONFIG).await? {
@@ -149,7 +149,7 @@ impl NewHolder {
         ))
     }
 
-    async fn run(&self) -> Result<(), StepFailure> {
+    async fn run(&self) -> Result<(), OperationError> {
         let step_file = self.cx.step_file(STEP_FILE);
         step_file
             .run(&self.host, "start-keepalived", vars([]))

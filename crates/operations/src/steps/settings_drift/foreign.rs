@@ -2,7 +2,7 @@
 //! writes. kopsrun changes no settings in such a cluster.
 
 use super::node::find_missing_names;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::facts::configuration::documents::{SettingDocuments, merge_settings, section_name};
@@ -71,7 +71,7 @@ fn read_kubelet_variables(
     site: &ClusterSite,
     shared: &Json,
     host: &str,
-) -> Result<Json, StepFailure> {
+) -> Result<Json, OperationError> {
     let mut kubelet = shared.clone();
     for (variable, key) in [
         (variables::DNS_DOMAIN, "clusterDomain"),

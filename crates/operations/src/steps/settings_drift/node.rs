@@ -1,6 +1,6 @@
 //! Finds the updates that give one node of a kubeadm cluster the inventory's settings.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::declared::{
     DeclaredFile, DeclaredNodeFiles, FILES, select_patches,
@@ -183,7 +183,7 @@ impl NodeSettings {
             || !declared.files.is_empty()
             || !declared.patches.is_empty();
         if is_asked {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{}: kubeadm can't render the control plane's manifests: {why}",
                 host.name
             ))

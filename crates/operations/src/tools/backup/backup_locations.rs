@@ -2,7 +2,7 @@
 
 use crate::engine::cluster_site::BackupLocations;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, until_stopped};
+use crate::engine::{OperationError, until_stopped};
 use crate::facts::backup_catalog::{list_locations, merge_listings};
 use crate::facts::cluster_identity;
 use crate::hint::{suggest_command, suggest_options};
@@ -20,12 +20,12 @@ pub async fn copy(
     allow_plain: bool,
     sink: &dyn EventSink,
     stop: &CancellationToken,
-) -> Vec<(String, Result<CopyOutcome, StepFailure>)> {
+) -> Vec<(String, Result<CopyOutcome, OperationError>)> {
     if !places.stores.is_empty() && set.manifest.encryption().is_none() {
         let risk = "the backup set is not encrypted: anyone who can read the store gets the cluster's private keys";
         if !allow_plain {
             let refuse = |name: &str| {
-                let failure = StepFailure::new(format!("{name}: {risk}"));
+                let failure = OperationError::new(format!("{name}: {risk}"));
                 (
                     name.to_owned(),
                     Err(failure.hint(suggest_options("to copy it anyway, add", "--plain"))),
@@ -51,10 +51,10 @@ pub async fn copy(
     join_all(places.stores.iter().map(|store| async move {
         let name = store.name();
         let copied = match until_stopped(stop, store::copy(set, store.as_ref(), sink)).await {
-            Some(copied) => copied.map_err(StepFailure::from),
-            None => Err(StepFailure::new(format!(
+            Some(copied) => copied.map_err(OperationError::from),
+            None => Err(OperationError::new(format!(
                 "{name}: {}",
-                StepFailure::stopped_by_operator()
+                OperationError::stopped_by_operator()
             ))),
         };
         (name.to_owned(), copied)
@@ -68,10 +68,10 @@ pub async fn find_set(
     places: &BackupLocations,
     name: &str,
     sink: &dyn EventSink,
-) -> Result<Option<BackupSet>, StepFailure> {
+) -> Result<Option<BackupSet>, OperationError> {
     let SetListing { sets, damaged } = kopsrun_backup::list(&places.here)?;
     if let Some((_, error)) = damaged.into_iter().find(|(set, _)| set == name) {
-        let failure = StepFailure::new(format!("the backup set {name} can't be used: {error}"));
+        let failure = OperationError::new(format!("the backup set {name} can't be used: {error}"));
         return Err(if places.stores.is_empty() {
             failure
         } else {
@@ -82,7 +82,7 @@ pub async fn find_set(
         return Ok(Some(set));
     }
 
-    let mut failed: Vec<StepFailure> = Vec::new();
+    let mut failed: Vec<OperationError> = Vec::new();
     for store in &places.stores {
         let brought = async {
             if store::contains(store.as_ref(), name).await? {
@@ -109,7 +109,7 @@ pub async fn find_set(
         why.join("; ")
     );
     let hints = failed.iter().flat_map(|why| why.hints.clone());
-    Err(hints.fold(StepFailure::new(message), StepFailure::hint))
+    Err(hints.fold(OperationError::new(message), OperationError::hint))
 }
 
 const SETS_ELSEWHERE: &str = "on a new controller, give the key with --identity, and the place with --store; for a set that you have copied, give the directory above it with --backups-dir";
@@ -119,13 +119,13 @@ pub async fn require_set(
     places: &BackupLocations,
     name: &str,
     sink: &dyn EventSink,
-) -> Result<BackupSet, StepFailure> {
+) -> Result<BackupSet, OperationError> {
     let set = find_set(places, name, sink).await?;
     set.ok_or_else(|| describe_missing_set(name))
 }
 
-pub(crate) fn describe_missing_set(name: &str) -> StepFailure {
-    StepFailure::new(format!("there is no backup set {name}"))
+pub(crate) fn describe_missing_set(name: &str) -> OperationError {
+    OperationError::new(format!("there is no backup set {name}"))
         .hint(suggest_command("list them", "kopsrun backup list"))
         .hint(SETS_ELSEWHERE)
 }
@@ -136,7 +136,7 @@ pub(super) async fn list_names(
     places: &BackupLocations,
     wanted: &(dyn Fn(&BackupSet) -> bool + Sync),
     sink: &dyn EventSink,
-) -> Result<Vec<String>, StepFailure> {
+) -> Result<Vec<String>, OperationError> {
     let (listings, closed) = list_locations(places).await?;
     let damaged = listings
         .iter()
@@ -157,7 +157,7 @@ pub(super) async fn find_latest(
     places: &BackupLocations,
     site: Option<&ClusterSite>,
     sink: &dyn EventSink,
-) -> Result<Option<String>, StepFailure> {
+) -> Result<Option<String>, OperationError> {
     let is_ours = match site {
         Some(site) => Some(cluster_identity::sets_of_this_cluster(site).await?),
         None => None,
@@ -174,9 +174,9 @@ pub async fn require_latest(
     places: &BackupLocations,
     site: Option<&ClusterSite>,
     sink: &dyn EventSink,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let name = find_latest(places, site, sink).await?.ok_or_else(|| {
-        StepFailure::new(
+        OperationError::new(
             "`latest` means nothing: this cluster has no usable backup set with an etcd snapshot",
         )
         .hint(suggest_command("list all sets", "kopsrun backup list"))
@@ -193,7 +193,7 @@ pub async fn fetch(
     name: Option<&str>,
     node: &str,
     sink: &dyn EventSink,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let places = &site.places();
     let Some(name) = name else {
         let ours = cluster_identity::sets_of_this_cluster(site).await?;
@@ -210,7 +210,7 @@ async fn download_if_absent(
     places: &BackupLocations,
     name: &str,
     sink: &dyn EventSink,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let SetListing { sets, damaged } = kopsrun_backup::list(&places.here)?;
     let here = sets.iter().map(|set| &set.manifest.set);
     let mut here = here.chain(damaged.iter().map(|(set, _)| set));
@@ -244,9 +244,9 @@ pub async fn sync_verification(places: &BackupLocations, set: &BackupSet, sink: 
 pub async fn verify(
     store: &dyn BackupStore,
     set: &BackupSet,
-) -> Result<SnapshotVerdict, StepFailure> {
+) -> Result<SnapshotVerdict, OperationError> {
     let wrong = store::check(store, set).await;
-    let wrong = wrong.map_err(|why| StepFailure::new(format!("{}: {why}", store.name())))?;
+    let wrong = wrong.map_err(|why| OperationError::new(format!("{}: {why}", store.name())))?;
     if !wrong.is_empty() {
         set.revoke()?;
         store::sync_verification(set, store).await?;

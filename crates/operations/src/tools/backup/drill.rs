@@ -4,7 +4,7 @@
 use super::drill_api_server::ApiServerDrill;
 use super::drill_host::RestoredEtcd;
 pub(crate) use super::drill_host::{create_work_directory, place};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::cluster_identity;
 use crate::hint::{OperatorHint, suggest_command};
@@ -49,7 +49,7 @@ pub enum DrillDepth<'a> {
 pub async fn find_default_set(
     site: &ClusterSite,
     sink: &dyn EventSink,
-) -> Result<Option<String>, StepFailure> {
+) -> Result<Option<String>, OperationError> {
     let places = site.places();
     let Some(meant) = cluster_identity::expected_cluster(site).await? else {
         return backup_locations::find_latest(&places, Some(site), sink).await;
@@ -68,7 +68,7 @@ pub async fn drill(
     set: &BackupSet,
     wanted: &DrillPrograms,
     sink: &dyn EventSink,
-) -> Result<DrillVerification, StepFailure> {
+) -> Result<DrillVerification, OperationError> {
     verify_set(site, set, wanted, DrillDepth::EtcdData, sink).await
 }
 
@@ -79,12 +79,12 @@ pub async fn verify_set(
     wanted: &DrillPrograms,
     depth: DrillDepth<'_>,
     sink: &dyn EventSink,
-) -> Result<DrillVerification, StepFailure> {
+) -> Result<DrillVerification, OperationError> {
     let snapshot_manifest = set
         .manifest
         .snapshot
         .as_ref()
-        .ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
+        .ok_or_else(|| OperationError::new("the backup set has no etcd snapshot"))?;
     verify_files(site, set).await?;
 
     for missing in &set.manifest.missing {
@@ -97,7 +97,7 @@ pub async fn verify_set(
 
     match cluster_identity::expected_cluster(site).await? {
         Some(seen) => cluster_identity::check_same_cluster(set, &seen).map_err(|why| {
-            StepFailure::new(format!("it belongs to another cluster: {why}"))
+            OperationError::new(format!("it belongs to another cluster: {why}"))
                 .hint("run the drill with the inventory of that cluster")
         })?,
         None => note(
@@ -108,7 +108,7 @@ pub async fn verify_set(
     }
 
     let data_version = ReleaseVersion::parse(&snapshot_manifest.etcd_version).ok_or_else(|| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the backup set has an invalid etcd version: '{}'",
             snapshot_manifest.etcd_version
         ))
@@ -151,15 +151,15 @@ pub async fn verify_set(
 
 /// Checks every file of the set against the manifest. That includes the archives of nodes, because
 /// a cluster is not restored from etcd alone.
-async fn verify_files(site: &ClusterSite, set: &BackupSet) -> Result<(), StepFailure> {
+async fn verify_files(site: &ClusterSite, set: &BackupSet) -> Result<(), OperationError> {
     let set = set.clone();
     let keys = site.backup_keys.clone();
     let verdict = tokio::task::spawn_blocking(move || snapshot::verify(&set, &keys))
         .await
-        .map_err(|error| StepFailure::new(error.to_string()))?;
+        .map_err(|error| OperationError::new(error.to_string()))?;
     match verdict.wrong.as_slice() {
         [] => Ok(()),
-        wrong => Err(StepFailure::new(wrong.join("; "))),
+        wrong => Err(OperationError::new(wrong.join("; "))),
     }
 }
 
@@ -171,11 +171,11 @@ pub(super) fn advise_etcd_only() -> OperatorHint {
 }
 
 /// Fails if the manifest records that the set lacks an encryption key.
-fn check_key_names(set: &BackupSet) -> Result<(), StepFailure> {
+fn check_key_names(set: &BackupSet) -> Result<(), OperationError> {
     let mut gaps = set.manifest.gaps.iter();
     match gaps.find(|gap| matches!(gap, SetGap::Key { .. })) {
         None => Ok(()),
-        Some(gap) => Err(StepFailure::new(gap.to_string())
+        Some(gap) => Err(OperationError::new(gap.to_string())
             .hint(suggest_command(
                 "check --encryption-provider-config of the API servers, then take a new set",
                 "kopsrun backup create",
@@ -194,7 +194,7 @@ async fn serve(
     programs: &DrillPrograms,
     depth: DrillDepth<'_>,
     sink: &dyn EventSink,
-) -> Result<(f64, bool, Option<ApiServerReads>), StepFailure> {
+) -> Result<(f64, bool, Option<ApiServerReads>), OperationError> {
     let version = place.version();
     let begin = Instant::now();
 
@@ -203,10 +203,10 @@ async fn serve(
     let keys = site.backup_keys.clone();
     let opened = tokio::task::spawn_blocking(move || owned_set.open(&name, &keys))
         .await
-        .map_err(|error| StepFailure::new(error.to_string()))??;
+        .map_err(|error| OperationError::new(error.to_string()))??;
 
     let failed = |error: &dyn std::fmt::Display| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "etcd can't be restored from the backup set: {error}"
         ))
     };
@@ -248,8 +248,8 @@ async fn compare(
     etcd: &mut TrialResult,
     snapshot_manifest: &SnapshotManifest,
     version: ReleaseVersion,
-) -> Result<bool, StepFailure> {
-    let asked = |error: TemporaryEtcdError| StepFailure::new(error.to_string());
+) -> Result<bool, OperationError> {
+    let asked = |error: TemporaryEtcdError| OperationError::new(error.to_string());
     let (revision, keys) = etcd.count().await.map_err(asked)?;
     // An etcd without any key is at revision 1, although no entry in the snapshot says so.
     if (revision, keys)
@@ -258,7 +258,7 @@ async fn compare(
             snapshot_manifest.summary.keys,
         )
     {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the restored etcd has {} at revision {revision}, but the backup set has {} at revision {}",
             count_of(keys, "key"),
             snapshot_manifest.summary.keys,
@@ -287,7 +287,7 @@ async fn compare(
     if hash == then.hash {
         Ok(true)
     } else {
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
             "the restored data differs: the hash at revision {} is {hash}, but etcd member {} had {}",
             then.revision, snapshot_manifest.member, then.hash
         )))

@@ -1,7 +1,7 @@
 //! Chooses the machine on which the temporary etcd of a drill runs, and starts etcd there.
 
 use super::drill::{DrillPrograms, note};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::etcd::status;
 use kopsrun_backup::EtcdWorkDirectory;
@@ -23,7 +23,7 @@ pub(crate) async fn place(
     wanted: &DrillPrograms,
     node: Option<&RemoteHost>,
     sink: &dyn EventSink,
-) -> Result<TemporaryEtcdHost, StepFailure> {
+) -> Result<TemporaryEtcdHost, OperationError> {
     let mut found = Vec::new();
     for dir in wanted.configured.iter().chain(&wanted.path) {
         if let Some(programs) = EtcdBinaries::find(dir).await {
@@ -61,7 +61,7 @@ pub(crate) async fn place(
         .iter()
         .map(|p| format!("{} in {}", p.version, p.etcd.display()))
         .collect();
-    Err(StepFailure::new(match incompatible.as_slice() {
+    Err(OperationError::new(match incompatible.as_slice() {
         [] => format!(
             "no etcd {}.{} was found with etcdutl in the same directory (before 3.6, etcdctl also works)",
             data_version.major, data_version.minor
@@ -92,13 +92,13 @@ impl RestoredEtcd {
         place: TemporaryEtcdHost,
         snapshot: &Path,
         sink: &dyn EventSink,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         match place {
             TemporaryEtcdHost::Here(programs) => {
                 let size = std::fs::metadata(snapshot).map_or(u64::MAX, |meta| meta.len());
                 let directory = create_work_directory(site, size, sink)?;
                 let etcd = TemporaryEtcd::start(&programs, snapshot, directory.path()).await;
-                let etcd = etcd.map_err(|why| StepFailure::new(why.to_string()))?;
+                let etcd = etcd.map_err(|why| OperationError::new(why.to_string()))?;
                 Ok(Self {
                     etcd: TrialResult::Here(Box::new(etcd)),
                     directory: Some(directory),
@@ -128,7 +128,7 @@ pub(crate) fn create_work_directory(
     site: &ClusterSite,
     size: u64,
     sink: &dyn EventSink,
-) -> Result<EtcdWorkDirectory, StepFailure> {
+) -> Result<EtcdWorkDirectory, OperationError> {
     let directory = EtcdWorkDirectory::create(&site.backups, size)?;
     if directory.is_on_disk() {
         let text = format!(

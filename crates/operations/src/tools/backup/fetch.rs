@@ -1,6 +1,6 @@
 //! `backup fetch`: writes the decrypted files of a set into a directory.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::tools::backup::snapshot;
 use kopsrun_backup::{BackupSet, DecryptionKeys};
 use kopsrun_safe_types::foreign::JoinName;
@@ -16,9 +16,9 @@ pub fn fetch(
     to: &Path,
     nodes: &[String],
     keys: &DecryptionKeys,
-) -> Result<Vec<PathBuf>, StepFailure> {
+) -> Result<Vec<PathBuf>, OperationError> {
     let failed =
-        |path: &Path, error: io::Error| StepFailure::new(format!("{}: {error}", path.display()));
+        |path: &Path, error: io::Error| OperationError::new(format!("{}: {error}", path.display()));
     DirBuilder::new()
         .recursive(true)
         .mode(0o700)
@@ -30,7 +30,7 @@ pub fn fetch(
         let path = to.entry(name);
         copy(from, &path).map_err(|e| failed(&path, e))?;
         written.push(path);
-        Ok::<_, StepFailure>(())
+        Ok::<_, OperationError>(())
     };
 
     if nodes.is_empty()

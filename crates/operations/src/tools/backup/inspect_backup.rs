@@ -1,6 +1,6 @@
 //! `backup diff` and `backup cat`: read the contents of snapshots without starting an etcd.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::etcd::status;
 use crate::hint::suggest_command;
@@ -16,14 +16,18 @@ pub fn diff(
     first: &BackupSet,
     second: &BackupSet,
     keys: &DecryptionKeys,
-) -> Result<BTreeMap<String, ResourceDifference>, StepFailure> {
+) -> Result<BTreeMap<String, ResourceDifference>, OperationError> {
     let first = open(first, keys)?;
     let second = open(second, keys)?;
-    objects::diff(first.path(), second.path()).map_err(|why| StepFailure::new(why.to_string()))
+    objects::diff(first.path(), second.path()).map_err(|why| OperationError::new(why.to_string()))
 }
 
 /// Reads one key of a set. `key` is the name in etcd, with or without the prefix `/registry/`.
-pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEntry, StepFailure> {
+pub fn cat(
+    set: &BackupSet,
+    key: &str,
+    keys: &DecryptionKeys,
+) -> Result<LatestEntry, OperationError> {
     let opened = open(set, keys)?;
     let bare = key.trim_start_matches('/');
     let wanted = [
@@ -34,10 +38,10 @@ pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEn
     let wanted = wanted.map(String::into_bytes);
 
     let looked = objects::find(opened.path(), &wanted);
-    match looked.map_err(|why| StepFailure::new(why.to_string()))? {
+    match looked.map_err(|why| OperationError::new(why.to_string()))? {
         ObjectLookup::Found(entry) => Ok(*entry),
         ObjectLookup::Near(near) => {
-            let failure = StepFailure::new(format!("{} has no key {key}", set.manifest.set));
+            let failure = OperationError::new(format!("{} has no key {key}", set.manifest.set));
             Err(match near.as_slice() {
                 [] => failure.hint(
                     suggest_command("list its resources", "kopsrun backup show")
@@ -55,27 +59,27 @@ pub fn cat(set: &BackupSet, key: &str, keys: &DecryptionKeys) -> Result<LatestEn
 pub async fn diff_live(
     site: &ClusterSite,
     set: &BackupSet,
-) -> Result<BTreeMap<String, ResourceDifference>, StepFailure> {
+) -> Result<BTreeMap<String, ResourceDifference>, OperationError> {
     let now = status::open(site).await?.0.list_key_revisions().await?;
     let set = set.clone();
     let keys = site.backup_keys.clone();
     let compare = move || {
         objects::diff_revisions(open(&set, &keys)?.path(), now)
-            .map_err(|why| StepFailure::new(why.to_string()))
+            .map_err(|why| OperationError::new(why.to_string()))
     };
     tokio::task::spawn_blocking(compare)
         .await
-        .map_err(|why| StepFailure::new(why.to_string()))?
+        .map_err(|why| OperationError::new(why.to_string()))?
 }
 
-pub(super) fn require_snapshot(set: &BackupSet) -> Result<&SnapshotManifest, StepFailure> {
+pub(super) fn require_snapshot(set: &BackupSet) -> Result<&SnapshotManifest, OperationError> {
     set.manifest.snapshot.as_ref().ok_or_else(|| {
-        StepFailure::new(format!("{} has no etcd snapshot", set.manifest.set)).hint(
+        OperationError::new(format!("{} has no etcd snapshot", set.manifest.set)).hint(
             suggest_command("see which sets have a snapshot", "kopsrun backup list"),
         )
     })
 }
 
-pub(super) fn open(set: &BackupSet, keys: &DecryptionKeys) -> Result<PlainFile, StepFailure> {
+pub(super) fn open(set: &BackupSet, keys: &DecryptionKeys) -> Result<PlainFile, OperationError> {
     Ok(snapshot::open(set, require_snapshot(set)?, keys)?)
 }

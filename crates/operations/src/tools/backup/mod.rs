@@ -17,7 +17,7 @@ pub(crate) mod unpacked_set;
 pub(crate) use drill_api_server::read_set_encryption;
 pub use drill_api_server::trial_start;
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::certs::etcd_files::{self, EtcdFileScope};
 use crate::facts::cluster_identity;
@@ -42,7 +42,7 @@ pub async fn create(
     site: &ClusterSite,
     what: &CreateBackupOptions,
     sink: &dyn EventSink,
-) -> Result<BackupSet, StepFailure> {
+) -> Result<BackupSet, OperationError> {
     let (etcd, source) = snapshot::choose(site, sink).await?;
     let namespace = etcd.get(kube_object::KUBE_SYSTEM).await.ok().flatten();
     let uid = namespace.and_then(|value| kube_object::uid(&value));
@@ -62,7 +62,7 @@ pub(crate) async fn take_set(
     origin: SnapshotSource<'_>,
     kube_system_uid: Option<String>,
     sink: &dyn EventSink,
-) -> Result<BackupSet, StepFailure> {
+) -> Result<BackupSet, OperationError> {
     let roles = site.roles();
     let (workers, servers): (Vec<&String>, Vec<&String>) =
         what.hosts.iter().partition(|host| roles(host).is_worker());
@@ -106,7 +106,7 @@ async fn read_sources(
 
     let connected = connected.into_iter().map(|result| {
         result.map_err(|why| {
-            let StepFailure { message, hints } = why.into();
+            let OperationError { message, hints } = why.into();
             RemoteHostError {
                 message,
                 hints: list_texts(&hints),

@@ -1,7 +1,7 @@
 //! `backup prune`: removes the sets that the retention policy doesn't keep, in each location
 //! separately. It never removes another cluster's sets, and never too many verified ones.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::run_identity::lock_machines;
 use crate::facts::backup_catalog::{self, LocationListing};
@@ -42,14 +42,14 @@ impl PrunePlan {
 pub async fn plan_prune(
     site: &ClusterSite,
     policy: &RetentionPolicy,
-) -> Result<(Vec<PrunePlan>, Vec<StepFailure>), StepFailure> {
+) -> Result<(Vec<PrunePlan>, Vec<OperationError>), OperationError> {
     if (RetentionPolicy {
         verified: 0,
         ..*policy
     }) == RetentionPolicy::default()
     {
         return Err(
-            StepFailure::new("no retention policy was given").hint(suggest_options(
+            OperationError::new("no retention policy was given").hint(suggest_options(
                 "for example",
                 "--keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12",
             )),
@@ -57,7 +57,7 @@ pub async fn plan_prune(
     }
 
     let meant = cluster_identity::expected_cluster(site).await?.ok_or_else(|| {
-        StepFailure::new("can't tell which backup sets belong to this cluster: it is unreachable and unknown to this controller")
+        OperationError::new("can't tell which backup sets belong to this cluster: it is unreachable and unknown to this controller")
             .hint(suggest_command("when the cluster is reachable, a new backup records its identity", "kopsrun backup create"))
     })?;
 
@@ -79,7 +79,7 @@ async fn decide_on_intact_sets(
     mut listing: LocationListing,
     policy: &RetentionPolicy,
     meant: &KnownCluster,
-) -> Result<PrunePlan, StepFailure> {
+) -> Result<PrunePlan, OperationError> {
     let here = || Arc::new(store::DirectoryStore::new(site.backups.path.clone())) as _;
     let place = listing.store.clone().unwrap_or_else(here);
     let mut intact = BTreeSet::new();
@@ -101,7 +101,7 @@ async fn decide_on_intact_sets(
         let path = set.dir.clone();
         let wrong = store::check(place.as_ref(), set).await;
         let wrong =
-            wrong.map_err(|why| StepFailure::new(format!("{}: {name}: {why}", place.name())))?;
+            wrong.map_err(|why| OperationError::new(format!("{}: {name}: {why}", place.name())))?;
         listing = plan.location_listing;
         if wrong.is_empty() {
             intact.insert(name);
@@ -159,10 +159,10 @@ pub async fn remove(
     site: &ClusterSite,
     all: &[PrunePlan],
     holder: &LockHolder,
-) -> Result<Vec<PruneResult>, StepFailure> {
+) -> Result<Vec<PruneResult>, OperationError> {
     // Hold the lock, so that nothing is restored from a set while it is being removed.
     let _lock = lock_machines(site, holder).await.map_err(|error| {
-        StepFailure::new(error.to_string()).hint("wait for that run to finish, or stop it")
+        OperationError::new(error.to_string()).hint("wait for that run to finish, or stop it")
     })?;
 
     let mut result = Vec::new();

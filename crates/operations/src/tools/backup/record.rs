@@ -4,7 +4,7 @@
 //! These files are stored in the nodes' archives, below a directory that no node has. So they are
 //! encrypted with the archives, which matters because a manifest may contain a Secret.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::copy_binary::SHA256;
@@ -69,11 +69,11 @@ pub(crate) struct ClusterSoftware {
 }
 
 impl InstalledSoftware {
-    pub(crate) async fn read_from_host(remote: &RemoteHost) -> Result<Self, StepFailure> {
+    pub(crate) async fn read_from_host(remote: &RemoteHost) -> Result<Self, OperationError> {
         Self::read_if(remote, ":").await
     }
 
-    async fn read_if(remote: &RemoteHost, condition: &str) -> Result<Self, StepFailure> {
+    async fn read_if(remote: &RemoteHost, condition: &str) -> Result<Self, OperationError> {
         let script = format!("{condition}\n{SHA256}\n{READ_NODE}");
         Ok(Self::parse(&remote.script(&script).await?))
     }
@@ -175,7 +175,7 @@ fn json_file(path: &str, content: &impl Serialize) -> (String, Vec<u8>) {
     (path.to_owned(), content)
 }
 
-async fn read_cluster(site: &ClusterSite) -> Result<ClusterSoftware, StepFailure> {
+async fn read_cluster(site: &ClusterSite) -> Result<ClusterSoftware, OperationError> {
     let kube = node::open(site).await?;
     let mut configuration = BTreeMap::new();
     for (name, key) in CONFIG_MAPS {
@@ -192,7 +192,7 @@ async fn read_cluster(site: &ClusterSite) -> Result<ClusterSoftware, StepFailure
 /// Returns the digest of each image that runs in kube-system.
 pub(crate) async fn read_images(
     kube: &KubeClient,
-) -> Result<BTreeMap<String, String>, StepFailure> {
+) -> Result<BTreeMap<String, String>, OperationError> {
     let digest = |container: &Json| {
         // An imported image has only the id of its configuration, which can't be compared with a
         // registry's digest.

@@ -3,7 +3,7 @@
 
 use super::drill;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use kopsrun_backup::{KeyDirectory, SetEncryption};
 use kopsrun_journal::EventSink;
 
@@ -11,7 +11,7 @@ use kopsrun_journal::EventSink;
 pub(crate) async fn take_verified(
     cx: &RunContext,
     hosts: Vec<String>,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let site = &cx.site;
     let options = super::CreateBackupOptions {
         hosts,
@@ -20,7 +20,7 @@ pub(crate) async fn take_verified(
     };
     let set = super::create(site, &options, cx).await?;
     if let Some(missing) = set.manifest.missing.first() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the backup set lacks the files of {}: {}",
             missing.node, missing.reason
         )));
@@ -34,7 +34,7 @@ pub(crate) async fn take_verified(
 pub(crate) fn choose_encryption(
     site: &ClusterSite,
     sink: &dyn EventSink,
-) -> Result<SetEncryption, StepFailure> {
+) -> Result<SetEncryption, OperationError> {
     let keys = &site.backup_keys;
     if let Some(passphrase) = &keys.passphrase {
         return Ok(SetEncryption::Passphrase(passphrase.clone()));
@@ -49,7 +49,7 @@ pub(crate) fn choose_encryption(
     let own = keys
         .own
         .as_ref()
-        .ok_or_else(|| StepFailure::new("there is no key to encrypt the backup set"))?;
+        .ok_or_else(|| OperationError::new("there is no key to encrypt the backup set"))?;
     Ok(match own.read_choice()? {
         // The controller doesn't have those recipients' secret keys, so it adds itself as one more.
         Some(SetEncryption::Recipients(others)) => {
@@ -64,7 +64,7 @@ pub(crate) fn choose_encryption(
 pub fn create_identity(
     own: &KeyDirectory,
     sink: &dyn EventSink,
-) -> Result<SetEncryption, StepFailure> {
+) -> Result<SetEncryption, OperationError> {
     let identities = own.create_identity()?;
     sink.warn(None, format!(
             "NEW BACKUP KEY in {}: copy it now to a place outside the controller and the cluster, such as a password manager. \

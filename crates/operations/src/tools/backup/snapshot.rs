@@ -1,7 +1,7 @@
 //! `etcd snapshot`, which chooses a member and reports the state of the cluster, and
 //! `backup verify`, which checks that a backup set is undamaged.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::cluster_identity;
 use crate::facts::etcd::stored_data;
@@ -19,7 +19,7 @@ pub async fn take(
     site: &ClusterSite,
     seal: &SetEncryption,
     sink: &dyn EventSink,
-) -> Result<BackupSet, StepFailure> {
+) -> Result<BackupSet, OperationError> {
     let (etcd, source) = choose(site, sink).await?;
     let (set, _) = tokio::join!(
         snapshot::take_with_encryption(&site.backups, &etcd, &source, seal, sink),
@@ -33,7 +33,7 @@ pub async fn import(
     site: &ClusterSite,
     file: PathBuf,
     seal: SetEncryption,
-) -> Result<BackupSet, StepFailure> {
+) -> Result<BackupSet, OperationError> {
     let remotes = status::remotes(site).await;
     let members = join_all(remotes.iter().map(stored_data::read_identity)).await;
     let disks: Vec<_> = members.into_iter().flatten().flatten().collect();
@@ -41,7 +41,7 @@ pub async fn import(
     let root = site.backups.clone();
     let imported =
         tokio::task::spawn_blocking(move || snapshot::import(&root, &file, &disks, &seal)).await;
-    Ok(imported.map_err(|error| StepFailure::new(error.to_string()))??)
+    Ok(imported.map_err(|error| OperationError::new(error.to_string()))??)
 }
 
 /// Connects to etcd and chooses the member from which to take a snapshot. Reports unreachable
@@ -49,7 +49,7 @@ pub async fn import(
 pub(crate) async fn choose(
     site: &ClusterSite,
     sink: &dyn EventSink,
-) -> Result<(EtcdCluster, SnapshotMember), StepFailure> {
+) -> Result<(EtcdCluster, SnapshotMember), OperationError> {
     let (etcd, closed) = status::open(site).await?;
     status::warn_of_closed_hosts(&closed, sink);
     let view = status::after_election(&etcd).await?;
@@ -80,12 +80,12 @@ async fn source(
     etcd: &EtcdCluster,
     view: &ClusterView,
     sink: &dyn EventSink,
-) -> Result<SnapshotMember, StepFailure> {
+) -> Result<SnapshotMember, OperationError> {
     let chosen = SnapshotMember::choose_member(etcd, view, sink).await;
     let chosen =
         chosen.map_err(|difference| corruption::refuse_without_majority(&difference, view))?;
     chosen.ok_or_else(|| {
-        let failure = StepFailure::new("no etcd member answers, so no snapshot can be taken");
+        let failure = OperationError::new("no etcd member answers, so no snapshot can be taken");
         view.members
             .iter()
             .fold(failure, |f, s| f.hint(describe_unhealthy(s)))
@@ -139,10 +139,10 @@ pub fn verify(set: &BackupSet, keys: &DecryptionKeys) -> SnapshotVerdict {
 pub(crate) fn verify_and_open(
     set: &BackupSet,
     keys: &DecryptionKeys,
-) -> Result<PlainFile, StepFailure> {
+) -> Result<PlainFile, OperationError> {
     let verdict = verify(set, keys);
     if !verdict.wrong.is_empty() {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{} can't be restored: {}",
             set.manifest.set,
             verdict.wrong.join("; ")
@@ -150,7 +150,7 @@ pub(crate) fn verify_and_open(
     }
 
     let Some(snapshot_manifest) = &set.manifest.snapshot else {
-        return Err(StepFailure::new("the backup set has no etcd snapshot"));
+        return Err(OperationError::new("the backup set has no etcd snapshot"));
     };
     Ok(open(set, snapshot_manifest, keys)?)
 }

@@ -2,7 +2,7 @@
 
 use super::record::{self, CONFIG_MAPS, ClusterSoftware, InstalledSoftware};
 use super::snapshot;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::settings;
 use crate::hint::suggest_command;
 use kopsrun_backup::manifest::{EntryKind, NodeArchive, SnapshotManifest};
@@ -46,12 +46,12 @@ impl UnpackedSet {
         set: BackupSet,
         node: String,
         keys: DecryptionKeys,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let archives = set.manifest.control_planes(std::slice::from_ref(&node));
         let archive = archives.into_iter().find(|archive| archive.node == node);
         let Some((archive, snapshot)) = archive.zip(set.manifest.snapshot.clone()) else {
             let name = &set.manifest.set;
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{name} lacks the snapshot or the archive of {node}"
             )));
         };
@@ -60,7 +60,7 @@ impl UnpackedSet {
         let api_server = api_server.unwrap_or_default();
         tokio::task::spawn_blocking(move || Self::read(&set, &node, &snapshot, api_server, &keys))
             .await
-            .map_err(|error| StepFailure::new(error.to_string()))?
+            .map_err(|error| OperationError::new(error.to_string()))?
     }
 
     fn read(
@@ -69,7 +69,7 @@ impl UnpackedSet {
         snapshot_manifest: &SnapshotManifest,
         api_server: ApiServerFiles,
         keys: &DecryptionKeys,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let mut files = read_files(set, node, keys, &|_| true)?;
         // A symbolic link on the old machine becomes a regular file.
         for ApiServerFile {
@@ -106,13 +106,13 @@ fn read_files(
     node: &str,
     keys: &DecryptionKeys,
     is_wanted: &dyn Fn(&str) -> bool,
-) -> Result<ArchivedFiles, StepFailure> {
+) -> Result<ArchivedFiles, OperationError> {
     let (tar, listing) = set.read_verified_archive(node, keys)?;
     let entries = listing.files.iter();
     let mut files = ArchivedFiles::new();
     for entry in entries.filter(|entry| entry.kind == EntryKind::File && is_wanted(&entry.path)) {
         let content = archive::content(tar.path(), &entry.path)
-            .map_err(|error| StepFailure::new(format!("the archive of {node}: {error}")))?;
+            .map_err(|error| OperationError::new(format!("the archive of {node}: {error}")))?;
         let mode = u32::from_str_radix(&entry.mode, 8).unwrap_or(0o600) & 0o777;
         files.insert(entry.path.to_string(), ArchivedFile { content, mode });
     }
@@ -154,7 +154,7 @@ fn read_document(
     snapshot: &Path,
     name: &str,
     key: &str,
-) -> Result<Option<Json>, StepFailure> {
+) -> Result<Option<Json>, OperationError> {
     let what = format!("the ConfigMap {name}");
     if let Some(text) = recorded.configuration.get(name) {
         return parse_mapping(text.as_bytes(), &what).map(Some);
@@ -162,7 +162,8 @@ fn read_document(
 
     let stored = format!("/registry/configmaps/kube-system/{name}").into_bytes();
     let found = objects::find(snapshot, &[stored]);
-    let ObjectLookup::Found(entry) = found.map_err(|error| StepFailure::new(error.to_string()))?
+    let ObjectLookup::Found(entry) =
+        found.map_err(|error| OperationError::new(error.to_string()))?
     else {
         return Ok(None);
     };
@@ -170,9 +171,9 @@ fn read_document(
     text.map(|text| parse_mapping(&text, &what)).transpose()
 }
 
-pub(crate) fn parse_mapping(text: &[u8], what: &str) -> Result<Json, StepFailure> {
+pub(crate) fn parse_mapping(text: &[u8], what: &str) -> Result<Json, OperationError> {
     settings::parse_document(text).ok_or_else(|| {
-        StepFailure::new(format!("{what} in the backup set is not a YAML mapping"))
+        OperationError::new(format!("{what} in the backup set is not a YAML mapping"))
             .hint(suggest_command("choose another set", "kopsrun backup list"))
     })
 }

@@ -2,7 +2,7 @@
 //! for each image.
 
 use super::image_name::ImageName;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::platform::MachinePlatform;
 use crate::hint::suggest_command;
 use kopsrun_backup::archive::digest;
@@ -43,9 +43,9 @@ pub(super) struct BundleArchive {
 
 impl BundleArchive {
     /// Reads only the manifest.
-    pub(super) fn open(path: &Path) -> Result<Self, StepFailure> {
+    pub(super) fn open(path: &Path) -> Result<Self, OperationError> {
         let manifest = read_manifest(path).map_err(|why| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{} can't be read as a bundle: {why}",
                 path.display()
             ))
@@ -90,11 +90,11 @@ impl BundleArchive {
 
     /// Writes all files into `dir`, and compares each with its hash. Only these copies are used
     /// afterwards.
-    pub(super) fn unpack(&self, dir: &Path) -> Result<(), StepFailure> {
+    pub(super) fn unpack(&self, dir: &Path) -> Result<(), OperationError> {
         let failed = |error: io::Error| {
             let path = self.path.display();
             let dir = dir.display();
-            StepFailure::new(format!("{path} can't be unpacked into {dir}: {error}"))
+            OperationError::new(format!("{path} can't be unpacked into {dir}: {error}"))
                 .hint("check that the bundle was copied completely, and that the controller has space for it")
         };
 
@@ -109,7 +109,7 @@ impl BundleArchive {
             let copied = entry.and_then(|mut entry| io::copy(&mut entry, &mut File::create(&to)?));
             let (sha256, _) = copied.and_then(|_| digest(&to)).map_err(failed)?;
             if sha256 != file.sha256 {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "the bundle {} is damaged: {} doesn't match its SHA-256 hash",
                     self.path.display(),
                     file.name

@@ -4,7 +4,7 @@
 use super::image_name::ImageName;
 use super::image_store::LOCAL_FLAG;
 use super::supply::refuse_platform;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::copy_binary::{self, SHA256};
 use crate::facts::platform::MachinePlatform;
 use crate::facts::proxy::ProxyEnvironment;
@@ -31,7 +31,7 @@ impl ConnectedMachine {
         proxy: ProxyEnvironment,
         repository: &str,
         minor: &str,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         let platform = MachinePlatform::read_from(&remote).await?;
         let platform = platform.ok_or_else(|| refuse_platform(&remote.name))?;
         let directory = remote
@@ -56,12 +56,12 @@ impl ConnectedMachine {
         })
     }
 
-    pub(super) async fn remove_directory(&self) -> Result<(), StepFailure> {
+    pub(super) async fn remove_directory(&self) -> Result<(), OperationError> {
         self.call("remove_work").await.map(drop)
     }
 
     /// Runs `line`, which may call the functions of `download.sh`. Returns the printed lines.
-    async fn call(&self, line: &str) -> Result<Vec<String>, StepFailure> {
+    async fn call(&self, line: &str) -> Result<Vec<String>, OperationError> {
         let functions = include_str!("download.sh");
         let script = [&self.settings, SHA256, LOCAL_FLAG, functions, line].join("\n");
         let printed = self
@@ -75,7 +75,7 @@ impl ConnectedMachine {
         Ok(printed.lines().map(str::to_owned).collect())
     }
 
-    pub(super) async fn list_versions(&self) -> Result<Vec<ReleaseVersion>, StepFailure> {
+    pub(super) async fn list_versions(&self) -> Result<Vec<ReleaseVersion>, OperationError> {
         let lines = self.call("list_versions").await?;
         Ok(lines
             .iter()
@@ -88,7 +88,7 @@ impl ConnectedMachine {
         &self,
         version: ReleaseVersion,
         others: &[String],
-    ) -> Result<Vec<FileName>, StepFailure> {
+    ) -> Result<Vec<FileName>, OperationError> {
         let others: Vec<String> = others.iter().map(|name| quote(name)).collect();
         let names = self
             .call(&format!("download_packages {version} {}", others.join(" ")))
@@ -100,18 +100,18 @@ impl ConnectedMachine {
     pub(super) async fn list_images(
         &self,
         configuration: &Json,
-    ) -> Result<Vec<ImageName>, StepFailure> {
+    ) -> Result<Vec<ImageName>, OperationError> {
         let text = quote(&configuration.to_string());
         let lines = self
             .call(&format!("printf %s {text} >kubeadm.yaml; list_images"))
             .await?;
         let names = lines.into_iter().map(ImageName::try_from);
-        names.collect::<Result<_, _>>().map_err(StepFailure::new)
+        names.collect::<Result<_, _>>().map_err(OperationError::new)
     }
 
     /// Configures the registry mirrors for downloads. `mirrors` has the format of
     /// `containerd_registries_mirrors`. A mirror that doesn't answer is skipped.
-    pub(super) async fn set_mirrors(&self, mirrors: &Json) -> Result<(), StepFailure> {
+    pub(super) async fn set_mirrors(&self, mirrors: &Json) -> Result<(), OperationError> {
         let mut script = "mkdir mirrors".to_owned();
         for registry in mirrors.as_array().into_iter().flatten() {
             let name = FileName::made_of(registry["prefix"].as_str().unwrap_or_default());
@@ -130,14 +130,14 @@ impl ConnectedMachine {
         &self,
         image: &ImageName,
         to: &Path,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         self.call(&format!("download_image {image} image.tar"))
             .await?;
         self.fetch_file("image.tar", to).await
     }
 
     /// Copies a file to the controller. `path` is relative to the work directory.
-    pub(super) async fn fetch_file(&self, path: &str, to: &Path) -> Result<(), StepFailure> {
+    pub(super) async fn fetch_file(&self, path: &str, to: &Path) -> Result<(), OperationError> {
         copy_binary::download_binary(&self.remote, &format!("{}/{path}", self.directory), to).await
     }
 }

@@ -1,7 +1,7 @@
 //! The images that a node's containerd has for Kubernetes.
 
 use super::image_name::ImageName;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::tagged_playbook::WITH_RUNTIME_PROXY;
 use crate::facts::copy_binary;
 use kopsrun_cluster::{RemoteHost, quote};
@@ -23,7 +23,7 @@ pub(super) struct NodeImageStore<'a> {
 
 impl NodeImageStore<'_> {
     /// Lists the node's images with their digests.
-    pub(super) async fn list_images(self) -> Result<BTreeMap<ImageName, String>, StepFailure> {
+    pub(super) async fn list_images(self) -> Result<BTreeMap<ImageName, String>, OperationError> {
         let table = self
             .remote
             .command(&["ctr", "-n", "k8s.io", "images", "list"])
@@ -40,7 +40,7 @@ impl NodeImageStore<'_> {
         self,
         image: &ImageName,
         archive: &Path,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let what = format!("Import {image}");
         let import = self.build_command("import", "-");
         Ok(self.remote.pipe_from(&what, archive, &import).await?)
@@ -50,7 +50,7 @@ impl NodeImageStore<'_> {
         self,
         image: &ImageName,
         to: &Path,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let export = self.build_command("export", &format!("- {image}"));
         let task = self
             .remote
@@ -75,7 +75,7 @@ impl NodeImageStore<'_> {
         images: &[&ImageName],
         target: Self,
         count: impl Fn(u64) + Send + Sync,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let names: Vec<_> = images.iter().map(ToString::to_string).collect();
         let names = names.join(" ");
         let export = self.build_command("export", &format!("- {names}"));

@@ -11,7 +11,7 @@ pub(crate) mod peer_images;
 pub(crate) mod supply;
 mod wanted_content;
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::proxy::{self, ProxyEnvironment};
 use crate::facts::spec::ClusterSpec;
@@ -61,7 +61,7 @@ pub async fn create_bundle(
     options: &BundleOptions,
     sink: &dyn EventSink,
     stop: &CancellationToken,
-) -> Result<BundleSummary, StepFailure> {
+) -> Result<BundleSummary, OperationError> {
     let wanted = WantedContent::read(site, &ClusterSpec::read(site)?, options)?;
     for image in &wanted.images.always_pulled {
         let text = format!(
@@ -96,7 +96,7 @@ pub async fn create_bundle(
         if let Err(why) = machine.remove_directory().await {
             emit_note(sink, MessageLevel::Warning, why.message);
         }
-        let manifest = manifest.unwrap_or_else(|| Err(StepFailure::stopped_by_operator()))?;
+        let manifest = manifest.unwrap_or_else(|| Err(OperationError::stopped_by_operator()))?;
         write_archive(manifest, &collected, &directory)
     };
     let creation = creation.await;
@@ -109,8 +109,8 @@ fn emit_note(sink: &dyn EventSink, level: MessageLevel, text: String) {
     sink.emit(RunEvent::Note { level, text, host });
 }
 
-fn file_failure(path: &Path, error: &std::io::Error) -> StepFailure {
-    StepFailure::new(format!("{}: {error}", path.display()))
+fn file_failure(path: &Path, error: &std::io::Error) -> OperationError {
+    OperationError::new(format!("{}: {error}", path.display()))
 }
 
 async fn download_content(
@@ -118,11 +118,11 @@ async fn download_content(
     wanted: &WantedContent,
     into: &Path,
     sink: &dyn EventSink,
-) -> Result<BundleManifest, StepFailure> {
+) -> Result<BundleManifest, OperationError> {
     let describe = |name: FileName, image: Option<ImageName>| {
         let path = into.entry(&name);
         let (sha256, _) = digest(&path).map_err(|error| file_failure(&path, &error))?;
-        Ok::<_, StepFailure>(BundleFile {
+        Ok::<_, OperationError>(BundleFile {
             name,
             sha256,
             image,
@@ -178,7 +178,7 @@ fn write_archive(
     manifest: BundleManifest,
     from: &Path,
     directory: &Path,
-) -> Result<BundleSummary, StepFailure> {
+) -> Result<BundleSummary, OperationError> {
     let version = format!("v{}", manifest.version);
     let platform = manifest.platform.to_string();
     let path = directory.entry(format!(

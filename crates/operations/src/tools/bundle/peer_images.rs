@@ -3,7 +3,7 @@
 use super::image_name::ImageName;
 use super::image_store::NodeImageStore;
 use crate::engine::groups;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::{copy_binary, node};
 use futures::future::join_all;
 use kopsrun_backup::progress::ProgressMeter;
@@ -46,7 +46,7 @@ impl PeerImages<'_> {
         &self,
         remote: &RemoteHost,
         wanted: &BTreeSet<ImageName>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let store = self.store_of(remote);
         let present = store.list_images().await?;
         let mut missing: Vec<_> = wanted.iter().collect();
@@ -67,7 +67,7 @@ impl PeerImages<'_> {
                 }
                 let (peer, file) = self.fetch_image(&peers, image).await?;
                 store.import_archive(image, &file).await?;
-                Ok::<_, StepFailure>(peer)
+                Ok::<_, OperationError>(peer)
             };
             let (level, outcome) = match copied.await {
                 Ok(peer) => (MessageLevel::Info, format!("it was copied from {peer}")),
@@ -173,13 +173,13 @@ impl PeerImages<'_> {
         &self,
         peers: &'p [ImagePeer],
         image: &ImageName,
-    ) -> Result<(&'p str, PathBuf), StepFailure> {
+    ) -> Result<(&'p str, PathBuf), OperationError> {
         let digest_of = |peer: &'p ImagePeer| peer.digests.get(image).map(String::as_str);
         let offers: Vec<_> = peers
             .iter()
             .map(|peer| (peer.is_control_plane, digest_of(peer)))
             .collect();
-        let (index, digest) = choose_source(&offers).map_err(StepFailure::new)?;
+        let (index, digest) = choose_source(&offers).map_err(OperationError::new)?;
         let peer = &peers[index];
 
         let name = format!("image-{}-{image}.tar", peer.remote.name);
@@ -194,7 +194,7 @@ impl PeerImages<'_> {
         if !peer.is_control_plane && !holds_only(&file, image, digest).unwrap_or(false) {
             fs::remove_file(&file).ok();
             let peer = &peer.remote.name;
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{peer} sent something other than this image"
             )));
         }

@@ -6,7 +6,7 @@ use super::image_store::NodeImageStore;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::variables;
-use crate::engine::{RunContext, StepFailure};
+use crate::engine::{OperationError, RunContext};
 use crate::facts::copy_binary;
 use crate::facts::platform::MachinePlatform;
 use crate::hint::suggest_command;
@@ -92,22 +92,22 @@ impl BundleSupply {
         self.0.iter().find(|bundle| bundle.host == host)
     }
 
-    pub(crate) async fn copy_packages(&self, site: &ClusterSite) -> Result<(), StepFailure> {
+    pub(crate) async fn copy_packages(&self, site: &ClusterSite) -> Result<(), OperationError> {
         let copies = self.0.iter().map(|bundle| bundle.copy_packages(site));
         run_limited(copies.collect(), HOSTS_AT_ONCE).await
     }
 
     /// Imports the missing images on all hosts. containerd must be running.
-    pub(crate) async fn import_images(&self, site: &ClusterSite) -> Result<(), StepFailure> {
+    pub(crate) async fn import_images(&self, site: &ClusterSite) -> Result<(), OperationError> {
         let imports = self.0.iter().map(|bundle| bundle.import_images(site));
         run_limited(imports.collect(), HOSTS_AT_ONCE).await
     }
 }
 
 async fn run_limited(
-    transfers: Vec<impl Future<Output = Result<(), StepFailure>>>,
+    transfers: Vec<impl Future<Output = Result<(), OperationError>>>,
     at_once: usize,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     stream::iter(transfers)
         .buffer_unordered(at_once)
         .try_collect()
@@ -130,7 +130,7 @@ impl HostBundle {
 
     /// Copies the packages to the host, but installs nothing. The script `install` is written last,
     /// so a directory that has it is complete.
-    pub(crate) async fn copy_packages(&self, site: &ClusterSite) -> Result<(), StepFailure> {
+    pub(crate) async fn copy_packages(&self, site: &ClusterSite) -> Result<(), OperationError> {
         let remote = &site.host(&self.host).await?;
         let dir = self.directory();
         let manifest = &self.archive.manifest;
@@ -165,7 +165,7 @@ impl HostBundle {
     }
 
     /// Imports the images that the host lacks. containerd must be running.
-    pub(crate) async fn import_images(&self, site: &ClusterSite) -> Result<(), StepFailure> {
+    pub(crate) async fn import_images(&self, site: &ClusterSite) -> Result<(), OperationError> {
         let store = NodeImageStore {
             remote: &site.host(&self.host).await?,
             architecture: &self.archive.manifest.platform.architecture,
@@ -216,14 +216,14 @@ fn find_bundle(
     }))
 }
 
-pub(super) fn refuse_platform(host: &str) -> StepFailure {
-    StepFailure::new(format!(
+pub(super) fn refuse_platform(host: &str) -> OperationError {
+    OperationError::new(format!(
         "{host}: bundles need a distribution with apt or dnf"
     ))
 }
 
 /// Opens the bundle at `path`, or all `*.tar` files if `path` is a directory.
-fn open_bundles(path: &Path) -> Result<Vec<BundleArchive>, StepFailure> {
+fn open_bundles(path: &Path) -> Result<Vec<BundleArchive>, OperationError> {
     let Ok(entries) = fs::read_dir(path) else {
         return Ok(vec![BundleArchive::open(path)?]);
     };
@@ -235,7 +235,7 @@ fn open_bundles(path: &Path) -> Result<Vec<BundleArchive>, StepFailure> {
             "`kube_bundle` names {}, which has no *.tar file",
             path.display()
         );
-        return Err(StepFailure::new(why).hint(suggest_command(
+        return Err(OperationError::new(why).hint(suggest_command(
             "create a bundle on a connected machine",
             "kopsrun bundle",
         )));
@@ -248,7 +248,7 @@ fn choose_bundle<'a>(
     host: &str,
     platform: &MachinePlatform,
     wanted: BundleVersion<'_>,
-) -> Result<&'a BundleArchive, StepFailure> {
+) -> Result<&'a BundleArchive, OperationError> {
     let (BundleVersion::Required(version) | BundleVersion::Preferred(version)) = wanted;
     let version = version.trim_start_matches('v');
     let mut usable = bundles
@@ -263,7 +263,7 @@ fn choose_bundle<'a>(
     };
 
     exact.or(other).ok_or_else(|| {
-        let failure = StepFailure::new(format!(
+        let failure = OperationError::new(format!(
             "{host} needs a bundle with v{version} for {platform}"
         ));
         let found = bundles.iter().map(|BundleArchive { path, manifest }| {
@@ -274,7 +274,7 @@ fn choose_bundle<'a>(
                 manifest.platform
             )
         });
-        found.fold(failure, StepFailure::hint).hint(
+        found.fold(failure, OperationError::hint).hint(
             suggest_command(
                 "create it on a connected machine of that kind",
                 "kopsrun bundle --to",

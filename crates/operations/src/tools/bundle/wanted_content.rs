@@ -2,7 +2,7 @@
 
 use super::BundleOptions;
 use super::image_name::{ContainerImages, ImageName};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
 use crate::facts::package_manager;
@@ -43,9 +43,9 @@ impl WantedContent {
         site: &ClusterSite,
         spec: &ClusterSpec,
         options: &BundleOptions,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         if options.host != "localhost" && !site.inventory.has_host(&options.host) {
-            let why = StepFailure::new(format!("{} is not in the inventory", options.host));
+            let why = OperationError::new(format!("{} is not in the inventory", options.host));
             return Err(why.suggest(&options.host, &site.inventory.hosts()));
         }
 
@@ -87,10 +87,10 @@ impl WantedContent {
     pub(super) fn choose_version(
         &self,
         offered: &[ReleaseVersion],
-    ) -> Result<ReleaseVersion, StepFailure> {
+    ) -> Result<ReleaseVersion, OperationError> {
         newest_matching(&self.version, offered).ok_or_else(|| {
             let wanted: Vec<String> = self.version.iter().map(u32::to_string).collect();
-            let why = StepFailure::new(format!("no package source offers kubeadm {}", wanted.join(".")));
+            let why = OperationError::new(format!("no package source offers kubeadm {}", wanted.join(".")));
             match newest_matching(&self.version[..2], offered) {
                 Some(newest) => why.hint(format!("the newest release of {} is v{newest}", self.minor())),
                 None => why.hint("check the version, and that the connected machine reaches `kube_package_repository`"),
@@ -120,7 +120,10 @@ impl WantedContent {
     }
 }
 
-fn list_own_images(spec: &ClusterSpec, extra: &[String]) -> Result<ContainerImages, StepFailure> {
+fn list_own_images(
+    spec: &ClusterSpec,
+    extra: &[String],
+) -> Result<ContainerImages, OperationError> {
     let mut images = ContainerImages::default();
     for file in spec.manifests() {
         images.collect_from(&read_manifest(file)?);
@@ -132,12 +135,12 @@ fn list_own_images(spec: &ClusterSpec, extra: &[String]) -> Result<ContainerImag
     for name in extra.iter().chain(balancer) {
         images
             .names
-            .insert(ImageName::try_from(name.clone()).map_err(StepFailure::new)?);
+            .insert(ImageName::try_from(name.clone()).map_err(OperationError::new)?);
     }
     Ok(images)
 }
 
-fn parse_version(text: &str) -> Result<Vec<u32>, StepFailure> {
+fn parse_version(text: &str) -> Result<Vec<u32>, OperationError> {
     let numbers = text
         .trim_start_matches('v')
         .split('.')
@@ -145,7 +148,9 @@ fn parse_version(text: &str) -> Result<Vec<u32>, StepFailure> {
     let numbers: Option<Vec<u32>> = numbers.collect();
     numbers
         .filter(|numbers| (2..=3).contains(&numbers.len()))
-        .ok_or_else(|| StepFailure::new(format!("'{text}' is not a version like v1.35 or v1.35.1")))
+        .ok_or_else(|| {
+            OperationError::new(format!("'{text}' is not a version like v1.35 or v1.35.1"))
+        })
 }
 
 fn newest_matching(wanted: &[u32], offered: &[ReleaseVersion]) -> Option<ReleaseVersion> {
@@ -155,9 +160,9 @@ fn newest_matching(wanted: &[u32], offered: &[ReleaseVersion]) -> Option<Release
 }
 
 /// Reads all YAML documents of the file into one JSON list.
-fn read_manifest(file: &Path) -> Result<Json, StepFailure> {
+fn read_manifest(file: &Path) -> Result<Json, OperationError> {
     let failed = |why: String| {
-        StepFailure::new(format!("the manifest {} can't be read: {why}", file.display()))
+        OperationError::new(format!("the manifest {} can't be read: {why}", file.display()))
             .hint("check `kube_network_manifest` and `kube_addon_manifests`; relative paths begin at the inventory")
     };
     let text = std::fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;

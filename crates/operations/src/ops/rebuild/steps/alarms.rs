@@ -2,7 +2,7 @@
 //! write to the new cluster, and nothing else would clear them.
 
 use super::RebuildContext;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::step::StepDefinition;
 use crate::facts::etcd::status;
 
@@ -12,7 +12,7 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
         .sentence("disarm the alarms of former members that the snapshot holds, then write a key")
 }
 
-async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
+async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError> {
     let etcd = status::open_through(&[rebuild_context
         .cx
         .site

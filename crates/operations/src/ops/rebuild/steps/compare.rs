@@ -1,7 +1,7 @@
 //! Compares the software of the new machines with that of the old ones.
 
 use super::RebuildContext;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::step::StepDefinition;
 use crate::ops::rebuild::differences::compare_software;
 use crate::tools::backup::record::InstalledSoftware;
@@ -18,7 +18,7 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
         )
 }
 
-async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
+async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError> {
     let recorded = &rebuild_context.contents.unpacked.software;
     let Some(usual) = recorded.get(&rebuild_context.contents.source_node) else {
         return Ok("the backup set has nothing to compare with".to_owned());

@@ -11,7 +11,7 @@ mod workloads;
 use super::set_contents::SetContents;
 use crate::engine;
 use crate::engine::step::StepDefinition;
-use crate::engine::{PlanPart, RunContext, StepFailure};
+use crate::engine::{OperationError, PlanPart, RunContext};
 use crate::facts::node::{self, api};
 use crate::facts::spec::ClusterSpec;
 use crate::facts::urls;
@@ -76,9 +76,9 @@ fn text(value: &Json) -> &str {
 
 impl RebuildContext {
     /// Returns the IP address of the first control-plane host, in the form that a URL needs.
-    fn init_address(&self) -> Result<String, StepFailure> {
+    fn init_address(&self) -> Result<String, OperationError> {
         let address = node::address(&self.cx.site, &self.init_host).ok_or_else(|| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{} has no IP address in the inventory",
                 self.init_host
             ))
@@ -89,7 +89,7 @@ impl RebuildContext {
 
     /// Connects to the API server of the first control-plane host. The endpoint and `--kubeconfig`
     /// are never used, because they may lead to another cluster.
-    async fn kube(&self) -> Result<KubeClient, StepFailure> {
+    async fn kube(&self) -> Result<KubeClient, OperationError> {
         api::connect_control_plane(&self.cx.site, &self.init_host).await
     }
 
@@ -99,7 +99,7 @@ impl RebuildContext {
         kube: &KubeClient,
         path: &str,
         change: &(dyn Fn(&mut Json) + Sync),
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let mut attempt = 0;
         while let Some(before) = kube.object(path).await? {
             let mut object = before.clone();
@@ -126,7 +126,7 @@ impl RebuildContext {
         Ok(())
     }
 
-    async fn delete_object(&self, path: &str) -> Result<(), StepFailure> {
+    async fn delete_object(&self, path: &str) -> Result<(), OperationError> {
         match self.kubectl(&["delete", "--raw", path], &Json::Null).await {
             Err(why) if why.message.contains("NotFound") => Ok(()),
             result => result,
@@ -135,7 +135,7 @@ impl RebuildContext {
 
     /// Runs kubectl on the first control-plane host. Callers pass `--raw` to avoid API discovery,
     /// which fails while the pods of aggregated APIs are down.
-    async fn kubectl(&self, words: &[&str], input: &Json) -> Result<(), StepFailure> {
+    async fn kubectl(&self, words: &[&str], input: &Json) -> Result<(), OperationError> {
         let server = format!("--server=https://{}:{PORT}", self.init_address()?);
         let start = [
             "kubectl",

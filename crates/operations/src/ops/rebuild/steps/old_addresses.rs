@@ -2,7 +2,7 @@
 //! Add-ons that work without kube-proxy have the API endpoint in their own settings.
 
 use super::{RebuildContext, text};
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::node;
 use crate::facts::settings::items;
 use crate::facts::urls;
@@ -14,7 +14,7 @@ use serde_json::json;
 pub(super) async fn warn_of_old_addresses(
     rebuild_context: &RebuildContext,
     kube: &KubeClient,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let old = &rebuild_context.contents.cluster;
     let host_of = |endpoint: &str| urls::host_and_port(endpoint).map(|(host, _)| host);
     let mut gone = old.addresses.clone();

@@ -4,7 +4,7 @@
 use super::{ETCD_DATA, RebuildContext};
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::host::list_matching;
 use crate::ops::restore_etcd::raised_revision;
 use crate::steps::create;
@@ -29,7 +29,7 @@ pub(super) fn step(host: &str) -> StepDefinition<RebuildContext> {
 
 /// Reports the step as done if the machine has etcd data and no unfinished restore. The machine was
 /// empty when this rebuild marked it, so any data on it comes from this set.
-async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
+async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, OperationError> {
     let remote = rebuild_context
         .cx
         .site
@@ -44,12 +44,12 @@ async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailur
     ))
 }
 
-async fn has_data(remote: &RemoteHost) -> Result<bool, StepFailure> {
+async fn has_data(remote: &RemoteHost) -> Result<bool, OperationError> {
     let database = remote.stat(&format!("{ETCD_DATA}/member/snap/db")).await?;
     Ok(database.is_some_and(|file| file.size > 0))
 }
 
-async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
+async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     let host = &rebuild_context.init_host;
     let snapshot = &rebuild_context.contents.snapshot_manifest;
     let remote = rebuild_context.cx.site.host(host).await?;
@@ -72,7 +72,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
         .nth(1)
         .and_then(|row| row.split_whitespace().nth(3)?.parse::<u64>().ok());
     let free = free.ok_or_else(|| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{host}: the free space in {ETCD_DATA} can't be read"
         ))
     })?;
@@ -81,7 +81,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
         .saturating_mul(SNAPSHOT_SIZE_FACTOR)
         .saturating_add(LOG_RESERVE);
     if free < needed >> 10 {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{host} has {} MiB free in {ETCD_DATA}, but the restore needs {} MiB",
             free >> 10,
             needed >> 20
@@ -137,7 +137,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
         }
     }
 
-    Err(StepFailure::new(format!(
+    Err(OperationError::new(format!(
         "{host} has no etcd image that can start from the data of etcd {version}"
     ))
     .hint(format!(

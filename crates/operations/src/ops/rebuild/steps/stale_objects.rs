@@ -7,7 +7,7 @@
 use super::old_addresses::warn_of_old_addresses;
 use super::{RebuildContext, text};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::node;
 use crate::facts::settings::merge_over;
 use crate::facts::spec::ClusterSpec;
@@ -32,7 +32,7 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
         .sentence("delete nodes that don't come back, keep labels, taints and pod CIDRs of the others, give kube-proxy the API endpoint")
 }
 
-async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
+async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, OperationError> {
     let kube = rebuild_context.kube().await?;
     let manifest = &rebuild_context.contents.set.manifest;
 
@@ -46,7 +46,7 @@ async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailur
         .and_then(|fingerprint| fingerprint.kube_system_uid.as_deref());
     if expected.is_some_and(|uid| namespace["metadata"]["uid"] != uid) {
         return Ok(StepCheck::Blocked(
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "the API server on {} doesn't serve the data of {}",
                 rebuild_context.init_host, manifest.set
             ))
@@ -63,7 +63,7 @@ async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailur
     ))
 }
 
-async fn run(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
+async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     let kube = rebuild_context.kube().await?;
     let staying = reset_nodes(rebuild_context, &kube).await?;
 
@@ -144,7 +144,7 @@ fn decide_fate(spec: &ClusterSpec, node: &Node) -> NodeFate {
 async fn reset_nodes(
     rebuild_context: &RebuildContext,
     kube: &KubeClient,
-) -> Result<BTreeSet<String>, StepFailure> {
+) -> Result<BTreeSet<String>, OperationError> {
     let mut staying = BTreeSet::from([rebuild_context.init_host.to_lowercase()]);
     for node in kube.nodes().await? {
         let name = node::name(&node);
@@ -238,7 +238,7 @@ fn set_server(map: &mut Json, endpoint: &str) {
 async fn wait_for_etcd_pod(
     rebuild_context: &RebuildContext,
     kube: &KubeClient,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let path = format!(
         "/api/v1/namespaces/kube-system/pods/etcd-{}",
         rebuild_context.init_host.to_lowercase()
@@ -253,7 +253,7 @@ async fn wait_for_etcd_pod(
         Ok(if is_done { Ok(()) } else { Err(String::new()) })
     };
     let on_timeout = |_| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the kubelet on {} has not registered the etcd pod",
             rebuild_context.init_host
         ))
@@ -276,7 +276,7 @@ async fn wait_for_etcd_pod(
 async fn write_mark(
     rebuild_context: &RebuildContext,
     kube: &KubeClient,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     // The restored data may contain the mark of an earlier rebuild.
     let earlier = kube.config_map("kube-system", MARK).await?;
     let exists = earlier.is_some();

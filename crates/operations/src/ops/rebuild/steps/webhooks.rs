@@ -6,7 +6,7 @@
 
 use super::{RebuildContext, text};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::settings::items;
 use crate::wording::count_of;
 use kopsrun_cluster::kube::{KubeClient, Pod, controller};
@@ -28,7 +28,7 @@ pub(super) fn enforce_step() -> StepDefinition<RebuildContext> {
 }
 
 /// Lists all mutating and validating webhook configurations, each with its API path.
-async fn list_configurations(kube: &KubeClient) -> Result<Vec<(String, Json)>, StepFailure> {
+async fn list_configurations(kube: &KubeClient) -> Result<Vec<(String, Json)>, OperationError> {
     let mut all = Vec::new();
     for kind in ["mutating", "validating"] {
         let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
@@ -48,7 +48,9 @@ async fn list_configurations(kube: &KubeClient) -> Result<Vec<(String, Json)>, S
 }
 
 /// Returns the number of all webhooks, and the number of those that have [`CONDITION`].
-async fn count_webhooks(rebuild_context: &RebuildContext) -> Result<(usize, usize), StepFailure> {
+async fn count_webhooks(
+    rebuild_context: &RebuildContext,
+) -> Result<(usize, usize), OperationError> {
     let all = list_configurations(&rebuild_context.kube().await?).await?;
     let webhooks = || {
         all.iter()
@@ -60,17 +62,17 @@ async fn count_webhooks(rebuild_context: &RebuildContext) -> Result<(usize, usiz
     Ok((webhooks().count(), webhooks().filter(is_exempt).count()))
 }
 
-async fn check_exempt(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
+async fn check_exempt(rebuild_context: &RebuildContext) -> Result<StepCheck, OperationError> {
     let (all, exempt) = count_webhooks(rebuild_context).await?;
     Ok(StepCheck::done_if(exempt == all, count_of(all, "webhook")))
 }
 
-async fn check_enforced(rebuild_context: &RebuildContext) -> Result<StepCheck, StepFailure> {
+async fn check_enforced(rebuild_context: &RebuildContext) -> Result<StepCheck, OperationError> {
     let (all, exempt) = count_webhooks(rebuild_context).await?;
     Ok(StepCheck::done_if(exempt == 0, count_of(all, "webhook")))
 }
 
-async fn add_conditions(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
+async fn add_conditions(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     let kube = rebuild_context.kube().await?;
     let all = list_configurations(&kube).await?;
 
@@ -94,7 +96,7 @@ async fn add_conditions(rebuild_context: &RebuildContext) -> Result<(), StepFail
     Ok(())
 }
 
-async fn remove_conditions(rebuild_context: &RebuildContext) -> Result<(), StepFailure> {
+async fn remove_conditions(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     let kube = rebuild_context.kube().await?;
     for (path, _) in list_configurations(&kube).await? {
         rebuild_context

@@ -2,7 +2,7 @@
 //! need a volume or a machine that no longer exists.
 
 use super::RebuildContext;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::step::StepDefinition;
 use crate::facts::workloads::WorkloadSet;
 use crate::ops::rebuild::differences;
@@ -20,7 +20,7 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
         .sentence("wait until the pods are Ready on the new machines; report those that are not, and images that differ")
 }
 
-async fn run(rebuild_context: &RebuildContext) -> Result<String, StepFailure> {
+async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError> {
     let cx = &rebuild_context.cx;
     let kube = rebuild_context.kube().await?;
     let taken = rebuild_context.contents.set.manifest.taken;

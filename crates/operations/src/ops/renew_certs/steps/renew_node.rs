@@ -2,7 +2,7 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::machine::read_machine;
 use crate::ops::renew_certs::facts::CertificateLocation;
 use crate::ops::renew_certs::file_content::{certificate, replace_certificate};
@@ -46,7 +46,7 @@ pub(in crate::ops::renew_certs) fn step(renewal: &Arc<RenewContext>, host: &str)
         }))
 }
 
-async fn check(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<StepCheck, StepFailure> {
+async fn check(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<StepCheck, OperationError> {
     if renewal.needs_kubelet_restart(host).await || renewal.unfinished_on(host).await?.is_some() {
         return Ok(StepCheck::Needed);
     }
@@ -55,7 +55,7 @@ async fn check(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<StepCheck,
     Ok(StepCheck::Done(format!("{files} renewed; {health}")))
 }
 
-async fn run(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<(), StepFailure> {
+async fn run(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<(), OperationError> {
     let remote = &renewal.cx.site.host(host).await?;
 
     // Sign all certificates before writing any, so that a failure to sign changes nothing.
@@ -109,11 +109,11 @@ async fn run(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<(), StepFail
 async fn wait_for_etcd_ports(
     renewal: &RenewContext,
     remote: &RemoteHost,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let host = &remote.name;
     let probe = || async { Ok(renewal.stale_endpoint(remote).await?.map_or(Ok(()), Err)) };
     let on_timeout = |url| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{host}: {url} still serves the old certificate {} s after the new one was installed",
             RELOAD_LIMIT.as_secs()
         ))
@@ -140,7 +140,7 @@ async fn install(
     remote: &RemoteHost,
     place: &CertificateLocation,
     new: &IssuedCertificate,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let content = renewal.content(place).await?;
     let current = certificate(content.expose());
     if current.as_ref() == Some(new) {
@@ -151,7 +151,7 @@ async fn install(
     let text = match replace_certificate(content.expose(), new).map(Secret::new) {
         Some(text) if has_same_identity => text,
         _ => {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "{}: {} was changed by something else during this run",
                 remote.name, place.path
             ))
@@ -178,7 +178,7 @@ async fn run_tag(
     host: &str,
     tag: &str,
     files: &[&str],
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let variables = vars([
         ("certificate_files", json!(files)),
         ("certificate_saved_suffix", json!(saved_suffix(renewal))),
@@ -191,7 +191,7 @@ async fn run_tag(
 }
 
 /// Restores the old certificates, unless the new ones work. In that case the new ones are kept.
-async fn undo(node_renewal: &NodeRenewal) -> Result<String, StepFailure> {
+async fn undo(node_renewal: &NodeRenewal) -> Result<String, OperationError> {
     if let Ok(StepCheck::Done(_)) = check(node_renewal).await {
         return Ok("the new certificates work and are kept".to_owned());
     }

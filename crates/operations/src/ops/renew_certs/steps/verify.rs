@@ -1,7 +1,7 @@
 //! The last step of a renewal: checks all nodes and etcd once more.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepFailure};
+use crate::engine::{OperationError, SharedStep};
 use crate::ops::renew_certs::health;
 use crate::ops::renew_certs::renew_context::RenewContext;
 use crate::wording::count_of;
@@ -20,10 +20,10 @@ pub(in crate::ops::renew_certs) fn step(renewal: &Arc<RenewContext>) -> SharedSt
         .bind_context(renewal)
 }
 
-async fn run(renewal: &RenewContext) -> Result<String, StepFailure> {
+async fn run(renewal: &RenewContext) -> Result<String, OperationError> {
     for host in &renewal.hosts {
         let probe = || async { Ok(renewal.unfinished_on(host).await?.map_or(Ok(()), Err)) };
-        let on_timeout = |why| StepFailure::new(format!("{host}: {why}"));
+        let on_timeout = |why| OperationError::new(format!("{host}: {why}"));
         renewal
             .cx
             .wait()

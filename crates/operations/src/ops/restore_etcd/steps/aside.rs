@@ -2,7 +2,7 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::ops::restore_etcd::restore_context::RestoreContext;
@@ -17,7 +17,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .undo(undo)
 }
 
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     let left = restore.unrestored_hosts().await?;
     Ok(
         match left.iter().find(|(_, data)| *data != DataDirState::None) {
@@ -27,7 +27,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     )
 }
 
-async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     restore.must_be_stopped().await?;
     let behind = restore.unrestored_hosts().await?;
     let old = behind
@@ -39,7 +39,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
 }
 
 /// Moves the old data back. Any data that is in its place now is moved aside and kept.
-async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
+async fn undo(restore: &RestoreContext) -> Result<String, OperationError> {
     restore.must_be_stopped().await?;
     let all = join_all(restore.hosts.iter().map(|host| put_back(restore, host))).await;
     all.into_iter().collect::<Result<(), _>>()?;
@@ -48,7 +48,7 @@ async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
 
 /// Moves the old data back on one host. A host that had no data doesn't keep the restored data in
 /// place either, because that would be mistaken for the newest data of the cluster.
-async fn put_back(restore: &RestoreContext, host: &RestoreHost) -> Result<(), StepFailure> {
+async fn put_back(restore: &RestoreContext, host: &RestoreHost) -> Result<(), OperationError> {
     let data = host.data_now(&restore.cx.site).await?;
     let is_restored = restore
         .intent

@@ -2,7 +2,7 @@
 //! With those, no node could join, and some ports would accept old certificates again.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepFailure, groups, host_files};
+use crate::engine::{OperationError, groups, host_files};
 use crate::facts::certs::host_credentials::HostCredentials;
 use crate::ops::restore_etcd::restore_context::RestoreContext;
 use crate::steps::publish_trust::publish_authorities;
@@ -15,7 +15,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence("if the hosts' CAs are newer than the backup, write them to the ConfigMaps")
 }
 
-async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     let site = &restore.cx.site;
     let mut hosts = restore.all_hosts();
     hosts.retain(|name| groups::control_plane_hosts(site).contains(name));

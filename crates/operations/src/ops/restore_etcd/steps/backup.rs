@@ -1,7 +1,7 @@
 //! The step that takes the first backup set of the restored cluster.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::ops::restore_etcd::restore_context::RestoreContext;
 use crate::tools::backup as sets;
 use crate::tools::backup::drill;
@@ -16,7 +16,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 /// Reports the step as done if a backup set of the restored cluster exists.
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     let id = format!("{:x}", restore.intent.cluster_id());
     let all_sets = kopsrun_backup::list(&restore.cx.site.backups)?.sets;
     let is_of_restored_cluster = |set: &BackupSet| {
@@ -32,7 +32,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     let seal = sets::safety_set::choose_encryption(&restore.cx.site, &restore.cx)?;
     let create = sets::CreateBackupOptions {
         hosts: restore.hosts.iter().map(|host| host.name.clone()).collect(),

@@ -1,7 +1,7 @@
 //! The step that starts the control-plane components that were stopped together with etcd.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::etcd::member_host;
 use crate::ops::restore_etcd::restore_context::RestoreContext;
 use crate::steps::supervise;
@@ -14,11 +14,11 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     member_host::check_control_plane(&restore.cx.site, &restore.all_hosts()).await
 }
 
-async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     restore.run_part_everywhere("control-plane").await?;
     let cx = &restore.cx;
     supervise::start_control_planes(&cx.site, &restore.all_hosts(), cx.wait()).await

@@ -2,7 +2,7 @@
 //! although the machines stay powered off.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{RunContext, SharedStep, StepFailure};
+use crate::engine::{OperationError, RunContext, SharedStep};
 use crate::facts::fence::is_out_of_service;
 use crate::facts::node;
 use crate::state::{ClusterState, PlanOutcome, PlanResult};
@@ -47,7 +47,7 @@ pub(crate) fn plan_step(cx: &RunContext, state: &ClusterState) -> PlanResult<Opt
     ))
 }
 
-async fn run(TaintContext { cx, names }: &TaintContext) -> Result<String, StepFailure> {
+async fn run(TaintContext { cx, names }: &TaintContext) -> Result<String, OperationError> {
     let kube = node::open(&cx.site).await?;
     for name in names {
         if kube.node(name).await?.is_some() {

@@ -3,7 +3,7 @@
 
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure, groups};
+use crate::engine::{OperationError, StepCheck, groups};
 use crate::facts::encryption::{EncryptionFile, EncryptionKey, SECRETS, describe_key};
 use crate::ops::restore_etcd::restore_context::RestoreContext;
 use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
@@ -111,7 +111,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence("add the older keys after the current ones, for reading only")
 }
 
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     let mut differs = false;
     for addition in &restore.keys {
         let remote = restore.cx.site.host(&addition.host).await?;
@@ -124,7 +124,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::done_if(!differs, "all have them"))
 }
 
-async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     for addition in &restore.keys {
         let remote = restore.cx.site.host(&addition.host).await?;
         let content = addition.content.to_bytes();

@@ -1,7 +1,7 @@
 //! The step that restarts the kubelets and kube-proxy, whose caches are from before the restore.
 
+use crate::engine::OperationError;
 use crate::engine::RunContext;
-use crate::engine::StepFailure;
 use crate::engine::groups;
 use crate::engine::step::StepDefinition;
 use crate::facts::machine::read_machine;
@@ -29,7 +29,7 @@ pub(super) fn step(restore: &RestoreContext) -> StepDefinition<RestoreContext> {
 
 /// Restarts the kubelets, which still watch from a revision of the old cluster and don't notice
 /// that it is gone. Without a restart, all nodes would be Ready, but new pods would wait forever.
-async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     let mut names = groups::control_planes_and_workers(&restore.cx.site);
     names.extend(restore.hosts.iter().map(|host| host.name.clone()));
 
@@ -39,7 +39,7 @@ async fn run(restore: &RestoreContext) -> Result<String, StepFailure> {
             .site
             .host(name)
             .await
-            .map_err(StepFailure::from)?;
+            .map_err(OperationError::from)?;
         let machine = read_machine(&remote).await?;
         let Some(kubelet) = machine.kubelet_unit().filter(|unit| unit.is_active) else {
             return Ok(false);
@@ -92,7 +92,7 @@ async fn restart_proxy(
     cx: &RunContext,
     remote: &RemoteHost,
     machine: &MachineModel,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     if let Some(proxy) = machine
         .component(ComponentKind::KubeProxy)
         .filter(|proxy| proxy.is_active)

@@ -1,7 +1,7 @@
 //! The step that installs missing etcd binaries, settings and certificates on the hosts.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::certs::etcd_files::named_paths;
 use crate::facts::etcd::inspect_member_machine;
 use crate::facts::etcd::member_host::RestoreHost;
@@ -22,7 +22,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     let hosts = hosts_to_prepare(restore).await?;
     if hosts.is_empty() {
         return Ok(StepCheck::Done(
@@ -41,7 +41,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
 }
 
 /// Prepares each host that lacks something, with files from the backup set where necessary.
-async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     let mut lacking = Vec::new();
     for host in hosts_to_prepare(restore).await? {
         if missing_prerequisite(restore, host).await?.is_some() {
@@ -60,7 +60,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
 
 /// Returns the hosts that don't have the restored data yet. The others were prepared before: if
 /// they got the restore tool once more, no later step would remove it.
-async fn hosts_to_prepare(restore: &RestoreContext) -> Result<Vec<&RestoreHost>, StepFailure> {
+async fn hosts_to_prepare(restore: &RestoreContext) -> Result<Vec<&RestoreHost>, OperationError> {
     let unrestored = restore.unrestored_hosts().await?;
     Ok(unrestored.into_iter().map(|(host, _)| host).collect())
 }
@@ -69,7 +69,7 @@ async fn hosts_to_prepare(restore: &RestoreContext) -> Result<Vec<&RestoreHost>,
 async fn missing_prerequisite(
     restore: &RestoreContext,
     host: &RestoreHost,
-) -> Result<Option<&'static str>, StepFailure> {
+) -> Result<Option<&'static str>, OperationError> {
     let remote = &restore.cx.site.host(&host.name).await?;
     let machine = inspect_member_machine::inspect_machine(remote, &host.service).await?;
     if !machine.directory {
@@ -90,7 +90,7 @@ async fn missing_prerequisite(
     }
     for (from, to) in &host.bring {
         let (sum, _) = digest(from)
-            .map_err(|error| StepFailure::new(format!("{}: {error}", from.display())))?;
+            .map_err(|error| OperationError::new(format!("{}: {error}", from.display())))?;
         if read_checksums(remote, &[to]).await?.get(to) != Some(&sum) {
             return Ok(Some("etcd binaries that match the snapshot version"));
         }
@@ -100,11 +100,14 @@ async fn missing_prerequisite(
         .then_some("certificates"))
 }
 
-async fn lacks_certificates(remote: &RemoteHost, host: &RestoreHost) -> Result<bool, StepFailure> {
+async fn lacks_certificates(
+    remote: &RemoteHost,
+    host: &RestoreHost,
+) -> Result<bool, OperationError> {
     for path in named_paths(&host.settings) {
         let content = remote.read(&path).await;
         if content
-            .map_err(|e| StepFailure::new(e.to_string()))?
+            .map_err(|e| OperationError::new(e.to_string()))?
             .is_none()
         {
             return Ok(true);
@@ -119,10 +122,10 @@ async fn files_of_set(
     restore: &RestoreContext,
     remote: &RemoteHost,
     host: &RestoreHost,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let name = &host.name;
     let Some(archive) = restore.set.manifest.member_archive(name) else {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{name} lacks certificates, and backup set {} has no archive of it",
             restore.set.manifest.set
         )));
@@ -158,7 +161,7 @@ async fn files_of_set(
     let written =
         kopsrun_backup::restore(&restore.set, remote, &BTreeMap::new(), &options, &NullSink)
             .await
-            .map_err(|halfway| StepFailure::from(halfway.error))?;
+            .map_err(|halfway| OperationError::from(halfway.error))?;
     restore.note(
         MessageLevel::Info,
         format!(

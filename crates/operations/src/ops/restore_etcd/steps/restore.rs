@@ -1,7 +1,7 @@
 //! The step that restores the snapshot into the data directory of each member.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::ops::restore_etcd::restore_context::RestoreContext;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
@@ -11,7 +11,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     Ok(if restore.unrestored_hosts().await?.is_empty() {
         StepCheck::Done(format!(
             "data of cluster {:x} in place",
@@ -22,7 +22,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     restore.must_be_stopped().await?;
     let behind = restore.unrestored_hosts().await?;
     restore

@@ -2,7 +2,7 @@
 //! and don't keep using their caches.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::ops::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use kopsrun_journal::{EventSink, RunEvent};
 use std::time::Instant;
@@ -16,12 +16,12 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     let etcd = restore.etcd().await?;
     let revision = etcd.revision().await?;
     if revision < restore.intent.revision {
         return match restore.intent.bump {
-            Some(_) => Err(StepFailure::new(format!(
+            Some(_) => Err(OperationError::new(format!(
                 "the revision is {revision}, but the restore tool should have raised it to {}",
                 restore.intent.revision
             ))),
@@ -37,7 +37,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     let etcd = restore.etcd().await?;
     let last_report = std::sync::Mutex::new(Instant::now());
     let progress = |done: u64, total: u64| {

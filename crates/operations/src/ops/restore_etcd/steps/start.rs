@@ -1,7 +1,7 @@
 //! The step that starts the restored cluster. Writes by clients after this can't be undone.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::ops::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use crate::wording::count_of;
 use futures::future::try_join_all;
@@ -21,7 +21,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .point_of_no_return()
 }
 
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     let members = restore.members();
     let running = members
         .iter()
@@ -37,7 +37,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     // Start all members at once: none of them becomes ready before there is a quorum.
     restore.parts_on(restore.members(), "start").await?;
 
@@ -50,7 +50,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     let snapshot = restore.set.manifest.snapshot.as_ref();
     let limit = QUORUM_LIMIT + time_for_database(snapshot.map_or(0, |snapshot| snapshot.size));
     let on_timeout = |why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the etcd cluster didn't form within {} s: {why}",
             limit.as_secs()
         ))

@@ -1,7 +1,7 @@
 //! The step that stops etcd and the control plane, so that no process of the old cluster runs.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::machine::read_machine;
@@ -23,7 +23,7 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
 }
 
 /// Reports the step as needed if anything still runs, unless all hosts have the restored data.
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     if restore.unrestored_hosts().await?.is_empty() {
         return Ok(StepCheck::Done(
             "all hosts already have the restored data".to_owned(),
@@ -35,7 +35,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     restore.run_part_everywhere("stop").await?;
 
     let remotes = restore.connect_all().await?;
@@ -47,7 +47,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
         Ok(restore.still_running().await?.map_or(Ok(()), Err))
     };
     let on_timeout = |who| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "{who} {} s after it was stopped",
             STOP_LIMIT.as_secs()
         ))
@@ -68,7 +68,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
 }
 
 /// Starts etcd again on the hosts that have their old data in place, then the control plane.
-async fn undo(restore: &RestoreContext) -> Result<String, StepFailure> {
+async fn undo(restore: &RestoreContext) -> Result<String, OperationError> {
     let data = restore.read_data().await?;
     let old: Vec<&RestoreHost> = restore
         .hosts

@@ -1,7 +1,7 @@
 //! The step that verifies that all members serve the data of the backup set.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::ops::restore_etcd::restore_context::RestoreContext;
 use crate::wording::count_of;
 use jiff::Timestamp;
@@ -16,20 +16,23 @@ pub(super) fn step() -> StepDefinition<RestoreContext> {
         .sentence(sentence)
 }
 
-async fn check(restore: &RestoreContext) -> Result<StepCheck, StepFailure> {
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
     let proof = restore.verified.get();
     Ok(proof.cloned().map_or(StepCheck::Needed, StepCheck::Done))
 }
 
-async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
-    let (etcd, view) = restore.view_if_formed().await.map_err(StepFailure::new)?;
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
+    let (etcd, view) = restore
+        .view_if_formed()
+        .await
+        .map_err(OperationError::new)?;
     etcd.disarm_former_members().await?;
 
     let healthy = view.members.iter().filter(|observed| observed.healthy());
     let members: Vec<_> = healthy.map(|observed| observed.member.clone()).collect();
     let (revision, same) = etcd.compare_hashes(&members).await?;
     if !same {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the members don't have the same data at revision {revision}"
         )));
     }
@@ -49,7 +52,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
     );
     // Only kopsrun has written since the restore, unless an earlier attempt started the cluster.
     if !restore.running && wanted.is_some_and(|wanted| keys < wanted) {
-        return Err(StepFailure::new(sentence));
+        return Err(OperationError::new(sentence));
     }
 
     remember(restore, &view)?;
@@ -60,7 +63,7 @@ async fn run(restore: &RestoreContext) -> Result<(), StepFailure> {
 
 /// Records the new ID of the cluster on the controller. The earlier IDs are kept, so that older
 /// backup sets are still accepted as sets of this cluster.
-fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), StepFailure> {
+fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), OperationError> {
     let id = format!("{:x}", view.cluster_id);
     let manifest = &restore.set.manifest;
     // A fingerprint that was recorded since an earlier attempt is newer than that of the set.

@@ -1,7 +1,7 @@
 //! The step that starts the control-plane components that stopped while etcd was down.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::etcd::member_host;
 use crate::facts::etcd::separate_control_planes;
 use crate::ops::start_etcd::StartEtcdContext;
@@ -13,11 +13,11 @@ pub(super) fn step() -> StepDefinition<StartEtcdContext> {
         .sentence("start stopped control-plane components and wait until every API server is ready")
 }
 
-async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
+async fn check(startup: &StartEtcdContext) -> Result<StepCheck, OperationError> {
     member_host::check_control_plane(&startup.cx.site, &startup.all_hosts()).await
 }
 
-async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
+async fn run(startup: &StartEtcdContext) -> Result<(), OperationError> {
     startup.parts("control-plane").await?;
     separate_control_planes::run_part(
         startup.step_file(),

@@ -1,7 +1,7 @@
 //! The step that starts kubelets that are enabled but not running.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::kubelet;
 use crate::ops::start_etcd::StartEtcdContext;
 use futures::future::try_join_all;
@@ -12,7 +12,7 @@ pub(super) fn step() -> StepDefinition<StartEtcdContext> {
         .sentence("start the kubelet on every reachable node where it is enabled but not running")
 }
 
-async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
+async fn check(startup: &StartEtcdContext) -> Result<StepCheck, OperationError> {
     let stopped = kubelet::find_stopped(&startup.cx.site).await;
     Ok(StepCheck::done_if(
         stopped.is_empty(),
@@ -20,7 +20,7 @@ async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
     ))
 }
 
-async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
+async fn run(startup: &StartEtcdContext) -> Result<(), OperationError> {
     let stopped = kubelet::find_stopped(&startup.cx.site).await;
     try_join_all(
         stopped

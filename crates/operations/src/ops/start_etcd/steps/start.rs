@@ -1,7 +1,7 @@
 //! The step that starts all etcd members at once, because none serves before there is a quorum.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::etcd::status;
 use crate::hint::suggest_command;
 use crate::ops::start_etcd::StartEtcdContext;
@@ -52,7 +52,7 @@ async fn why_not_formed(startup: &StartEtcdContext) -> Option<String> {
     Some(format!("{} is not healthy yet", late.name))
 }
 
-async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
+async fn check(startup: &StartEtcdContext) -> Result<StepCheck, OperationError> {
     let hosts = startup.hosts.iter();
     let running = try_join_all(hosts.map(|host| host.may_run_etcd(&startup.cx.site))).await?;
     if running.contains(&false) {
@@ -67,7 +67,7 @@ async fn check(startup: &StartEtcdContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
+async fn run(startup: &StartEtcdContext) -> Result<(), OperationError> {
     startup.parts("start").await?;
     let probe = async || {
         let Some(why) = why_not_formed(startup).await else {
@@ -76,7 +76,7 @@ async fn run(startup: &StartEtcdContext) -> Result<(), StepFailure> {
         Ok(Err(why))
     };
     let on_timeout = |why| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "the etcd cluster didn't form within {} s: {why}",
             QUORUM_LIMIT.as_secs()
         ))

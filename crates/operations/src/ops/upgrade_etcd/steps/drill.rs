@@ -3,7 +3,7 @@
 
 use super::ReleaseStep;
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepFailure};
+use crate::engine::{OperationError, SharedStep};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::stored_members;
 use crate::facts::etcd::v2_data::{self, V2Data};
@@ -29,7 +29,7 @@ pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
         .bind_context(release_step)
 }
 
-async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
+async fn run(release_step: &ReleaseStep) -> Result<String, OperationError> {
     let etcd_upgrade = &release_step.etcd_upgrade;
     let site = &etcd_upgrade.cx.site;
 
@@ -59,7 +59,7 @@ async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
                     PAUSE,
                     AGREEMENT_LIMIT,
                     || check_stored(release_step, member),
-                    StepFailure::new,
+                    OperationError::new,
                 )
                 .await?;
             if release_step.version.minor == 6 {
@@ -99,7 +99,7 @@ async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
 async fn check_stored(
     release_step: &ReleaseStep,
     member: &UpgradedMember,
-) -> Result<Result<(), String>, StepFailure> {
+) -> Result<Result<(), String>, OperationError> {
     let host = &member.host.name;
     let cx = &release_step.etcd_upgrade.cx;
     let stored = stored_members::read(&cx.site, cx.etcd().await?, member.id, host).await?;
@@ -117,12 +117,15 @@ async fn check_stored(
 }
 
 /// Checks again for v2 data, because the host may by now have an `etcdutl` that can tell.
-async fn check_v2_data(release_step: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
+async fn check_v2_data(
+    release_step: &ReleaseStep,
+    host: &RestoreHost,
+) -> Result<(), OperationError> {
     let name = &host.name;
     match v2_data::find(&release_step.connect_host(host).await?, host).await? {
         V2Data::Absent => {}
         V2Data::Present => {
-            return Err(StepFailure::new(format!("{name} has v2 data")).hint(v2_data::ADVICE));
+            return Err(OperationError::new(format!("{name} has v2 data")).hint(v2_data::ADVICE));
         }
         V2Data::InLog => release_step.etcd_upgrade.cx.warn(
             Some(name),

@@ -1,8 +1,8 @@
 //! Rolls back one member to the programs and settings that a release replaced.
 
 use super::ReleaseStep;
+use crate::engine::OperationError;
 use crate::engine::SharedStep;
-use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
         .bind_context(release_step)
 }
 
-async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
+async fn run(release_step: &ReleaseStep) -> Result<String, OperationError> {
     let change = async {
         restore(release_step).await?;
         // The member has restarted already, so no component is left to restart.
@@ -30,7 +30,7 @@ async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
 /// Restarts the member with its previous programs and settings. This fails once all members have
 /// run the new minor version: the cluster then has that version, and the older program refuses the
 /// data without changing it.
-pub(super) async fn restore(release_step: &ReleaseStep) -> Result<(), StepFailure> {
+pub(super) async fn restore(release_step: &ReleaseStep) -> Result<(), OperationError> {
     let releases_directory = release_step.releases_directory();
     let host = &release_step.member().host;
     let saved_directory = format!("before-{}", release_step.version);

@@ -2,9 +2,9 @@
 //! control-plane node joins, and must not write an older version.
 
 use super::ReleaseStep;
+use crate::engine::OperationError;
 use crate::engine::SharedStep;
 use crate::engine::StepCheck;
-use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::facts::node;
 use kopsrun_cluster::kube::ConfigMap;
@@ -23,7 +23,7 @@ pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
 /// Returns the ConfigMap with the new image, or `None` if there is nothing to change.
 async fn changed_map(
     release_step: &ReleaseStep,
-) -> Result<Option<(KubeClient, ConfigMap)>, StepFailure> {
+) -> Result<Option<(KubeClient, ConfigMap)>, OperationError> {
     let Some(kube) = node::open_if_there(&release_step.etcd_upgrade.cx.site).await? else {
         return Ok(None);
     };
@@ -67,14 +67,14 @@ fn with_image(text: &str, image: &str) -> Option<String> {
     ))
 }
 
-async fn check(release_step: &ReleaseStep) -> Result<StepCheck, StepFailure> {
+async fn check(release_step: &ReleaseStep) -> Result<StepCheck, OperationError> {
     Ok(StepCheck::done_if(
         changed_map(release_step).await?.is_none(),
         "no other etcd version is configured",
     ))
 }
 
-async fn run(release_step: &ReleaseStep) -> Result<(), StepFailure> {
+async fn run(release_step: &ReleaseStep) -> Result<(), OperationError> {
     if let Some((kube, map)) = changed_map(release_step).await? {
         kube.replace_config_map(&map).await?;
     }

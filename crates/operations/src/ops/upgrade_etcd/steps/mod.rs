@@ -9,7 +9,7 @@ mod verify;
 
 use super::{EtcdUpgrade, UpgradedMember, running_version};
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{SharedStep, StepFailure};
+use crate::engine::{OperationError, SharedStep};
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::steps::reconfigure::{GateRule, Reconfigure};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
@@ -55,7 +55,7 @@ impl ReleaseStep {
         &self.etcd_upgrade.members[self.member]
     }
 
-    async fn connect_host(&self, host: &RestoreHost) -> Result<RemoteHost, StepFailure> {
+    async fn connect_host(&self, host: &RestoreHost) -> Result<RemoteHost, OperationError> {
         Ok(self.etcd_upgrade.cx.site.host(&host.name).await?)
     }
 
@@ -84,7 +84,7 @@ impl ReleaseStep {
         host: &RestoreHost,
         tag: &str,
         directory: &str,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let release = self.etcd_upgrade.releases.get(&self.version);
         let variables = vars([
             (
@@ -109,7 +109,7 @@ impl ReleaseStep {
 
     /// Installs the programs from `from`, below [`Self::releases_directory`], and restarts etcd. Does
     /// nothing for a static pod, which restarts when its manifest changes.
-    async fn install(&self, from: &str) -> Result<(), StepFailure> {
+    async fn install(&self, from: &str) -> Result<(), OperationError> {
         let host = &self.member().host;
         if host.service.pod {
             return Ok(());
@@ -122,7 +122,7 @@ impl ReleaseStep {
     async fn wait_for(
         &self,
         is_wanted: impl Fn(ReleaseVersion) -> bool,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let host = &self.member().host;
         let limit = self.etcd_upgrade.limit;
         let probe = || async {
@@ -134,7 +134,7 @@ impl ReleaseStep {
                 .ok_or_else(String::new))
         };
         let on_timeout = |_| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "the etcd member on {} isn't healthy {} s after the version change",
                 host.name,
                 limit.as_secs()

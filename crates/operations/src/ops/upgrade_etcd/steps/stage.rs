@@ -1,8 +1,8 @@
 //! Copies a release to all hosts before the first member is stopped.
 
 use super::{PROGRAMS, ReleaseStep};
+use crate::engine::OperationError;
 use crate::engine::SharedStep;
-use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::facts::etcd::member_host::RestoreHost;
 use futures::future::try_join_all;
@@ -19,7 +19,7 @@ pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
         .bind_context(release_step)
 }
 
-async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
+async fn run(release_step: &ReleaseStep) -> Result<String, OperationError> {
     try_join_all(
         release_step
             .etcd_upgrade
@@ -31,7 +31,10 @@ async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
     Ok("available on all hosts".to_owned())
 }
 
-async fn stage_release(release_step: &ReleaseStep, host: &RestoreHost) -> Result<(), StepFailure> {
+async fn stage_release(
+    release_step: &ReleaseStep,
+    host: &RestoreHost,
+) -> Result<(), OperationError> {
     let releases_directory = release_step.releases_directory();
     let release = &release_step.etcd_upgrade.releases[&release_step.version];
     let remote = release_step.connect_host(host).await?;
@@ -51,7 +54,7 @@ async fn stage_release(release_step: &ReleaseStep, host: &RestoreHost) -> Result
             .file(&host.program)
             .filter(|text| text.contains(old));
         let script = script.ok_or_else(|| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{}: {} doesn't name the image {old} in one piece",
                 remote.name, host.program
             ))

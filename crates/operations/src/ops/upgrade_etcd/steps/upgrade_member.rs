@@ -2,9 +2,9 @@
 
 use super::ReleaseStep;
 use super::{go_back, verify};
+use crate::engine::OperationError;
 use crate::engine::SharedStep;
 use crate::engine::StepCheck;
-use crate::engine::StepFailure;
 use crate::engine::step::StepDefinition;
 use crate::facts::etcd::upgrade_inputs::read_settings_file;
 use crate::facts::node::api;
@@ -24,7 +24,7 @@ pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
         .bind_context(release_step)
 }
 
-async fn check(release_step: &ReleaseStep) -> Result<StepCheck, StepFailure> {
+async fn check(release_step: &ReleaseStep) -> Result<StepCheck, OperationError> {
     if release_step.running_version().await >= Some(release_step.version)
         && (!release_step.member().serves_api
             || api::answers(
@@ -41,7 +41,7 @@ async fn check(release_step: &ReleaseStep) -> Result<StepCheck, StepFailure> {
     }
 }
 
-async fn run(release_step: &ReleaseStep) -> Result<(), StepFailure> {
+async fn run(release_step: &ReleaseStep) -> Result<(), OperationError> {
     let change = async {
         // A resumed run must not skip the data check that stopped the earlier run.
         let running = release_step.running_version().await;
@@ -69,12 +69,12 @@ async fn run(release_step: &ReleaseStep) -> Result<(), StepFailure> {
     release_step.reconfigure().run(change).await
 }
 
-async fn restart_with_release(release_step: &ReleaseStep) -> Result<(), StepFailure> {
+async fn restart_with_release(release_step: &ReleaseStep) -> Result<(), OperationError> {
     let host = &release_step.member().host;
     let version = release_step.version;
     let remote = release_step.connect_host(host).await?;
     let (text, [mode, owner, group]) = read_settings_file(&remote, &host.settings.file).await?;
-    let (mut text, _) = settings::translate(&text, version.minor).map_err(StepFailure::new)?;
+    let (mut text, _) = settings::translate(&text, version.minor).map_err(OperationError::new)?;
     if let (Some(old), Some(new)) = (
         settings::image_of(&text),
         &release_step.etcd_upgrade.releases[&version].image,
@@ -93,7 +93,7 @@ async fn restart_with_release(release_step: &ReleaseStep) -> Result<(), StepFail
     release_step.wait_for(|running| running >= version).await
 }
 
-async fn undo(release_step: &ReleaseStep) -> Result<String, StepFailure> {
+async fn undo(release_step: &ReleaseStep) -> Result<String, OperationError> {
     if release_step.running_version().await >= Some(release_step.version) {
         return Ok("the member is now healthy and stays upgraded".to_owned());
     }

@@ -2,7 +2,7 @@
 
 use super::{PAUSE, ReleaseStep};
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepFailure};
+use crate::engine::{OperationError, SharedStep};
 use crate::hint::suggest_command;
 use crate::ops::upgrade_etcd::running_version;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(super) fn step(release_step: &Arc<ReleaseStep>) -> SharedStep {
         .bind_context(release_step)
 }
 
-async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
+async fn run(release_step: &ReleaseStep) -> Result<String, OperationError> {
     let etcd = release_step.etcd_upgrade.cx.etcd().await?;
     let probe = || async {
         let view = etcd.cluster_view().await?;
@@ -42,7 +42,7 @@ async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
             PAUSE,
             Duration::from_secs(60),
             probe,
-            StepFailure::new,
+            OperationError::new,
         )
         .await?;
     let proof = check_equal_data(release_step).await?;
@@ -60,11 +60,11 @@ async fn run(release_step: &ReleaseStep) -> Result<String, StepFailure> {
     Ok(proof)
 }
 
-pub(super) async fn check_equal_data(release_step: &ReleaseStep) -> Result<String, StepFailure> {
+pub(super) async fn check_equal_data(release_step: &ReleaseStep) -> Result<String, OperationError> {
     let etcd = release_step.etcd_upgrade.cx.etcd().await?;
     match etcd.compare_hashes(&etcd.members().await?).await? {
         (revision, true) => Ok(format!("equal data at revision {revision}")),
-        (revision, false) => Err(StepFailure::new(format!(
+        (revision, false) => Err(OperationError::new(format!(
             "the members have different data at revision {revision}"
         ))
         .hint(suggest_command(

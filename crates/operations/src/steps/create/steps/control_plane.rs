@@ -2,7 +2,7 @@
 
 use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::creation::{CreationState, DIR};
 use crate::facts::spec::ApiEndpoint;
 use crate::steps::create::SeedFile;
@@ -23,7 +23,7 @@ fn has_passed(state: &CreationState) -> bool {
     state.stage("checked").is_some()
 }
 
-async fn check_preflight(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_preflight(creation: &CreateContext) -> Result<StepCheck, OperationError> {
     let states = creation
         .read_states(creation.control_plane_hosts().collect())
         .await?;
@@ -33,7 +33,7 @@ async fn check_preflight(creation: &CreateContext) -> Result<StepCheck, StepFail
     ))
 }
 
-async fn run_preflight(creation: &CreateContext) -> Result<(), StepFailure> {
+async fn run_preflight(creation: &CreateContext) -> Result<(), OperationError> {
     let checks = creation.control_plane_hosts().map(async |node| {
         let text = creation.documents.init_text(&node.registration);
         creation.write_file(node, "preflight.yaml", &text).await?;
@@ -55,7 +55,7 @@ pub(super) fn seed_step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
 async fn list_missing<'a>(
     creation: &'a CreateContext,
     node: &PlannedNode,
-) -> Result<Vec<&'a SeedFile>, StepFailure> {
+) -> Result<Vec<&'a SeedFile>, OperationError> {
     // Once the node has joined, its files belong to the cluster and must stay as they are.
     if creation.read_state(node).await?.has_joined() {
         return Ok(Vec::new());
@@ -78,7 +78,7 @@ async fn list_missing<'a>(
     Ok(creation.seed_files.iter().filter(is_missing).collect())
 }
 
-async fn check_seed_files(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_seed_files(creation: &CreateContext) -> Result<StepCheck, OperationError> {
     let missing = try_join_all(
         creation
             .control_plane_hosts()
@@ -91,7 +91,7 @@ async fn check_seed_files(creation: &CreateContext) -> Result<StepCheck, StepFai
     ))
 }
 
-async fn write_seed_files(creation: &CreateContext) -> Result<(), StepFailure> {
+async fn write_seed_files(creation: &CreateContext) -> Result<(), OperationError> {
     let writes = creation.control_plane_hosts().map(async |node| {
         let remote = creation.connect_node(node).await?;
         for file in list_missing(creation, node).await? {
@@ -116,7 +116,7 @@ pub(super) fn init_step(creation: &Arc<CreateContext>) -> SharedStep {
         .bind_context(creation)
 }
 
-async fn check_init(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_init(creation: &CreateContext) -> Result<StepCheck, OperationError> {
     let state = creation.read_state(creation.init_node()).await?;
     Ok(StepCheck::done_if(
         state.has_joined(),
@@ -124,7 +124,7 @@ async fn check_init(creation: &CreateContext) -> Result<StepCheck, StepFailure> 
     ))
 }
 
-async fn run_init(creation: &CreateContext) -> Result<(), StepFailure> {
+async fn run_init(creation: &CreateContext) -> Result<(), OperationError> {
     let node = creation.init_node();
     creation
         .write_file(
@@ -160,7 +160,7 @@ pub(super) fn upload_step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
     creation.has_seed().then(|| step.bind_context(creation))
 }
 
-async fn check_upload(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_upload(creation: &CreateContext) -> Result<StepCheck, OperationError> {
     let state = creation.read_state(creation.init_node()).await?;
     Ok(StepCheck::done_if(
         state.stage("uploaded").is_some(),
@@ -168,6 +168,6 @@ async fn check_upload(creation: &CreateContext) -> Result<StepCheck, StepFailure
     ))
 }
 
-async fn run_upload(creation: &CreateContext) -> Result<(), StepFailure> {
+async fn run_upload(creation: &CreateContext) -> Result<(), OperationError> {
     creation.run_tag(creation.init_node(), "upload").await
 }

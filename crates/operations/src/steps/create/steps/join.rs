@@ -3,7 +3,7 @@
 
 use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::api_route;
 use crate::facts::creation::{CreationState, DIR};
 use crate::facts::etcd::status;
@@ -46,7 +46,7 @@ pub(super) fn step(creation: &Arc<CreateContext>) -> Option<SharedStep> {
     (others > 0).then(|| step.bind_context(creation))
 }
 
-async fn check_joined(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_joined(creation: &CreateContext) -> Result<StepCheck, OperationError> {
     let states = creation
         .read_states(creation.nodes.iter().collect())
         .await?;
@@ -62,13 +62,13 @@ struct NodeJoins<'a> {
     shared: BTreeMap<String, HostFile>,
 }
 
-async fn join_all_nodes(creation: &CreateContext) -> Result<(), StepFailure> {
+async fn join_all_nodes(creation: &CreateContext) -> Result<(), OperationError> {
     let paths = SHARED.map(|name| format!("{KUBEADM_PKI}/{name}"));
     let first = creation.connect_node(creation.init_node()).await?;
     let mut shared = host_files::files(&first, &paths.each_ref().map(String::as_str)).await?;
     shared.retain(|path, _| paths.contains(path));
     if let Some(missing) = paths.iter().find(|path| !shared.contains_key(*path)) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "{}: {missing} is missing",
             creation.init_node().host
         )));
@@ -93,7 +93,7 @@ async fn join_all_nodes(creation: &CreateContext) -> Result<(), StepFailure> {
 impl NodeJoins<'_> {
     /// Joins the control-plane nodes one at a time. etcd accepts only one learner, so the learner
     /// of an earlier attempt is finished first, or removed if its host has left the inventory.
-    async fn join_control_planes(&self) -> Result<(), StepFailure> {
+    async fn join_control_planes(&self) -> Result<(), OperationError> {
         let mut control_plane_hosts: Vec<&PlannedNode> =
             self.creation.control_plane_hosts().collect();
         let first = self
@@ -122,7 +122,7 @@ impl NodeJoins<'_> {
         Ok(())
     }
 
-    async fn join_node(&self, node: &PlannedNode) -> Result<(), StepFailure> {
+    async fn join_node(&self, node: &PlannedNode) -> Result<(), OperationError> {
         let creation = self.creation;
         let name = &node.registration.name;
         creation.cx.check_cancelled()?;
@@ -151,7 +151,7 @@ impl NodeJoins<'_> {
 
     /// Waits until no Ready node has this name. The node of an earlier machine stays Ready for a
     /// minute, and kubeadm refuses to join during that time.
-    async fn wait_for_free_name(&self, name: &str) -> Result<(), StepFailure> {
+    async fn wait_for_free_name(&self, name: &str) -> Result<(), OperationError> {
         let probe = async || {
             Ok(match self.kube.node(name).await {
                 Ok(Some(node)) if is_ready(&node) => {
@@ -167,7 +167,7 @@ impl NodeJoins<'_> {
     }
 
     /// Revokes the node's bootstrap token. Retries, because etcd may pause while it adds a member.
-    async fn revoke_token(&self, name: &str) -> Result<(), StepFailure> {
+    async fn revoke_token(&self, name: &str) -> Result<(), OperationError> {
         let revoke = async || {
             Ok(self
                 .kube
@@ -178,7 +178,7 @@ impl NodeJoins<'_> {
         self.creation.wait_until("the API server", revoke).await
     }
 
-    async fn run_join(&self, node: &PlannedNode) -> Result<(), StepFailure> {
+    async fn run_join(&self, node: &PlannedNode) -> Result<(), OperationError> {
         let creation = self.creation;
         let registration = &node.registration;
         if registration.is_control_plane {
@@ -220,7 +220,7 @@ impl NodeJoins<'_> {
 
     /// Points the kubelet at the cluster's endpoint, so that it doesn't depend on the one API
     /// server through which it has joined.
-    async fn switch_to_endpoint(&self, node: &PlannedNode) -> Result<(), StepFailure> {
+    async fn switch_to_endpoint(&self, node: &PlannedNode) -> Result<(), OperationError> {
         let creation = self.creation;
         let endpoint = creation.endpoint_url();
         if !node.registration.is_control_plane

@@ -1,7 +1,7 @@
 //! Applies the inventory's manifests with the kubectl of a control-plane node.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::manifests::{ManifestText, read_manifests};
 use crate::steps::create::create_context::CreateContext;
 use sha2::{Digest, Sha256};
@@ -26,7 +26,7 @@ struct ManifestBatch {
 pub(super) fn step(
     creation: &Arc<CreateContext>,
     kind: ManifestKind,
-) -> Result<Option<SharedStep>, StepFailure> {
+) -> Result<Option<SharedStep>, OperationError> {
     let (stage, title, paths) = match kind {
         ManifestKind::Network => (
             "network",
@@ -73,7 +73,7 @@ impl ManifestBatch {
         hex::encode(sum.finalize())
     }
 
-    async fn check_hash(&self) -> Result<StepCheck, StepFailure> {
+    async fn check_hash(&self) -> Result<StepCheck, OperationError> {
         let state = self.creation.read_state(self.creation.init_node()).await?;
         Ok(StepCheck::done_if(
             state.stage(self.stage) == Some(&self.hash_files()),
@@ -81,7 +81,7 @@ impl ManifestBatch {
         ))
     }
 
-    async fn apply_all(&self) -> Result<(), StepFailure> {
+    async fn apply_all(&self) -> Result<(), OperationError> {
         let creation = &self.creation;
         let node = creation.init_node();
         for file in &self.files {
@@ -91,8 +91,9 @@ impl ManifestBatch {
             let what = format!("the manifest {}", file.path.display());
             let apply = async || {
                 let applied = creation.run_tag(node, "manifest").await;
-                applied
-                    .map_err(|why| StepFailure::new(format!("{what} can't be applied: {why}")))?;
+                applied.map_err(|why| {
+                    OperationError::new(format!("{what} can't be applied: {why}"))
+                })?;
                 let state = creation.read_state(node).await?;
                 Ok(state
                     .stage("pending")

@@ -1,7 +1,7 @@
 //! The first and the last step: they set and remove the marks of an unfinished cluster.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::creation::DIR;
 use crate::steps::create::create_context::{CreateContext, finish_all};
 use crate::wording::count_of;
@@ -26,7 +26,7 @@ pub(in crate::steps::create) fn remove_step(creation: &Arc<CreateContext>) -> Sh
         .bind_context(creation)
 }
 
-async fn count_marks(creation: &CreateContext) -> Result<usize, StepFailure> {
+async fn count_marks(creation: &CreateContext) -> Result<usize, OperationError> {
     let states = creation
         .read_states(creation.nodes.iter().collect())
         .await?;
@@ -37,14 +37,14 @@ async fn count_marks(creation: &CreateContext) -> Result<usize, StepFailure> {
         .count())
 }
 
-async fn check_set(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_set(creation: &CreateContext) -> Result<StepCheck, OperationError> {
     Ok(StepCheck::done_if(
         count_marks(creation).await? == creation.nodes.len(),
         "all are marked",
     ))
 }
 
-async fn set_marks(creation: &CreateContext) -> Result<(), StepFailure> {
+async fn set_marks(creation: &CreateContext) -> Result<(), OperationError> {
     finish_all(
         creation
             .nodes
@@ -54,7 +54,7 @@ async fn set_marks(creation: &CreateContext) -> Result<(), StepFailure> {
     .await
 }
 
-async fn check_removed(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_removed(creation: &CreateContext) -> Result<StepCheck, OperationError> {
     Ok(StepCheck::done_if(
         count_marks(creation).await? == 0,
         "none is left",
@@ -63,7 +63,7 @@ async fn check_removed(creation: &CreateContext) -> Result<StepCheck, StepFailur
 
 /// Removes the marks. The machine of `kubeadm init` comes last, because it records that the
 /// cluster is verified.
-async fn remove_marks(creation: &CreateContext) -> Result<(), StepFailure> {
+async fn remove_marks(creation: &CreateContext) -> Result<(), OperationError> {
     let remove = |node| creation.run_tag(node, "unmark");
     finish_all(creation.nodes[1..].iter().map(&remove)).await?;
     remove(creation.init_node()).await

@@ -8,7 +8,7 @@ mod node_files;
 mod verify;
 
 use super::{CreationFindings, SeedSteps};
-use crate::engine::{PlanPart, StepFailure};
+use crate::engine::{OperationError, PlanPart};
 use manifests::ManifestKind;
 
 impl CreationFindings {
@@ -16,7 +16,7 @@ impl CreationFindings {
     ///
     /// # Errors
     /// A manifest of the inventory can't be read.
-    pub(crate) fn plan_part(&self, seed: SeedSteps) -> Result<PlanPart, StepFailure> {
+    pub(crate) fn plan_part(&self, seed: SeedSteps) -> Result<PlanPart, OperationError> {
         let creation = &self.context;
         let last = seed
             .after_joins

@@ -2,7 +2,7 @@
 //! name, and the key that encrypts Secrets.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepFailure};
+use crate::engine::{OperationError, SharedStep};
 use crate::facts::configuration::declared::DeclaredNodeFiles;
 use crate::facts::configuration::kubeadm;
 use crate::facts::encryption::{EncryptionFile, EncryptionKey, OWN_FILE};
@@ -23,10 +23,10 @@ pub(super) fn step(creation: &Arc<CreateContext>) -> SharedStep {
 
 /// Returns the file with the keys that encrypt Secrets, and creates it if it is missing. A file of
 /// an earlier attempt is kept, because Secrets may have been written with its key.
-async fn find_keys(creation: &CreateContext) -> Result<Secret<Vec<u8>>, StepFailure> {
+async fn find_keys(creation: &CreateContext) -> Result<Secret<Vec<u8>>, OperationError> {
     let first = creation.connect_node(creation.init_node()).await?;
     let found = first.read(OWN_FILE).await;
-    if let Some(keys) = found.map_err(|error| StepFailure::from_host_io(&first.name, error))? {
+    if let Some(keys) = found.map_err(|error| OperationError::from_host_io(&first.name, error))? {
         return Ok(keys);
     }
     let keys =
@@ -36,7 +36,7 @@ async fn find_keys(creation: &CreateContext) -> Result<Secret<Vec<u8>>, StepFail
     Ok(keys)
 }
 
-async fn write_file(remote: &RemoteHost, path: &str, content: &[u8]) -> Result<(), StepFailure> {
+async fn write_file(remote: &RemoteHost, path: &str, content: &[u8]) -> Result<(), OperationError> {
     let directory = path
         .rsplit_once('/')
         .map(|parts| parts.0)
@@ -46,7 +46,7 @@ async fn write_file(remote: &RemoteHost, path: &str, content: &[u8]) -> Result<(
     Ok(())
 }
 
-async fn run(creation: &CreateContext) -> Result<String, StepFailure> {
+async fn run(creation: &CreateContext) -> Result<String, OperationError> {
     let documents = &creation.documents;
     // `kubeadm init` only warns of an unknown key, so validate first. Settings from a backup set
     // need no check: they have worked before.

@@ -1,7 +1,7 @@
 //! Sets the labels and taints of the nodes, and verifies that the cluster works.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::etcd::status;
 use crate::facts::node::api;
 use crate::steps::create::create_context::{CreateContext, PlannedNode, finish_all};
@@ -20,7 +20,7 @@ pub(super) fn label_step(creation: &Arc<CreateContext>) -> SharedStep {
         .bind_context(creation)
 }
 
-async fn check_labels(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_labels(creation: &CreateContext) -> Result<StepCheck, OperationError> {
     let nodes = creation.open_kube().await?.nodes().await?;
     let has_marks = |planned: &PlannedNode| {
         let mut named = nodes
@@ -34,7 +34,7 @@ async fn check_labels(creation: &CreateContext) -> Result<StepCheck, StepFailure
     ))
 }
 
-async fn set_labels(creation: &CreateContext) -> Result<(), StepFailure> {
+async fn set_labels(creation: &CreateContext) -> Result<(), OperationError> {
     let kube = creation.open_kube().await?;
     let updates = creation.nodes.iter().map(async |node| {
         let name = &node.registration.name;
@@ -59,7 +59,7 @@ pub(super) fn step(creation: &Arc<CreateContext>) -> SharedStep {
         .bind_context(creation)
 }
 
-async fn check_verified(creation: &CreateContext) -> Result<StepCheck, StepFailure> {
+async fn check_verified(creation: &CreateContext) -> Result<StepCheck, OperationError> {
     let state = creation.read_state(creation.init_node()).await?;
     Ok(StepCheck::done_if(
         state.is_verified(),
@@ -67,7 +67,7 @@ async fn check_verified(creation: &CreateContext) -> Result<StepCheck, StepFailu
     ))
 }
 
-async fn verify_cluster(creation: &CreateContext) -> Result<(), StepFailure> {
+async fn verify_cluster(creation: &CreateContext) -> Result<(), OperationError> {
     let kube = creation.open_kube().await?;
     finish_all(
         creation
@@ -112,7 +112,7 @@ async fn wait_for_node(
     creation: &CreateContext,
     kube: &KubeClient,
     node: &PlannedNode,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     let name = &node.registration.name;
     let wanted = readiness::ReadinessConditions::default();
     let ready = readiness::wait(kube, name, &wanted, creation.patience, creation.cx.wait()).await;
@@ -132,7 +132,7 @@ async fn wait_for_node(
 
 /// Checks that etcd has one healthy voter for each control-plane node, and no other member. The
 /// inner error says why not.
-async fn check_members(creation: &CreateContext) -> Result<Result<(), String>, StepFailure> {
+async fn check_members(creation: &CreateContext) -> Result<Result<(), String>, OperationError> {
     let mut remotes = Vec::new();
     for node in creation.control_plane_hosts() {
         remotes.push(creation.connect_node(node).await?);
@@ -168,7 +168,7 @@ async fn list_dns_pods(kube: &KubeClient) -> Result<Vec<Pod>, String> {
 
 /// Evicts one DNS pod if all run on the same node; its successor prefers another node. They all
 /// start on the node that is Ready first, and would fail together with it.
-async fn spread_dns(creation: &CreateContext, kube: &KubeClient) -> Result<(), StepFailure> {
+async fn spread_dns(creation: &CreateContext, kube: &KubeClient) -> Result<(), OperationError> {
     if let Ok([first, rest @ ..]) = list_dns_pods(kube).await.as_deref()
         && !rest.is_empty()
         && creation.nodes.len() > 1
@@ -184,7 +184,7 @@ async fn wait_for_dns(
     creation: &CreateContext,
     kube: &KubeClient,
     replicas: u64,
-) -> Result<(), StepFailure> {
+) -> Result<(), OperationError> {
     // A restored cluster may have fewer nodes than its replicas need.
     let wanted = if creation.has_seed() {
         replicas.min(1)

@@ -2,7 +2,7 @@
 
 use super::names;
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::node::api;
 use crate::facts::node::kubeconfig;
 use crate::facts::template::diff;
@@ -60,7 +60,7 @@ pub(super) fn step(
         }))
 }
 
-async fn check(nodes: &JoiningNodes) -> Result<StepCheck, StepFailure> {
+async fn check(nodes: &JoiningNodes) -> Result<StepCheck, OperationError> {
     let node_join = &nodes.node_join;
     let new_nodes = nodes.new_nodes();
     for new_node in new_nodes {
@@ -79,7 +79,7 @@ async fn check(nodes: &JoiningNodes) -> Result<StepCheck, StepFailure> {
     )))
 }
 
-async fn run(nodes: &JoiningNodes) -> Result<(), StepFailure> {
+async fn run(nodes: &JoiningNodes) -> Result<(), OperationError> {
     let joins = nodes
         .new_nodes()
         .iter()
@@ -88,13 +88,13 @@ async fn run(nodes: &JoiningNodes) -> Result<(), StepFailure> {
     join_all(joins).await.into_iter().collect()
 }
 
-async fn undo(nodes: &JoiningNodes) -> Result<String, StepFailure> {
+async fn undo(nodes: &JoiningNodes) -> Result<String, OperationError> {
     nodes.node_join.undo_join(nodes.new_nodes()).await
 }
 
 impl JoinContext {
     /// Returns why the node can't take pods yet, or `None` if it can.
-    async fn unmet_condition(&self, new_node: &NewNode) -> Result<Option<String>, StepFailure> {
+    async fn unmet_condition(&self, new_node: &NewNode) -> Result<Option<String>, OperationError> {
         let name = &new_node.identity.name;
         let Some(node) = self.node_of(new_node).await? else {
             return Ok(Some(format!(
@@ -113,7 +113,7 @@ impl JoinContext {
         readiness::unmet_condition(kube, name, &readiness::ReadinessConditions::default()).await
     }
 
-    async fn join_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn join_one(&self, new_node: &NewNode) -> Result<(), OperationError> {
         self.register_node(new_node).await?;
         let kube = self.cx.kube().await?;
 
@@ -140,7 +140,7 @@ impl JoinContext {
         }
 
         let name = &new_node.identity.name;
-        let gone = || StepFailure::new(format!("the node {name} no longer exists"));
+        let gone = || OperationError::new(format!("the node {name} no longer exists"));
         let node = kube.node(name).await?.ok_or_else(gone)?;
         let is_new = maintenance_cordon::is_joining(&node);
         let wait = self.cx.wait();
@@ -169,7 +169,7 @@ impl JoinContext {
                             .unwrap_or_else(|error| Some(error.message))
                             .map_or(Ok(()), Err))
                     };
-                    let on_timeout = |_| StepFailure::new(format!("{name} doesn't stay Ready"));
+                    let on_timeout = |_| OperationError::new(format!("{name} doesn't stay Ready"));
                     wait.until(name, PAUSE, time_left(), is_fit, on_timeout)
                         .await?;
                     probe.verify_target(target, time_left(), None).await
@@ -186,7 +186,7 @@ impl JoinContext {
                     self.cordon(name).await?;
                 }
                 if begin.elapsed() > self.patience {
-                    return Err(StepFailure::new(why));
+                    return Err(OperationError::new(why));
                 }
                 wait.begin(name).pause(PAUSE, &why).await?;
             }
@@ -216,7 +216,7 @@ impl JoinContext {
         &self,
         new_node: &NewNode,
         node: &Node,
-    ) -> Result<Option<(MessageLevel, String)>, StepFailure> {
+    ) -> Result<Option<(MessageLevel, String)>, OperationError> {
         let host = new_node.host.as_str();
         let peer = self.peer.host.as_str();
         let template = match self.cx.kube().await?.node(&self.peer.identity.name).await? {
@@ -255,7 +255,7 @@ impl JoinContext {
     }
 
     /// Points the node's kubelet at this API server.
-    async fn turn_to(&self, new_node: &NewNode, server: &str) -> Result<(), StepFailure> {
+    async fn turn_to(&self, new_node: &NewNode, server: &str) -> Result<(), OperationError> {
         let variables = [
             ("node_api_server", json!(server)),
             ("node_kubeconfig", json!(self.peer.kubeconfig_path)),

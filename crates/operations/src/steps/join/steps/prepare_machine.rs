@@ -3,7 +3,7 @@
 
 use super::prove_machine::PROVEN;
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::copy_binary::SHA256;
 use crate::facts::host::read_checksums;
 use crate::facts::missing_files::missing_files;
@@ -57,7 +57,7 @@ pub(super) fn step(node_join: &Arc<JoinContext>, hosts: &[String]) -> SharedStep
 }
 
 impl JoinContext {
-    async fn check_prepared(&self) -> Result<StepCheck, StepFailure> {
+    async fn check_prepared(&self) -> Result<StepCheck, OperationError> {
         if self.is_kubesprays() {
             return Ok(StepCheck::Done("left to kubespray".to_owned()));
         }
@@ -89,7 +89,7 @@ impl JoinContext {
     }
 
     /// Prepares all machines at once.
-    async fn prepare(&self) -> Result<(), StepFailure> {
+    async fn prepare(&self) -> Result<(), OperationError> {
         let preparations = self
             .new_nodes
             .iter()
@@ -97,7 +97,7 @@ impl JoinContext {
         futures::future::try_join_all(preparations).await.map(drop)
     }
 
-    async fn prepare_one(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn prepare_one(&self, new_node: &NewNode) -> Result<(), OperationError> {
         if self.is_node(new_node).await? {
             return Ok(());
         }
@@ -115,7 +115,7 @@ impl JoinContext {
         let tools = async {
             system.clone().await?;
             self.install_tools(new_node).await;
-            Ok::<_, StepFailure>(())
+            Ok::<_, OperationError>(())
         }
         .boxed()
         .shared();
@@ -144,7 +144,7 @@ impl JoinContext {
         &self,
         new_node: &NewNode,
         files: &[NodeFile],
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         credentials::place(
             &self.cx,
             files,
@@ -156,7 +156,7 @@ impl JoinContext {
     }
 
     /// Sets up packages, kernel settings and modules, users, directories and links.
-    async fn prepare_system(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn prepare_system(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let system = &self.peer.system;
         let packages = &new_node.plan.packages;
         let node_files = &new_node.plan.files;
@@ -258,7 +258,7 @@ impl JoinContext {
         &self,
         new_node: &NewNode,
         wanted: Vec<&NodeProgram>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let remote = &self.connect(new_node).await?;
         let missing = find_missing_programs(remote, wanted).await?;
         if missing.is_empty() {
@@ -299,7 +299,7 @@ impl JoinContext {
 async fn find_missing_programs<'a>(
     remote: &RemoteHost,
     mut wanted: Vec<&'a NodeProgram>,
-) -> Result<Vec<&'a NodeProgram>, StepFailure> {
+) -> Result<Vec<&'a NodeProgram>, OperationError> {
     if wanted.is_empty() {
         return Ok(wanted);
     }

@@ -1,7 +1,7 @@
 //! The end of `prepare-machine`: verifies that the runtime and the kubelet work on the machine,
 //! before any node or etcd member is removed.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::host::read_unit_log;
 use crate::facts::machine::read_machine;
 use crate::hint::{OperatorHint, suggest_command};
@@ -15,16 +15,16 @@ pub(super) const PROVEN: &str = "/run/kopsrun-prepared";
 
 impl JoinContext {
     /// Returns true if the machine has the file [`PROVEN`].
-    pub(super) async fn is_proven(&self, new_node: &NewNode) -> Result<bool, StepFailure> {
+    pub(super) async fn is_proven(&self, new_node: &NewNode) -> Result<bool, OperationError> {
         Ok(self.connect(new_node).await?.stat(PROVEN).await?.is_some())
     }
 
-    pub(super) async fn start_runtime(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    pub(super) async fn start_runtime(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let remote = &self.connect(new_node).await?;
         for unit in &self.peer.units {
             let started = self.run_part(new_node, "runtime", [("node_runtime_unit", json!(unit))]);
             if started.await.is_err() {
-                let failure = StepFailure::new(format!(
+                let failure = OperationError::new(format!(
                     "{unit} doesn't start on {} with the settings of {}",
                     new_node.host, self.peer.host
                 ));
@@ -35,7 +35,7 @@ impl JoinContext {
     }
 
     /// Starts the kubelet without the cluster as a test, and writes [`PROVEN`] if it works.
-    pub(super) async fn try_kubelet(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    pub(super) async fn try_kubelet(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let host = &new_node.host;
         let remote = &self.connect(new_node).await?;
         let pods =
@@ -59,7 +59,7 @@ impl JoinContext {
         let (config, program) = kubelet
             .and_then(|kubelet| Some((&kubelet.config, kubelet.program_on_host()?)))
             .ok_or_else(|| {
-                StepFailure::new(format!(
+                OperationError::new(format!(
                     "{host}: the command line of the kubelet can't be read from its unit"
                 ))
                 .hint("check it there: systemctl cat kubelet")
@@ -79,7 +79,7 @@ impl JoinContext {
             return Ok(());
         };
 
-        let failure = StepFailure::new(format!("the kubelet doesn't work on {why}"));
+        let failure = OperationError::new(format!("the kubelet doesn't work on {why}"));
         let is_about_cri = |line: &str| {
             line.contains("level=fatal")
                 || line.contains("failed to load plugin") && line.contains("cri")
@@ -97,11 +97,11 @@ impl JoinContext {
 
 /// Adds hints to the failure: the last matching line of the unit's log, and how to read that log.
 async fn add_log(
-    mut failure: StepFailure,
+    mut failure: OperationError,
     remote: &RemoteHost,
     unit: &str,
     is_wanted: impl Fn(&str) -> bool,
-) -> StepFailure {
+) -> OperationError {
     let log = read_unit_log(remote, unit).await;
     let line = log.iter().find(|line| !line.is_empty() && is_wanted(line));
     failure

@@ -5,7 +5,7 @@ use super::prove_machine::PROVEN;
 use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{SharedStep, StepCheck, StepFailure};
+use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::host::read_unit_log;
 use crate::facts::machine::read_machine;
 use crate::facts::node::kubeconfig;
@@ -52,7 +52,7 @@ pub(super) fn step(node_join: &Arc<JoinContext>, hosts: &[String]) -> SharedStep
 }
 
 impl JoinContext {
-    async fn check_enlisted(&self) -> Result<StepCheck, StepFailure> {
+    async fn check_enlisted(&self) -> Result<StepCheck, OperationError> {
         for new_node in &self.new_nodes {
             let node = self.node_of(new_node).await?;
             // Labels and taints are set last. Without them the node may get pods not meant for it.
@@ -63,7 +63,7 @@ impl JoinContext {
         Ok(StepCheck::Done("running and registered".to_owned()))
     }
 
-    async fn enlist_all(&self) -> Result<(), StepFailure> {
+    async fn enlist_all(&self) -> Result<(), OperationError> {
         let registrations = self
             .new_nodes
             .iter()
@@ -72,12 +72,12 @@ impl JoinContext {
     }
 
     /// Registers the machine as a node that takes no pods yet, and removes its bootstrap token.
-    pub(super) async fn register_node(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    pub(super) async fn register_node(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let registered = self.register(new_node).await;
         registered.and(self.remove_token(new_node).await)
     }
 
-    async fn register(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn register(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let name = &new_node.identity.name;
         let node = self.node_of(new_node).await?;
         // A run that was killed just after the kubelet's start has set no cordon.
@@ -112,7 +112,7 @@ impl JoinContext {
     }
 
     /// Starts the kubelet with access to the cluster, in the way of the provisioner.
-    async fn start_kubelet(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn start_kubelet(&self, new_node: &NewNode) -> Result<(), OperationError> {
         match &self.provisioner {
             NodeProvisioner::Kubeadm => {
                 self.join_by_kubeadm(new_node).await?;
@@ -144,7 +144,7 @@ impl JoinContext {
 
     /// Starts the template's services that don't run on the new node. A node is Ready with only
     /// its kubelet, even if a killed run has not started kube-proxy.
-    async fn start_stopped_services(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn start_stopped_services(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let machine = read_machine(&self.connect(new_node).await?).await?;
         let is_running = |name: &str| {
             machine
@@ -160,7 +160,7 @@ impl JoinContext {
         &self,
         new_node: &NewNode,
         services: Vec<&String>,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         if services.is_empty() {
             return Ok(());
         }
@@ -168,12 +168,12 @@ impl JoinContext {
         self.run_part(new_node, "start", services).await
     }
 
-    async fn wait_for_registration(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn wait_for_registration(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let name = &new_node.identity.name;
         let limit = REGISTER_LIMIT.min(self.patience);
         let probe = async || Ok(self.node_of(new_node).await?.map(drop).ok_or(String::new()));
         let on_timeout = |_| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "the kubelet on {name} was started, but has not registered after {} s",
                 limit.as_secs()
             ))
@@ -209,7 +209,7 @@ impl JoinContext {
 
     /// Gives the kubelet a client certificate and a kubeconfig. The key is generated on the machine
     /// and stays there.
-    async fn certify(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn certify(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let remote = &self.connect(new_node).await?;
         let name = &new_node.identity.name;
         let dir = "/var/lib/kubelet/pki";
@@ -244,7 +244,7 @@ impl JoinContext {
         Ok(())
     }
 
-    async fn join_by_kubeadm(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn join_by_kubeadm(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let kube = self.cx.kube().await?;
         let mut cluster = self.cluster(new_node).await?;
         // A new control-plane node's own API server runs only once this kubelet does.
@@ -296,7 +296,7 @@ impl JoinContext {
 
     /// Restores the planned kubelet settings after `kubeadm join`. kubeadm writes them from a
     /// ConfigMap, which lacks the changes that were made on the nodes.
-    async fn restore_settings(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn restore_settings(&self, new_node: &NewNode) -> Result<(), OperationError> {
         let remote = &self.connect(new_node).await?;
         let written = host_files::files(remote, &[KUBEADM_FLAGS, KUBEADM_KUBELET_CONFIG]).await?;
         let names = HostSubstitution {
@@ -323,7 +323,7 @@ impl JoinContext {
 
     /// Revokes the bootstrap token and deletes its files, whether or not the join has succeeded,
     /// and whichever run has created them.
-    async fn remove_token(&self, new_node: &NewNode) -> Result<(), StepFailure> {
+    async fn remove_token(&self, new_node: &NewNode) -> Result<(), OperationError> {
         if self.provisioner != NodeProvisioner::Kubeadm {
             return Ok(());
         }

@@ -2,7 +2,7 @@
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::steps::membership::membership_context::MembershipContext;
 use kopsrun_cluster::etcd::quorum::MembershipChange;
 
@@ -26,7 +26,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
         .undo(undo)
 }
 
-async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, OperationError> {
     Ok(match member_change.new_member().await? {
         Some(m) => StepCheck::Done(format!(
             "{:x} is {}",
@@ -37,7 +37,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
     })
 }
 
-async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), OperationError> {
     member_change.cx.verify_cluster_lock().await?;
     let urls = [member_change.target.peer_url.clone()];
     member_change.cx.etcd().await?.add_learner(&urls).await?;
@@ -45,7 +45,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
 }
 
 /// Removes the new member if it is still a learner. A voter is never removed.
-async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> {
+async fn undo(member_change: &MembershipContext) -> Result<String, OperationError> {
     match member_change.new_member().await? {
         Some(m) if m.learner => {
             member_change.cx.etcd().await?.remove(m.id).await?;

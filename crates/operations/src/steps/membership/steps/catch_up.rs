@@ -3,7 +3,7 @@
 use super::{MembershipStep, PROBE_PAUSE, StepForecast, StepNames};
 use crate::engine;
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::steps::membership::membership_context::MembershipContext;
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
         .sentence(sentence)
 }
 
-async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, OperationError> {
     for sample in 0..CHECKS_IN_A_ROW {
         match entries_behind(member_change).await {
             Ok(None) => return Ok(StepCheck::Done("already a voter".to_owned())),
@@ -46,7 +46,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
     )))
 }
 
-async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), OperationError> {
     let limit = member_change.allow_for_database(STALL_LIMIT).await;
     let mut wait = member_change.cx.wait().begin("the learner");
     let mut first = None;
@@ -71,7 +71,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
         if last_progress.elapsed() > limit {
             return Err(match result {
                 Err(why) => why,
-                Ok(_) => StepFailure::new(format!(
+                Ok(_) => OperationError::new(format!(
                     "the learner has made no progress for {} s and is {least} entries behind",
                     limit.as_secs()
                 ))
@@ -83,11 +83,11 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
 }
 
 /// Returns the number of entries that the learner is behind the leader, or `None` if it is a voter.
-async fn entries_behind(member_change: &MembershipContext) -> Result<Option<u64>, StepFailure> {
+async fn entries_behind(member_change: &MembershipContext) -> Result<Option<u64>, OperationError> {
     let member = member_change
         .new_member()
         .await?
-        .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
+        .ok_or_else(|| OperationError::new("the new member is no longer in the member list"))?;
     if !member.learner {
         return Ok(None);
     }
@@ -101,8 +101,8 @@ async fn entries_behind(member_change: &MembershipContext) -> Result<Option<u64>
     let leader = view.leader.and_then(applied);
     match (leader, applied(member.id)) {
         (Some(leader), Some(learner)) => Ok(Some(leader.saturating_sub(learner))),
-        (None, _) => Err(StepFailure::new("the members don't agree on a leader")),
-        (_, None) => Err(StepFailure::new("the learner doesn't answer")
+        (None, _) => Err(OperationError::new("the members don't agree on a leader")),
+        (_, None) => Err(OperationError::new("the learner doesn't answer")
             .hint(member_change.template_member.service.advice())),
     }
 }

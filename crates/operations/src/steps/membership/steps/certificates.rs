@@ -2,7 +2,7 @@
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::certificate_order::{CertificateOrder, usual_directories};
 use crate::facts::certs::etcd_files::{directory_of, named_paths};
 use crate::facts::certs::etcd_member_certs::{LiveAuthorities, check_member_certificates};
@@ -38,7 +38,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 
 /// Returns `Done` if the machine has all files that the settings name, and those from a backup are
 /// equal to the backup's.
-async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, OperationError> {
     if member_change.issues {
         let missing = order(member_change)
             .list_missing(&member_change.cx.site)
@@ -55,12 +55,11 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
         return Ok(match &member_change.set {
             Some(_) => StepCheck::Needed,
             None => StepCheck::Blocked(
-                StepFailure::new(format!("certificates are missing: {}", missing.join(", "))).hint(
-                    suggest_command(
+                OperationError::new(format!("certificates are missing: {}", missing.join(", ")))
+                    .hint(suggest_command(
                         "back up certificates while the nodes are healthy",
                         "kopsrun backup certs",
-                    ),
-                ),
+                    )),
             ),
         });
     }
@@ -91,7 +90,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
 
 /// Installs the certificates, and fails if any is still unusable. etcd itself would start even with
 /// certificates that its peers refuse.
-async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), OperationError> {
     install(member_change).await?;
 
     let template = &member_change.template_member;
@@ -123,7 +122,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
     if faults.is_empty() {
         Ok(())
     } else {
-        Err(StepFailure::new(format!(
+        Err(OperationError::new(format!(
             "the certificates on {} can't be used: {}",
             member_change.target.host,
             faults.join("; ")
@@ -136,7 +135,7 @@ fn order(member_change: &MembershipContext) -> CertificateOrder {
     order_certificates(&member_change.cx.site, template, &member_change.target)
 }
 
-async fn install(member_change: &MembershipContext) -> Result<(), StepFailure> {
+async fn install(member_change: &MembershipContext) -> Result<(), OperationError> {
     let cx = &member_change.cx;
     let remote = member_change.connect_target().await?;
     if member_change.issues {
@@ -207,7 +206,7 @@ fn paths_in_set(member_change: &MembershipContext, set: &BackupSet) -> Vec<Strin
 }
 
 /// Returns the files that etcd's settings name and that the machine lacks.
-async fn absent(member_change: &MembershipContext) -> Result<Vec<String>, StepFailure> {
+async fn absent(member_change: &MembershipContext) -> Result<Vec<String>, OperationError> {
     let remote = member_change.connect_target().await?;
     let mut missing = Vec::new();
     for path in named_paths(&new_member_settings(
@@ -224,9 +223,9 @@ async fn absent(member_change: &MembershipContext) -> Result<Vec<String>, StepFa
 async fn read(
     remote: &RemoteHost,
     path: &str,
-) -> Result<Option<kopsrun_safe_types::secret::Secret<Vec<u8>>>, StepFailure> {
+) -> Result<Option<kopsrun_safe_types::secret::Secret<Vec<u8>>>, OperationError> {
     remote
         .read(path)
         .await
-        .map_err(|e| StepFailure::new(format!("{}: {e}", remote.name)))
+        .map_err(|e| OperationError::new(format!("{}: {e}", remote.name)))
 }

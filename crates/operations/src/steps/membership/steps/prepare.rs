@@ -3,7 +3,7 @@
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::copy_binary;
 use crate::facts::host::find_owning_packages;
 use crate::steps::membership::membership_context::MembershipContext;
@@ -32,14 +32,14 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
         .sentence(sentence)
 }
 
-async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, OperationError> {
     Ok(match member_change.missing_prerequisite().await? {
         None => StepCheck::Done("binary, settings and service are in place".to_owned()),
         Some(_) => StepCheck::Needed,
     })
 }
 
-async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), OperationError> {
     let inspection = member_change.inspect_target().await?;
     let service = &member_change.template_member.service;
 
@@ -78,7 +78,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
 
 /// Returns the packages that provide Docker's programs on a healthy member's host, or an empty list
 /// if no package does.
-async fn find_docker_packages(remote: &RemoteHost) -> Result<Vec<String>, StepFailure> {
+async fn find_docker_packages(remote: &RemoteHost) -> Result<Vec<String>, OperationError> {
     Ok(find_owning_packages(remote, &DOCKER_PROGRAMS)
         .await?
         .into_iter()
@@ -87,7 +87,7 @@ async fn find_docker_packages(remote: &RemoteHost) -> Result<Vec<String>, StepFa
 }
 
 /// Lists the new member's files, with the mode and the owner that they have on the template member.
-async fn list_files(member_change: &MembershipContext) -> Result<Json, StepFailure> {
+async fn list_files(member_change: &MembershipContext) -> Result<Json, OperationError> {
     let files = member_change.member_files(&member_change.read_members().await?)?;
     let paths: Vec<&str> = files.iter().map(|(path, _)| path.as_str()).collect();
     let originals = host_files::files(&member_change.connect_template().await?, &paths).await?;
@@ -117,7 +117,7 @@ async fn list_files(member_change: &MembershipContext) -> Result<Json, StepFailu
 async fn fetch_binaries(
     member_change: &MembershipContext,
     with_etcd: bool,
-) -> Result<Vec<Json>, StepFailure> {
+) -> Result<Vec<Json>, OperationError> {
     let remote = &member_change.connect_template().await?;
     let target = member_change.connect_target().await?;
     let program = member_change.template_member.service.program();

@@ -3,7 +3,7 @@
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::steps::membership::membership_context::MembershipContext;
 use kopsrun_cluster::etcd::quorum::MembershipChange;
 
@@ -24,21 +24,21 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
         .point_of_no_return()
 }
 
-async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, OperationError> {
     Ok(match member_change.new_member().await? {
         Some(m) if !m.learner => StepCheck::Done(format!("{:x} is a voter", m.id)),
         Some(_) => StepCheck::Needed,
-        None => StepCheck::Blocked(StepFailure::new(
+        None => StepCheck::Blocked(OperationError::new(
             "the new member is no longer in the member list",
         )),
     })
 }
 
-async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), OperationError> {
     member_change.cx.verify_cluster_lock().await?;
     let member = member_change
         .new_member()
         .await?
-        .ok_or_else(|| StepFailure::new("the new member is no longer in the member list"))?;
+        .ok_or_else(|| OperationError::new("the new member is no longer in the member list"))?;
     Ok(member_change.cx.etcd().await?.promote(member.id).await?)
 }

@@ -2,7 +2,7 @@
 
 use super::{MembershipStep, PROBE_PAUSE, StepForecast};
 use crate::engine::step::StepDefinition;
-use crate::engine::{RunContext, StepCheck, StepFailure};
+use crate::engine::{OperationError, RunContext, StepCheck};
 use crate::steps::members;
 use crate::steps::membership::facts::MembershipOrder;
 use crate::steps::membership::membership_context::MembershipContext;
@@ -32,7 +32,7 @@ pub(crate) trait MemberRemoval: Send + Sync + 'static {
     fn member_id(&self) -> Option<u64>;
 
     /// Returns the client of the member's cluster.
-    fn etcd(&self) -> impl Future<Output = Result<&EtcdCluster, StepFailure>>;
+    fn etcd(&self) -> impl Future<Output = Result<&EtcdCluster, OperationError>>;
 
     /// Returns the context of the run, which Ctrl-C cancels.
     fn cx(&self) -> &RunContext;
@@ -42,7 +42,7 @@ pub(crate) trait MemberRemoval: Send + Sync + 'static {
         &self,
         view: &ClusterView,
         member: &ObservedMember,
-    ) -> impl Future<Output = Result<(), StepFailure>>;
+    ) -> impl Future<Output = Result<(), OperationError>>;
 }
 
 pub(crate) fn step<C: MemberRemoval>(node: &str) -> StepDefinition<C> {
@@ -52,7 +52,7 @@ pub(crate) fn step<C: MemberRemoval>(node: &str) -> StepDefinition<C> {
         .point_of_no_return()
 }
 
-async fn check<C: MemberRemoval>(member_change: &C) -> Result<StepCheck, StepFailure> {
+async fn check<C: MemberRemoval>(member_change: &C) -> Result<StepCheck, OperationError> {
     let Some(id) = member_change.member_id() else {
         return Ok(StepCheck::Done("not in the member list".to_owned()));
     };
@@ -67,7 +67,7 @@ async fn check<C: MemberRemoval>(member_change: &C) -> Result<StepCheck, StepFai
 
 /// Removes the member. Refusals come from here instead of from `check`: a refusal changes nothing,
 /// so the earlier steps are then undone.
-async fn run<C: MemberRemoval>(member_change: &C) -> Result<(), StepFailure> {
+async fn run<C: MemberRemoval>(member_change: &C) -> Result<(), OperationError> {
     let Some(id) = member_change.member_id() else {
         return Ok(());
     };
@@ -92,8 +92,8 @@ async fn run<C: MemberRemoval>(member_change: &C) -> Result<(), StepFailure> {
     members::remove_by_id(etcd, &view, id).await
 }
 
-fn quorum_lost() -> StepFailure {
-    StepFailure::new("quorum is lost: the member list can't be confirmed")
+fn quorum_lost() -> OperationError {
+    OperationError::new("quorum is lost: the member list can't be confirmed")
 }
 
 /// Returns the first view that the quorum confirms and that `is_settled` accepts. Returns the last
@@ -102,7 +102,7 @@ async fn wait_for_view(
     etcd: &EtcdCluster,
     cx: &RunContext,
     is_settled: impl Fn(&ClusterView) -> bool,
-) -> Result<ClusterView, StepFailure> {
+) -> Result<ClusterView, OperationError> {
     let mut wait = cx.wait().uninterruptible().begin("a stable quorum");
     loop {
         let view = etcd.cluster_view().await?;
@@ -121,7 +121,7 @@ impl MemberRemoval for MembershipContext {
         Some(self.old.as_ref()?.id)
     }
 
-    async fn etcd(&self) -> Result<&EtcdCluster, StepFailure> {
+    async fn etcd(&self) -> Result<&EtcdCluster, OperationError> {
         Ok(self.cx.etcd().await?.as_ref())
     }
 
@@ -133,7 +133,7 @@ impl MemberRemoval for MembershipContext {
         &self,
         view: &ClusterView,
         member: &ObservedMember,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         step_rules::removal(&self.node.host, self.branch, view, member)?;
 
         // Prove that the old member can't come back: the machine at its address is reachable, and
@@ -143,7 +143,7 @@ impl MemberRemoval for MembershipContext {
                 StepCheck::Done(_) => {}
                 StepCheck::Needed => {
                     let target = &self.target.host;
-                    return Err(StepFailure::new(format!(
+                    return Err(OperationError::new(format!(
                         "an old etcd process or its data has reappeared on {target}"
                     )));
                 }

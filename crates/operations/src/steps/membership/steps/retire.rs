@@ -2,7 +2,7 @@
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::etcd::inspect_member_machine;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::steps::membership::facts::MembershipOrder;
@@ -24,7 +24,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 
 /// Returns `Done` if the removed member's etcd is stopped and its data directory is clear, or if
 /// its machine is unreachable. A removed member can't rejoin.
-async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, OperationError> {
     if !member_change.reaches_old_machine {
         return Ok(StepCheck::Done(format!(
             "{} is unreachable; its member can't rejoin",
@@ -47,7 +47,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
                 .iter()
                 .any(|m| m.id == identity.member) =>
         {
-            StepCheck::Blocked(StepFailure::new(format!(
+            StepCheck::Blocked(OperationError::new(format!(
                 "{} has the data of a current etcd member",
                 member_change.node.host
             )))
@@ -56,7 +56,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
     })
 }
 
-async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), OperationError> {
     assert!(
         member_change.branch == MembershipOrder::LearnerFirst,
         "only a member elsewhere is retired"

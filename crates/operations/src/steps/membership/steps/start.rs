@@ -2,7 +2,7 @@
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::steps::membership::membership_context::MembershipContext;
 use kopsrun_cluster::{EtcdMember, MemberHealth};
@@ -35,9 +35,9 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 }
 
 /// Returns `Done` if the new member has published its name and answers.
-async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, OperationError> {
     let Some(new) = member_change.new_member().await? else {
-        return Ok(StepCheck::Blocked(StepFailure::new(
+        return Ok(StepCheck::Blocked(OperationError::new(
             "the new member is no longer in the member list",
         )));
     };
@@ -53,13 +53,13 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailu
     })
 }
 
-async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), OperationError> {
     // Data of another member would keep the new member from joining, or worse.
     if !matches!(
         super::stop_old::check(member_change).await?,
         StepCheck::Done(_)
     ) {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the data directory on {} has data of an old member",
             member_change.target.host
         )));
@@ -90,7 +90,7 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
 
 /// Stops a learner and moves its data aside, since both are useless once the learner is removed. A
 /// voter is left alone.
-async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> {
+async fn undo(member_change: &MembershipContext) -> Result<String, OperationError> {
     if member_change
         .new_member()
         .await?
@@ -112,9 +112,9 @@ async fn undo(member_change: &MembershipContext) -> Result<String, StepFailure> 
     Ok("etcd was stopped and its data moved aside".to_owned())
 }
 
-async fn didnt_start(member_change: &MembershipContext, limit: Duration) -> StepFailure {
+async fn didnt_start(member_change: &MembershipContext, limit: Duration) -> OperationError {
     let service = &member_change.template_member.service;
-    let failure = StepFailure::new(format!(
+    let failure = OperationError::new(format!(
         "etcd on {} didn't join within {} s",
         member_change.target.host,
         limit.as_secs()

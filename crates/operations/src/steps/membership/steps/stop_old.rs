@@ -2,7 +2,7 @@
 
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::steps::membership::membership_context::MembershipContext;
 use crate::steps::membership::step_rules;
 
@@ -23,7 +23,7 @@ fn define(names: &StepNames) -> StepDefinition<MembershipContext> {
 }
 
 /// Returns `Done` if the new machine has neither a process nor data of an earlier member.
-pub(super) async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+pub(super) async fn check(member_change: &MembershipContext) -> Result<StepCheck, OperationError> {
     let inspection = member_change.inspect_target().await?;
     let view = member_change.read_view().await?;
     let new = member_change.new_member().await?;
@@ -36,7 +36,7 @@ pub(super) async fn check(member_change: &MembershipContext) -> Result<StepCheck
     ))
 }
 
-async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), OperationError> {
     let remote = member_change.connect_target().await?;
     member_change.stop_old_etcd(&remote).await
 }

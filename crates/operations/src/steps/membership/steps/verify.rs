@@ -2,7 +2,7 @@
 
 use super::{MembershipStep, PROBE_PAUSE, StepForecast, StepNames, label};
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::hint::suggest_command;
 use crate::steps::membership::membership_context::MembershipContext;
 use crate::wording::count_of;
@@ -27,12 +27,12 @@ fn define(_: &StepNames) -> StepDefinition<MembershipContext> {
         .sentence(sentence)
 }
 
-async fn check(member_change: &MembershipContext) -> Result<StepCheck, StepFailure> {
+async fn check(member_change: &MembershipContext) -> Result<StepCheck, OperationError> {
     let verified = member_change.verified.get().cloned();
     Ok(verified.map_or(StepCheck::Needed, StepCheck::Done))
 }
 
-async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
+async fn run(member_change: &MembershipContext) -> Result<(), OperationError> {
     let mut wait = member_change
         .cx
         .wait()
@@ -59,8 +59,8 @@ async fn run(member_change: &MembershipContext) -> Result<(), StepFailure> {
 async fn check_result(
     member_change: &MembershipContext,
     view: &ClusterView,
-) -> Result<String, StepFailure> {
-    let fail = |text: String| Err(StepFailure::new(text));
+) -> Result<String, OperationError> {
+    let fail = |text: String| Err(OperationError::new(text));
     let voters = view.voters();
     if view.stale {
         return fail("quorum is lost".to_owned());
@@ -120,7 +120,7 @@ async fn check_result(
 
     let (revision, same) = etcd.compare_hashes(&members).await?;
     if !same {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the members have different data at revision {revision}"
         ))
         .hint(suggest_command(

@@ -1,7 +1,7 @@
 //! The step that cordons the node, so that it gets no new pods.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::steps::maintenance_cordon;
 use crate::steps::remove::RemoveContext;
 use crate::steps::remove::remove_context::{already_gone, require_no_deletion};
@@ -16,7 +16,7 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .undo(undo)
 }
 
-async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+async fn check(removal: &RemoveContext) -> Result<StepCheck, OperationError> {
     let Some(node) = removal.node().await? else {
         return Ok(already_gone());
     };
@@ -29,7 +29,7 @@ async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
     })
 }
 
-async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+async fn run(removal: &RemoveContext) -> Result<(), OperationError> {
     Ok(removal
         .cx
         .kube()
@@ -38,7 +38,7 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
         .await?)
 }
 
-async fn undo(removal: &RemoveContext) -> Result<String, StepFailure> {
+async fn undo(removal: &RemoveContext) -> Result<String, OperationError> {
     let node = removal.node().await?;
     node.as_ref().map_or(Ok(()), require_no_deletion)?;
     match node.as_ref().and_then(cordoned_by) {

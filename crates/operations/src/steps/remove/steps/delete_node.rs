@@ -2,7 +2,7 @@
 //! are lost.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::steps::remove::RemoveContext;
 use crate::steps::remove::remove_context::{
     PAUSE, already_gone, finalizer_failure, finalizers, require_no_deletion, require_unreachable,
@@ -18,7 +18,7 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .point_of_no_return()
 }
 
-async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+async fn check(removal: &RemoveContext) -> Result<StepCheck, OperationError> {
     Ok(match removal.node().await? {
         None => already_gone(),
         // Once its deletion is requested, the node can disappear at any moment, so it must never
@@ -31,11 +31,11 @@ async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
 
 /// Deletes the node and waits for its finalizers. First checks once more that the kubelet is
 /// stopped, because a running kubelet would register the node again at once.
-async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+async fn run(removal: &RemoveContext) -> Result<(), OperationError> {
     if !removal.has_machine {
         require_unreachable(removal).await?;
     } else if super::stop_kubelet::check(removal).await? == StepCheck::Needed {
-        return Err(StepFailure::new(format!(
+        return Err(OperationError::new(format!(
             "the kubelet on {} is running again",
             removal.node
         )));

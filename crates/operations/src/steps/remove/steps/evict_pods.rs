@@ -2,7 +2,7 @@
 //! pods back.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::placement::list_spreads;
 use crate::facts::workloads::workload_name;
 use crate::steps::drain;
@@ -24,7 +24,7 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .sentence(sentence)
 }
 
-pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, OperationError> {
     let kube = removal.cx.kube().await?;
     let settings = &removal.drain;
     Ok(
@@ -35,7 +35,7 @@ pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFail
     )
 }
 
-async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+async fn run(removal: &RemoveContext) -> Result<(), OperationError> {
     let kube = removal.cx.kube().await?;
     let settings = &removal.drain;
     let pods = settings.survey(kube, &removal.node).await?.evict;

@@ -1,6 +1,6 @@
 //! The step that force-deletes pods. It replaces the drain if the machine is powered off.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::step::StepDefinition;
 use crate::steps::remove::RemoveContext;
 use crate::steps::remove::remove_context::require_unreachable;
@@ -15,7 +15,7 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .sentence(sentence)
 }
 
-async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+async fn run(removal: &RemoveContext) -> Result<(), OperationError> {
     require_unreachable(removal).await?;
     let kube = removal.cx.kube().await?;
     let survey = removal.drain.survey(kube, &removal.node).await?;

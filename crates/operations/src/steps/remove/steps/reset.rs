@@ -2,7 +2,7 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::facts::certs::leftover_keys::LAST_COPIES;
 use crate::facts::machine::read_machine;
 use crate::steps::leave::STEP_FILE;
@@ -21,20 +21,20 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
 }
 
 /// Reports the step as done once the kubeconfig is gone: without it, the kubelet can't rejoin.
-async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+async fn check(removal: &RemoveContext) -> Result<StepCheck, OperationError> {
     use kopsrun_cluster::host_access::HostAccess;
     let machine = removal.machine().await?;
     let path = read_machine(&machine).await?.kubelet_kubeconfig();
     let kubeconfig = machine.read(&path).await;
     let kubeconfig =
-        kubeconfig.map_err(|error| StepFailure::new(format!("{}: {error}", removal.node)))?;
+        kubeconfig.map_err(|error| OperationError::new(format!("{}: {error}", removal.node)))?;
     Ok(match kubeconfig {
         None => StepCheck::Done("the kubelet's kubeconfig is deleted".to_owned()),
         Some(_) => StepCheck::Needed,
     })
 }
 
-async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+async fn run(removal: &RemoveContext) -> Result<(), OperationError> {
     let cx = &removal.cx;
     let host = &removal.host;
 

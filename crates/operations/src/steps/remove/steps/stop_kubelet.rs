@@ -1,7 +1,7 @@
 //! The step that stops the kubelet, which would otherwise register the deleted node again.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::steps::remove::RemoveContext;
 use crate::steps::remove::remove_context::require_no_deletion;
 
@@ -15,7 +15,7 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .undo(undo)
 }
 
-pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, OperationError> {
     let machine = removal.machine().await?;
     let services = removal.services();
     let [active, enabled] =
@@ -32,15 +32,15 @@ pub(super) async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFail
     })
 }
 
-async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+async fn run(removal: &RemoveContext) -> Result<(), OperationError> {
     removal.stop_components().await
 }
 
-async fn undo(removal: &RemoveContext) -> Result<String, StepFailure> {
+async fn undo(removal: &RemoveContext) -> Result<String, OperationError> {
     match removal.node().await {
         Ok(Some(node)) => require_no_deletion(&node)?,
         Ok(None) => {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "the node {} no longer exists, and its kubelet would register it again",
                 removal.node
             )));

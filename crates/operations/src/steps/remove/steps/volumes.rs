@@ -1,7 +1,7 @@
 //! The step that waits for volumes to detach before the node is deleted.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{StepCheck, StepFailure};
+use crate::engine::{OperationError, StepCheck};
 use crate::steps::remove::RemoveContext;
 use crate::steps::remove::remove_context::PAUSE;
 use kopsrun_cluster::kube::is_unreachable;
@@ -15,7 +15,7 @@ pub(crate) fn step(node: &str) -> StepDefinition<RemoveContext> {
         .sentence(sentence)
 }
 
-async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
+async fn check(removal: &RemoveContext) -> Result<StepCheck, OperationError> {
     let attached = removal
         .cx
         .kube()
@@ -41,7 +41,7 @@ async fn check(removal: &RemoveContext) -> Result<StepCheck, StepFailure> {
     Ok(StepCheck::Needed)
 }
 
-async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
+async fn run(removal: &RemoveContext) -> Result<(), OperationError> {
     let probe = async || {
         let attached = removal
             .cx
@@ -56,7 +56,7 @@ async fn run(removal: &RemoveContext) -> Result<(), StepFailure> {
         })
     };
     let on_timeout = |volumes| {
-        StepFailure::new(format!(
+        OperationError::new(format!(
             "volumes are still attached to {}: {volumes}",
             removal.node
         ))

@@ -2,7 +2,7 @@
 //! before disruptive steps that are not a wave of nodes.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepFailure};
+use crate::engine::{OperationError, SharedStep};
 use crate::steps::rolling::RollingContext;
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub(crate) fn step(rollout: &Arc<RollingContext>) -> SharedStep {
         .bind_context(rollout)
 }
 
-async fn run(rollout: &RollingContext) -> Result<String, StepFailure> {
+async fn run(rollout: &RollingContext) -> Result<String, OperationError> {
     rollout.can_go_on(&[], &[], false).await?;
     Ok("checks passed".to_owned())
 }

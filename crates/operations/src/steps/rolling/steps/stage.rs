@@ -1,7 +1,7 @@
 //! The step that stages a change on all machines before the first node goes out of service.
 
 use crate::engine::step::StepDefinition;
-use crate::engine::{SharedStep, StepFailure};
+use crate::engine::{OperationError, SharedStep};
 use crate::steps::rolling::RollingContext;
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub(crate) fn step(rollout: &Arc<RollingContext>, what: &str) -> SharedStep {
         .bind_context(rollout)
 }
 
-async fn run(rollout: &RollingContext) -> Result<String, StepFailure> {
+async fn run(rollout: &RollingContext) -> Result<String, OperationError> {
     rollout.wait_for_package_managers(|_| true).await?;
     rollout.change.stage(rollout).await?;
     Ok("staged and checked".to_owned())

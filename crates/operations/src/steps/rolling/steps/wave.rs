@@ -3,7 +3,7 @@
 
 use crate::engine::hooks::{HookMoment, HookVariables};
 use crate::engine::step::StepDefinition;
-use crate::engine::{MAX_CHECKS, PAUSE, SharedStep, StepCheck, StepFailure};
+use crate::engine::{MAX_CHECKS, OperationError, PAUSE, SharedStep, StepCheck};
 use crate::facts::node::api;
 use crate::steps::rolling::{
     NodeAvailability, RollingContext, RollingTarget, names, sliding_window,
@@ -99,13 +99,13 @@ impl RollingContext {
         self.cx.wait().begin(what).pause(time, "").await.ok();
     }
 
-    async fn cordon(&self, name: &str) -> Result<(), StepFailure> {
+    async fn cordon(&self, name: &str) -> Result<(), OperationError> {
         let mark = maintenance_cordon::mark(&self.cx.run);
         maintenance_cordon::cordon_for_run(self.cx.kube().await?, name, &mark).await
     }
 }
 
-async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
+async fn check(wave: &NodeWave) -> Result<StepCheck, OperationError> {
     for target in &wave.targets {
         if !wave.is_done(target).await? {
             return Ok(StepCheck::Needed);
@@ -121,7 +121,7 @@ async fn check(wave: &NodeWave) -> Result<StepCheck, StepFailure> {
 }
 
 /// Changes the nodes. If one fails, those that have started still finish.
-async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
+async fn run(wave: &NodeWave) -> Result<(), OperationError> {
     let rollout = &wave.rollout;
     if rollout.progress.probe_worked.get().is_some() && !rollout.options.pause.is_zero() {
         rollout
@@ -161,7 +161,7 @@ async fn run(wave: &NodeWave) -> Result<(), StepFailure> {
 
 /// Returns unchanged nodes to service. Fails if a node may have been changed: the operator must
 /// decide what happens to it.
-async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
+async fn undo(wave: &NodeWave) -> Result<String, OperationError> {
     let rollout = &*wave.rollout;
     let progress = wave.lock_progress().clone();
 
@@ -190,7 +190,7 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
     if stuck.is_empty() {
         return Ok(released.join("; "));
     }
-    let failure = StepFailure::new(format!(
+    let failure = OperationError::new(format!(
         "software may already have been changed on a node that then failed: {}",
         reasons.join("; ")
     ));
@@ -198,7 +198,7 @@ async fn undo(wave: &NodeWave) -> Result<String, StepFailure> {
         .change
         .rollback_hint(&stuck)
         .into_iter()
-        .fold(failure, StepFailure::hint))
+        .fold(failure, OperationError::hint))
 }
 
 impl NodeWave {
@@ -206,7 +206,7 @@ impl NodeWave {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn is_done(&self, target: &RollingTarget) -> Result<bool, StepFailure> {
+    async fn is_done(&self, target: &RollingTarget) -> Result<bool, OperationError> {
         let rollout = &*self.rollout;
         let progress = self.lock_progress().get(&target.host).cloned();
         if progress == Some(NodeProgress::Done) {
@@ -226,7 +226,7 @@ impl NodeWave {
 
     /// Changes one node and, in a wave of several, checks it at once. The step's own check runs
     /// after all nodes, which is too late for the node that takes this one's slot.
-    async fn complete_node(&self, target: &RollingTarget) -> Result<(), StepFailure> {
+    async fn complete_node(&self, target: &RollingTarget) -> Result<(), OperationError> {
         let cx = &self.rollout.cx;
         let name = &target.name;
         let finished = &self.rollout.progress.finished;
@@ -250,7 +250,7 @@ impl NodeWave {
             })
         };
         let on_timeout = |why| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{name} was changed without an error, but the check afterwards says: {why}"
             ))
         };
@@ -268,7 +268,7 @@ impl NodeWave {
         Ok(())
     }
 
-    fn note_result(&self, host: &str, result: &Result<(), StepFailure>) {
+    fn note_result(&self, host: &str, result: &Result<(), OperationError>) {
         let mut all = self.lock_progress();
         match (result, all.get_mut(host)) {
             (Ok(()), _) => drop(all.remove(host)),
@@ -288,7 +288,7 @@ impl NodeWave {
         }
     }
 
-    async fn hook(&self, moment: HookMoment, target: &RollingTarget) -> Result<(), StepFailure> {
+    async fn hook(&self, moment: HookMoment, target: &RollingTarget) -> Result<(), OperationError> {
         let rollout = &self.rollout;
         rollout
             .options
@@ -299,7 +299,7 @@ impl NodeWave {
 
     /// Drains, changes, verifies and uncordons one node. It repeats all of this, however far an
     /// earlier run came, because a node's status is stale while its kubelet doesn't report.
-    async fn change_node(&self, target: &RollingTarget) -> Result<(), StepFailure> {
+    async fn change_node(&self, target: &RollingTarget) -> Result<(), OperationError> {
         let rollout = &*self.rollout;
         let kube = rollout.cx.kube().await?;
         let name = &target.name;
@@ -371,7 +371,7 @@ impl NodeWave {
         &self,
         target: &RollingTarget,
         ready: &readiness::ReadinessConditions,
-    ) -> Result<(), StepFailure> {
+    ) -> Result<(), OperationError> {
         let rollout = &self.rollout;
         let wait = rollout.cx.wait().uninterruptible();
         let limit = rollout.options.ready_timeout.0;

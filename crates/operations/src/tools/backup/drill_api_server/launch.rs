@@ -6,7 +6,7 @@ use super::credentials::DrillCredentials;
 use super::etcd_directory::EtcdDirectory;
 use super::find_program::ApiServerProgram;
 use crate::engine;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::hint::suggest_command;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::KernelState;
@@ -211,7 +211,7 @@ async fn wait_for_answer(
             "to verify only etcd's data",
             "kopsrun backup drill --etcd-only",
         );
-        return Err(StepFailure::new(message).hint(hint).into());
+        return Err(OperationError::new(message).hint(hint).into());
     }
 }
 

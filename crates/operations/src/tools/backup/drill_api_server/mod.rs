@@ -14,7 +14,7 @@ pub mod trial_start;
 use super::drill::{DrillPrograms, note};
 use super::drill_host;
 use super::drill_host::RestoredEtcd;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::facts::encryption::{self, EncryptionFile, NodeEncryption};
@@ -50,11 +50,11 @@ pub(super) struct ApiServerDrill<'a> {
 enum ApiDrillError {
     /// No API server could be started, for a reason that is no evidence against the set.
     Unavailable(String),
-    Failed(StepFailure),
+    Failed(OperationError),
 }
 
-impl From<StepFailure> for ApiDrillError {
-    fn from(failure: StepFailure) -> Self {
+impl From<OperationError> for ApiDrillError {
+    fn from(failure: OperationError) -> Self {
         Self::Failed(failure)
     }
 }
@@ -65,7 +65,7 @@ impl ApiServerDrill<'_> {
     pub(super) async fn run(
         &self,
         etcd: &RestoredEtcd,
-    ) -> Result<Option<ApiServerReads>, StepFailure> {
+    ) -> Result<Option<ApiServerReads>, OperationError> {
         if !self.set.manifest.has_kubernetes() {
             let text = "the backup set has no Kubernetes objects, so no API server is started";
             note(self.sink, MessageLevel::Info, text.to_owned());
@@ -91,22 +91,22 @@ impl ApiServerDrill<'_> {
 
     /// Starts an API server and calls `read` with a client for it. The second argument of `read` is
     /// true if the API server has encryption keys.
-    pub(super) async fn read_with<T, F: Future<Output = Result<T, StepFailure>>>(
+    pub(super) async fn read_with<T, F: Future<Output = Result<T, OperationError>>>(
         &self,
         etcd: &RestoredEtcd,
         read: &impl Fn(KubeClient, bool) -> F,
-    ) -> Result<T, StepFailure> {
+    ) -> Result<T, OperationError> {
         match self.read_anywhere(etcd, read).await {
             Ok((result, _)) => Ok(result),
             Err(ApiDrillError::Failed(failure)) => Err(failure),
-            Err(ApiDrillError::Unavailable(why)) => Err(StepFailure::new(format!(
+            Err(ApiDrillError::Unavailable(why)) => Err(OperationError::new(format!(
                 "no API server can read the backup set: {why}"
             ))),
         }
     }
 
     /// Runs `read` wherever an API server can start. Returns its result and the server's version.
-    async fn read_anywhere<T, F: Future<Output = Result<T, StepFailure>>>(
+    async fn read_anywhere<T, F: Future<Output = Result<T, OperationError>>>(
         &self,
         etcd: &RestoredEtcd,
         read: &impl Fn(KubeClient, bool) -> F,
@@ -156,7 +156,7 @@ impl ApiServerDrill<'_> {
 
     /// Runs `read` on a node, with a second temporary etcd there. Returns `None` if the node lacks
     /// kube-apiserver or etcd.
-    async fn read_with_second_etcd<T, F: Future<Output = Result<T, StepFailure>>>(
+    async fn read_with_second_etcd<T, F: Future<Output = Result<T, OperationError>>>(
         &self,
         remote: &RemoteHost,
         config: Option<&Secret<Vec<u8>>>,
@@ -185,7 +185,7 @@ impl ApiServerDrill<'_> {
         reads.map(Some)
     }
 
-    async fn read_in<T, F: Future<Output = Result<T, StepFailure>>>(
+    async fn read_in<T, F: Future<Output = Result<T, OperationError>>>(
         &self,
         directory: &EtcdDirectory,
         program: &ApiServerProgram,
@@ -218,7 +218,7 @@ impl ApiServerDrill<'_> {
         let reads = tokio::select! {
             reads = read => reads,
             never = launch::keep_alive(directory) => match never {},
-            () = self.stop.cancelled() => Err(StepFailure::stopped_by_operator().into()),
+            () = self.stop.cancelled() => Err(OperationError::stopped_by_operator().into()),
         };
         launch::stop(directory).await;
         reads
@@ -284,7 +284,7 @@ impl ApiServerDrill<'_> {
 pub(crate) async fn read_set_encryption(
     site: &ClusterSite,
     set: &BackupSet,
-) -> Result<Option<Secret<Vec<u8>>>, StepFailure> {
+) -> Result<Option<Secret<Vec<u8>>>, OperationError> {
     for archive in set
         .manifest
         .control_planes(&groups::control_plane_hosts(site))

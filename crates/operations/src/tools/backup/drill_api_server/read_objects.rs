@@ -2,7 +2,7 @@
 //! how many there must be.
 
 use crate::engine;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::api_resources::{ServedResource, is_plain};
 use crate::facts::settings::items;
 use crate::hint::suggest_command;
@@ -29,10 +29,10 @@ pub(super) async fn read_all(
     kube: &KubeClient,
     stored: &BTreeMap<String, u64>,
     has_keys: bool,
-) -> Result<ApiServerReads, StepFailure> {
+) -> Result<ApiServerReads, OperationError> {
     let count = |resource: &str| stored.get(resource).copied().unwrap_or(0);
     let failure = |what: &str, why: String| {
-        StepFailure::new(format!("the API server can't read the {what}: {why}"))
+        OperationError::new(format!("the API server can't read the {what}: {why}"))
     };
     let mut reads = ApiServerReads::default();
 

@@ -14,7 +14,7 @@ pub use overview::JobOverview;
 pub use timing::CalendarTiming;
 pub use units::{JobAccount, SystemdUnit, UNITS, crontab, unit_names, units};
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::cluster_site::JobDirectory;
 use crate::hint::suggest_command;
 use jiff::Timestamp;
@@ -75,13 +75,13 @@ impl ScheduledJob {
 
     /// Checks that this job can be stored beside the `existing` ones. It may replace a job of the
     /// same name only if that job is for the same cluster.
-    pub fn check_conflicts(&self, existing: &[Self]) -> Result<(), StepFailure> {
+    pub fn check_conflicts(&self, existing: &[Self]) -> Result<(), OperationError> {
         let name = &self.name;
         let mut others = existing.iter().filter(|other| other.name != *name);
         if self.metrics.is_some()
             && let Some(other) = others.find(|other| other.metrics == self.metrics)
         {
-            return Err(StepFailure::new(format!(
+            return Err(OperationError::new(format!(
                 "the job {} already writes its metrics to that file",
                 other.name
             ))
@@ -92,7 +92,7 @@ impl ScheduledJob {
         let before = before.map(Self::inventories);
         match before.filter(|before| *before != self.inventories()) {
             None => Ok(()),
-            Some(before) => Err(StepFailure::new(format!(
+            Some(before) => Err(OperationError::new(format!(
                 "a job {name} already exists for another inventory: {before:?}"
             ))
             .hint("choose another name for the new job")

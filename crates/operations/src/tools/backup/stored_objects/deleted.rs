@@ -3,7 +3,7 @@
 use super::select::{DEFINITIONS, HistorySelector, NAMESPACES, TypeMatching, list_containers};
 use super::{ObjectSelection, OpenSnapshot};
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, groups};
+use crate::engine::{OperationError, groups};
 use crate::facts::api_resources::list_resources;
 use crate::facts::{cluster_identity, node};
 use crate::hint::suggest_command;
@@ -34,7 +34,7 @@ pub struct RecentDeletion {
 pub async fn save_history(
     site: &ClusterSite,
     sink: &dyn EventSink,
-) -> Result<BackupSet, StepFailure> {
+) -> Result<BackupSet, OperationError> {
     let hosts: BTreeSet<_> = groups::require_etcd_hosts(site)?
         .into_iter()
         .chain(groups::control_plane_hosts(site))
@@ -60,7 +60,7 @@ pub async fn save_history(
 pub async fn list_deletions(
     site: &ClusterSite,
     set: &BackupSet,
-) -> Result<Vec<RecentDeletion>, StepFailure> {
+) -> Result<Vec<RecentDeletion>, OperationError> {
     let snapshot = OpenSnapshot::read(site, set).await?;
     let selector = snapshot.key_selector();
     let deleted = selector.list_deleted();
@@ -97,7 +97,7 @@ pub async fn choose_set(
     newest: BackupSet,
     selection: &mut ObjectSelection,
     sink: &dyn EventSink,
-) -> Result<BackupSet, StepFailure> {
+) -> Result<BackupSet, OperationError> {
     let resources = list_resources(&node::open(site).await?).await?;
     let namespace = selection.namespace.as_deref();
     let find_keys = |selector: &HistorySelector<'_>, argument: &str| {
@@ -134,7 +134,7 @@ pub async fn choose_set(
             )
             .value(&key.name)
         });
-        let failure = StepFailure {
+        let failure = OperationError {
             message: format!("{key} exists, and was not deleted in the last minutes"),
             hints: contents.into_iter().collect(),
         };
@@ -172,7 +172,7 @@ pub async fn choose_set(
                 .iter()
                 .flatten()
                 .any(|key| then.find_lifetime(key, then.end).is_none());
-            Ok::<_, StepFailure>(
+            Ok::<_, OperationError>(
                 keys.iter()
                     .all(|found| !found.is_empty())
                     .then_some((set, is_deleted)),

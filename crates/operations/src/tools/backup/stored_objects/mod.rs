@@ -13,7 +13,7 @@ use super::drill_api_server::ApiServerDrill;
 use super::drill_host::RestoredEtcd;
 use super::inspect_backup;
 use crate::engine::cluster_site::ClusterSite;
-use crate::engine::{StepFailure, WaitControl};
+use crate::engine::{OperationError, WaitControl};
 use crate::facts::api_resources::ServedResource;
 use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::snapshot::history::{ObjectHistory, ObjectKey, read_history};
@@ -70,13 +70,13 @@ struct OpenSnapshot {
 }
 
 impl OpenSnapshot {
-    async fn read(site: &ClusterSite, set: &BackupSet) -> Result<Self, StepFailure> {
+    async fn read(site: &ClusterSite, set: &BackupSet) -> Result<Self, OperationError> {
         let set = set.clone();
         let keys = site.backup_keys.clone();
         let read = move || {
             let file = inspect_backup::open(&set, &keys)?;
             let history =
-                read_history(file.path()).map_err(|why| StepFailure::new(why.to_string()))?;
+                read_history(file.path()).map_err(|why| OperationError::new(why.to_string()))?;
             Ok(Self {
                 manifest: inspect_backup::require_snapshot(&set)?.clone(),
                 file,
@@ -85,7 +85,7 @@ impl OpenSnapshot {
         };
         tokio::task::spawn_blocking(read)
             .await
-            .map_err(|why| StepFailure::new(why.to_string()))?
+            .map_err(|why| OperationError::new(why.to_string()))?
     }
 
     fn key_selector(&self) -> HistorySelector<'_> {
@@ -101,7 +101,7 @@ impl OpenSnapshot {
 pub async fn list_objects(
     site: &ClusterSite,
     set: &BackupSet,
-) -> Result<Vec<(ObjectKey, bool)>, StepFailure> {
+) -> Result<Vec<(ObjectKey, bool)>, OperationError> {
     let live = crate::facts::etcd::status::open(site)
         .await?
         .0
@@ -137,7 +137,7 @@ impl SetObjectSource<'_> {
     pub(crate) async fn read_objects(
         &self,
         selection: &ObjectSelection,
-    ) -> Result<SelectedObjects, StepFailure> {
+    ) -> Result<SelectedObjects, OperationError> {
         let Self {
             site,
             set,
@@ -151,7 +151,7 @@ impl SetObjectSource<'_> {
         let place = place(site, version, programs, None, sink).await?;
         let etcd = RestoredEtcd::start(site, place, snapshot.file.path(), sink).await;
         let etcd = etcd.map_err(|why| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "no temporary etcd starts from the backup set: {why}"
             ))
         })?;
@@ -196,10 +196,10 @@ impl SetObjectSource<'_> {
     pub async fn read_manifests(
         &self,
         selection: &ObjectSelection,
-    ) -> Result<Vec<Json>, StepFailure> {
+    ) -> Result<Vec<Json>, OperationError> {
         let found = self.read_objects(selection).await?;
         if let Some((key, why)) = found.unreadable.first() {
-            return Err(StepFailure::new(format!("{key} can't be read: {why}")));
+            return Err(OperationError::new(format!("{key} can't be read: {why}")));
         }
 
         let is_wanted = |object: &&SnapshotObject| {

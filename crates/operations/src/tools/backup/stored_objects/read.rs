@@ -4,7 +4,7 @@ use super::select::{
     CLAIMS, DEFINITIONS, HistorySelector, KeyRevisions, VOLUMES, is_recreated, list_containers,
 };
 use super::{ObjectRole, ObjectSelection, SelectedObjects, SnapshotObject};
-use crate::engine::{StepFailure, WaitControl};
+use crate::engine::{OperationError, WaitControl};
 use crate::facts::api_resources::{ServedResource, is_plain, list_resources};
 use crate::facts::settings::{items, to_text};
 use crate::tools::backup::drill_api_server::read_objects::visit_pages;
@@ -32,7 +32,7 @@ impl<'a> SnapshotObjectReader<'a> {
         kube: KubeClient,
         selector: &'a HistorySelector<'a>,
         wait: WaitControl<'_>,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         // The API server answers before it knows all of its API groups.
         let probe = async || {
             let all = list_resources(&kube).await?;
@@ -42,7 +42,7 @@ impl<'a> SnapshotObjectReader<'a> {
             Ok(is_whole.then_some(all).ok_or_else(String::new))
         };
         let on_timeout =
-            |_| StepFailure::new("the temporary API server doesn't list its resources");
+            |_| OperationError::new("the temporary API server doesn't list its resources");
         let resources = wait
             .until(
                 "the temporary API server",
@@ -89,7 +89,7 @@ impl<'a> SnapshotObjectReader<'a> {
     pub(super) async fn read_selection(
         mut self,
         selection: &ObjectSelection,
-    ) -> Result<SelectedObjects, StepFailure> {
+    ) -> Result<SelectedObjects, OperationError> {
         let selector = self.selector;
         let roots = selector.select_roots(selection, &self.resources)?;
         if selection.is_exact {
@@ -196,7 +196,7 @@ impl<'a> SnapshotObjectReader<'a> {
         &mut self,
         keys: &KeyRevisions,
         role: ObjectRole,
-    ) -> Result<Vec<SnapshotObject>, StepFailure> {
+    ) -> Result<Vec<SnapshotObject>, OperationError> {
         let mut lists = BTreeMap::<_, Vec<&ObjectKey>>::new();
         for (key, revision) in keys {
             lists

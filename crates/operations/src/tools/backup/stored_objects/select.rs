@@ -1,6 +1,6 @@
 //! Selects keys from a snapshot's history, and the revision at which each is read. Does no I/O.
 
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::api_resources::ServedResource;
 use crate::hint::suggest_options;
 use crate::wording::list_some;
@@ -186,7 +186,7 @@ impl HistorySelector<'_> {
         &self,
         selection: &ObjectSelection,
         resources: &[ServedResource],
-    ) -> Result<KeyRevisions, StepFailure> {
+    ) -> Result<KeyRevisions, OperationError> {
         if selection.names.is_empty() {
             let keys = self.history.keys().filter(|key| {
                 selection.namespace.is_none() || key.namespace == selection.namespace
@@ -211,7 +211,7 @@ impl HistorySelector<'_> {
                     .choose_revision(key, selection.is_deleted)
                     .or_else(|| self.choose_revision(key, false));
                 let too_late = || {
-                    StepFailure::new(format!(
+                    OperationError::new(format!(
                         "{key} was deleted shortly before this backup set was taken"
                     ))
                     .hint(suggest_options(
@@ -222,7 +222,7 @@ impl HistorySelector<'_> {
                 Ok((key.clone(), revision.ok_or_else(too_late)?))
             }
             [] => Err(self.describe_missing("the backup set has no", argument)),
-            ref keys => Err(StepFailure::new(format!(
+            ref keys => Err(OperationError::new(format!(
                 "{argument} has several meanings: {}",
                 list_some(keys.iter().map(ToString::to_string))
             ))),
@@ -230,14 +230,14 @@ impl HistorySelector<'_> {
         selection.names.iter().map(select).collect()
     }
 
-    pub(super) fn describe_missing(&self, opening: &str, argument: &str) -> StepFailure {
+    pub(super) fn describe_missing(&self, opening: &str, argument: &str) -> OperationError {
         let namesakes = self.history.keys().filter(|key| {
             argument
                 .split_once('/')
                 .is_some_and(|(_, name)| key.name == name)
         });
         namesakes.take(5).fold(
-            StepFailure::new(format!("{opening} {argument}")),
+            OperationError::new(format!("{opening} {argument}")),
             |failure, key| failure.hint(format!("did you mean: {key}")),
         )
     }

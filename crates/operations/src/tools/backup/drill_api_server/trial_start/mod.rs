@@ -15,7 +15,7 @@ use super::etcd_directory::EtcdDirectory;
 use super::{ApiDrillError, launch};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::variables;
-use crate::engine::{StepFailure, WaitControl, groups};
+use crate::engine::{OperationError, WaitControl, groups};
 use crate::facts::api_requests::ClientCredentials;
 use crate::facts::api_resources::list_resources;
 use crate::facts::configuration::pod::{list_probes, read_config};
@@ -86,7 +86,7 @@ struct TrialData<'a> {
     resources: &'a BTreeMap<String, u64>,
 }
 
-impl From<ApiDrillError> for StepFailure {
+impl From<ApiDrillError> for OperationError {
     fn from(error: ApiDrillError) -> Self {
         match error {
             ApiDrillError::Unavailable(why) => Self::new(why),
@@ -105,9 +105,10 @@ pub async fn try_version(
     set: &BackupSet,
     version: ReleaseVersion,
     wait: WaitControl<'_>,
-) -> Result<String, StepFailure> {
+) -> Result<String, OperationError> {
     let stored = set.manifest.snapshot.as_ref();
-    let stored = stored.ok_or_else(|| StepFailure::new("the backup set has no etcd snapshot"))?;
+    let stored =
+        stored.ok_or_else(|| OperationError::new("the backup set has no etcd snapshot"))?;
 
     let trial = prepare_for_version(site, version).await?;
 
@@ -128,7 +129,7 @@ pub async fn try_version(
 async fn prepare_for_version(
     site: &ClusterSite,
     version: ReleaseVersion,
-) -> Result<TrialStart, StepFailure> {
+) -> Result<TrialStart, OperationError> {
     let prepare = async |host: &str| {
         let remote = site.host(host).await?;
         let uses_kms = NodeEncryption::read(&remote).await?.uses_kms();
@@ -147,7 +148,7 @@ async fn prepare_for_version(
             Err(failure) => why = failure.message,
         }
     }
-    Err(StepFailure::new(why))
+    Err(OperationError::new(why))
 }
 
 impl TrialStart {
@@ -161,9 +162,9 @@ impl TrialStart {
         machine: &MachineModel,
         uses_kms: bool,
         change: TrialChange,
-    ) -> Result<Self, StepFailure> {
+    ) -> Result<Self, OperationError> {
         if uses_kms {
-            return Err(StepFailure::new(
+            return Err(OperationError::new(
                 "the API server needs its KMS plugin, which a trial start never calls",
             ));
         }
@@ -175,7 +176,7 @@ impl TrialStart {
                 .component(kind)
                 .filter(|state| state.unresolved.is_none());
             let state = state.ok_or_else(|| {
-                StepFailure::new(format!("the flags of {name} on {host} are unknown"))
+                OperationError::new(format!("the flags of {name} on {host} are unknown"))
             })?;
             let config = change
                 .manifests
@@ -184,7 +185,7 @@ impl TrialStart {
             let programs = site.variable(host, variables::KUBERNETES_PROGRAMS)?;
             let program = TrialProgram::find(programs.as_deref(), state, &config, change.version);
             let program = program.ok_or_else(|| {
-                StepFailure::new(format!("`kubernetes_programs` has no {name} for {host}"))
+                OperationError::new(format!("`kubernetes_programs` has no {name} for {host}"))
             })?;
             components.push(TrialComponent {
                 kind,
@@ -212,11 +213,11 @@ impl TrialStart {
         &self,
         site: &ClusterSite,
         wait: WaitControl<'_>,
-    ) -> Result<String, StepFailure> {
+    ) -> Result<String, OperationError> {
         let (etcd, source) = snapshot::choose(site, &kopsrun_journal::NullSink).await?;
         let (file, into) = PlainFile::create(&site.backups)?;
         let failed = |why: &dyn std::fmt::Display| {
-            StepFailure::new(format!("no snapshot can be taken: {why}"))
+            OperationError::new(format!("no snapshot can be taken: {why}"))
         };
         let mut into = tokio::fs::File::from_std(into);
         let taken = etcd.snapshot(&source.member, &mut into, &|_, _| {}).await;
@@ -237,12 +238,12 @@ impl TrialStart {
         site: &ClusterSite,
         data: &TrialData<'_>,
         wait: WaitControl<'_>,
-    ) -> Result<String, StepFailure> {
+    ) -> Result<String, OperationError> {
         let version = ReleaseVersion::parse(data.etcd_version).unwrap_or_default();
         let remote = site.host(&self.host).await?;
         let etcd = drill_host::on_node(site, version, None, None, Some(&remote), wait.sink).await;
         let mut etcd = etcd.ok_or_else(|| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "{} has no etcd {version} with etcdctl",
                 self.host()
             ))
@@ -269,7 +270,7 @@ impl TrialStart {
         etcd: &NodeEtcd,
         data: &TrialData<'_>,
         wait: WaitControl<'_>,
-    ) -> Result<String, StepFailure> {
+    ) -> Result<String, OperationError> {
         let directory = EtcdDirectory::on_node(etcd);
         let live = node::open(site).await?;
         let nodes = live.nodes().await?;
@@ -293,7 +294,7 @@ impl TrialStart {
             PAUSE,
             RBAC_LIMIT,
             probe,
-            StepFailure::new,
+            OperationError::new,
         )
         .await?;
 
@@ -344,7 +345,7 @@ impl TrialStart {
         &self,
         etcd: &NodeEtcd,
         directory: &EtcdDirectory,
-    ) -> Result<ReleaseVersion, StepFailure> {
+    ) -> Result<ReleaseVersion, OperationError> {
         directory
             .write_private("functions.sh", include_bytes!("functions.sh"))
             .await?;
@@ -369,7 +370,7 @@ impl TrialStart {
         {
             version = program.provide(etcd, *kind).await?;
             if let Some(wanted) = self.change.version.filter(|wanted| *wanted != version) {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "the {} for v{wanted} is v{version}",
                     kind.program()
                 )));
@@ -389,7 +390,7 @@ impl TrialStart {
         directory: &EtcdDirectory,
         limit: Duration,
         wait: WaitControl<'_>,
-    ) -> Result<KubeClient, StepFailure> {
+    ) -> Result<KubeClient, OperationError> {
         let names = ComponentKind::CONTROL_PLANE
             .map(ComponentKind::program)
             .join(" ");
@@ -412,7 +413,7 @@ impl TrialStart {
             Ok(match KubeClient::open(vec![access.clone()]).await {
                 Ok(kube) => api::readiness_of(&kube).await.map(|()| kube),
                 Err(why) if why.code() == 401 => {
-                    return Err(StepFailure::new(format!(
+                    return Err(OperationError::new(format!(
                         "the administrator would be locked out: {why}"
                     )));
                 }
@@ -420,7 +421,7 @@ impl TrialStart {
             })
         };
         let on_timeout = |why| {
-            StepFailure::new(format!(
+            OperationError::new(format!(
                 "the API server isn't ready after {} s: {why}",
                 limit.as_secs()
             ))
@@ -456,12 +457,12 @@ impl TrialStart {
     }
 
     /// Fails if a component has exited, with the last error from its log.
-    async fn require_running(&self, directory: &EtcdDirectory) -> Result<(), StepFailure> {
+    async fn require_running(&self, directory: &EtcdDirectory) -> Result<(), OperationError> {
         let script = r#"for name in kube-apiserver kube-controller-manager kube-scheduler api; do
             [ ! -s $name.ended ] || { echo $name; cat $name.ended; tail -n 2000 $name.log; break; }; done"#;
         let output = directory.run_script(script).await?;
         let parts: Vec<_> = output.splitn(3, '\n').collect();
-        Err(StepFailure::new(match parts[..] {
+        Err(OperationError::new(match parts[..] {
             [""] | [] => return Ok(()),
             [_, "137", ..] => launch::KILLED.to_owned(),
             ["api", _, log] => format!(

@@ -2,7 +2,7 @@
 //! version that the server lacks.
 
 use super::super::read_objects;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::facts::api_resources::{ServedResource, list_resources};
 use crate::facts::settings::{items, to_text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -28,7 +28,7 @@ pub(super) async fn check(
     live: &[ServedResource],
     stored: &BTreeMap<String, u64>,
     is_new_version: bool,
-) -> Result<u64, StepFailure> {
+) -> Result<u64, OperationError> {
     let served = list_resources(trial).await?;
     let vanished: Vec<_> = live.iter().filter(|old| !served.contains(old)).collect();
     if vanished.is_empty() && !is_new_version {
@@ -57,7 +57,7 @@ pub(super) async fn check(
             Err(why)
                 if why.contains("conversion webhook") || why.contains("but the snapshot has") => {}
             Err(why) => {
-                return Err(StepFailure::new(format!(
+                return Err(OperationError::new(format!(
                     "the API server can't read the {name}: {why}"
                 )));
             }
@@ -69,8 +69,8 @@ pub(super) async fn check(
     }
 
     let more = users.len().saturating_sub(MAX_SHOWN);
-    let why = StepFailure::new("the API server no longer serves API versions that are in use");
-    let mut why = users.iter().take(MAX_SHOWN).fold(why, StepFailure::hint);
+    let why = OperationError::new("the API server no longer serves API versions that are in use");
+    let mut why = users.iter().take(MAX_SHOWN).fold(why, OperationError::hint);
     if more > 0 {
         why = why.hint(format!("and {more} more"));
     }

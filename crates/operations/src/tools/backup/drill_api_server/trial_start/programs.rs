@@ -1,7 +1,7 @@
 //! Finds the programs for a trial start and puts them on the node.
 
 use super::command::program_name;
-use crate::engine::StepFailure;
+use crate::engine::OperationError;
 use crate::engine::tagged_playbook::WITH_RUNTIME_PROXY;
 use crate::facts::configuration::pod::split_image;
 use kopsrun_cluster::etcd::temporary_etcd::NodeEtcd;
@@ -69,7 +69,7 @@ impl TrialProgram {
         &self,
         etcd: &NodeEtcd,
         kind: ComponentKind,
-    ) -> Result<ReleaseVersion, StepFailure> {
+    ) -> Result<ReleaseVersion, OperationError> {
         let name = program_name(kind);
         let script = match self {
             // Copy the program, because the container that holds it may exit.
@@ -95,7 +95,8 @@ impl TrialProgram {
             quote(&etcd.dir)
         );
         let version = ReleaseVersion::parse(&etcd.remote.script(&script).await?);
-        version
-            .ok_or_else(|| StepFailure::new(format!("{} doesn't say its version", kind.program())))
+        version.ok_or_else(|| {
+            OperationError::new(format!("{} doesn't say its version", kind.program()))
+        })
     }
 }
