@@ -72,7 +72,8 @@ fn save_recording(report: &str, path: &str) {
     fs::write(path, text.replace(kernel.trim(), "6.1.0")).expect("written");
 }
 
-fn check_recording(lab: &TestLab, name: &str, member: &str) {
+/// Returns a text for each command whose result from a recording differs from the live one.
+fn compare_recording(lab: &TestLab, name: &str, member: &str) -> Vec<String> {
     let report = format!("{name}.json");
     let doctor = lab.kopsrun(&["doctor", "--report", &report]);
     let text = fs::read_to_string(lab.home().join(&report)).unwrap_or_else(|_| panic!("{doctor}"));
@@ -106,8 +107,8 @@ fn check_recording(lab: &TestLab, name: &str, member: &str) {
             differences.push(format!("{name}: {line}\nrecorded: {other}\nlive: {live}"));
         }
     }
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
     assert!(steps > 0, "every plan was refused");
+    differences
 }
 
 /// The cluster has the control-plane nodes node1 to node3, and the worker node4. `member` is the
@@ -115,24 +116,26 @@ fn check_recording(lab: &TestLab, name: &str, member: &str) {
 fn check_layout(mut cluster: KubeCluster, layout: &str, member: &str) {
     cluster.0.more(&["node5"]);
     let lab = &cluster.0;
+    let compare = |state: &str| compare_recording(lab, &format!("{layout}-{state}"), member);
     arrange(lab, &NODES[..3], &NODES[3..5], &[]);
     cluster.apply(&describe_bare_pod());
     plant_password(lab);
     cluster.until("the controllers have leaders", || {
         !lab.kopsrun(&["status"]).text().contains("Lease")
     });
-    check_recording(lab, &format!("{layout}-healthy"), member);
+    let mut differences = compare("healthy");
 
     lab.run(&["kill", "node3", "node4"]);
     falls_silent(&cluster, "node3");
     falls_silent(&cluster, "node4");
-    check_recording(lab, &format!("{layout}-two-dead"), member);
+    differences.extend(compare("two-dead"));
 
     lab.run(&["replace", "node3"]);
     lab.run(&["replace", "node4"]);
     fs::remove_file(lab.known_hosts()).expect("removed");
     arrange(lab, &NODES[..3], &NODES[3..5], &[]);
-    check_recording(lab, &format!("{layout}-two-reinstalled"), member);
+    differences.extend(compare("two-reinstalled"));
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
 /// Puts a password where the files of a node usually have one.

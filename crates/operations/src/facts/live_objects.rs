@@ -165,7 +165,7 @@ pub(crate) async fn read_allocations(
         );
     };
     kube.for_each_object("/api/v1/services", |item| {
-        note(item.use_to_refuse_or_wait())
+        note(item.use_to_refuse_or_wait());
     })
     .await?;
     Ok(taken)

@@ -245,7 +245,7 @@ async fn read_desired(
         let path = format!("/apis/apps/v1/{scope}{resource}");
         let mut all = Vec::new();
         kube.for_each_object(&path, |owner| {
-            all.extend(read(owner.use_to_refuse_or_wait()))
+            all.extend(read(owner.use_to_refuse_or_wait()));
         })
         .await?;
         Ok::<_, KubeError>(all)

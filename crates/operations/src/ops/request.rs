@@ -43,11 +43,12 @@ impl<O: Operation> RequestOptions for O {
     }
 
     fn try_plan(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<()> {
-        self.decide(cx, state)?;
+        let decision = self.decide(cx, state).map(drop);
+        // The machines are checked even after a refusal, which other options may override.
         if O::WATCHES_KUBERNETES && state.has_kubernetes()? {
             driver::check_machines(self, cx, &[], state)?;
         }
-        Ok(())
+        decision
     }
 }
 

@@ -78,12 +78,6 @@ fn list_requests(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<Ope
 }
 
 fn list_requests_for_host(host: &str) -> Vec<OperationRequest> {
-    // With every consent, the most pods are evicted, so the most facts are read.
-    let drain = DrainSettings {
-        emptydir: true,
-        unmanaged: true,
-        ..DrainSettings::default()
-    };
     let addition = AddOptions {
         nodes: vec![host.to_owned()],
         ..AddOptions::default()
@@ -94,24 +88,48 @@ fn list_requests_for_host(host: &str) -> Vec<OperationRequest> {
     };
     let mut requests = vec![addition.into(), fencing.into()];
 
-    for goal in [RemoveGoal::Drain, RemoveGoal::Remove] {
+    // An option that overrides a refusal lets the plan go on to further facts. But it also lets the
+    // plan do without some, so both cases are tried.
+    for overrides in [false, true] {
         let removal = RemoveOptions {
             node: host.to_owned(),
-            goal,
-            drain: drain.clone(),
-            backup_age: Some(recent_backup::DEFAULT_MAX_AGE),
+            drain: DrainSettings {
+                emptydir: true,
+                unmanaged: true,
+                allow_downtime: overrides,
+                ..DrainSettings::default()
+            },
+            fenced: overrides,
+            despite_others: overrides,
+            abandon_volumes: overrides,
+            backup_age: (!overrides).then_some(recent_backup::DEFAULT_MAX_AGE),
             ..RemoveOptions::default()
         };
-        requests.push(removal.into());
-    }
-    for in_place in [false, true] {
-        let replacement = ReplaceOptions {
-            node: host.to_owned(),
-            in_place,
-            drain: drain.clone(),
-            ..ReplaceOptions::default()
-        };
-        requests.push(replacement.into());
+        requests.extend(list_departures(&removal));
     }
     requests
+}
+
+/// Returns the drain, the removal and the replacements of a node, with the options of `removal`.
+fn list_departures(removal: &RemoveOptions) -> [OperationRequest; 4] {
+    let drain_or_remove = |goal| RemoveOptions {
+        goal,
+        ..removal.clone()
+    };
+    let replace = |in_place| ReplaceOptions {
+        node: removal.node.clone(),
+        in_place,
+        drain: removal.drain.clone(),
+        fenced: removal.fenced,
+        despite_others: removal.despite_others,
+        abandon_volumes: removal.abandon_volumes,
+        backup_age: removal.backup_age,
+        ..ReplaceOptions::default()
+    };
+    [
+        drain_or_remove(RemoveGoal::Drain).into(),
+        drain_or_remove(RemoveGoal::Remove).into(),
+        replace(false).into(),
+        replace(true).into(),
+    ]
 }

@@ -57,10 +57,10 @@ pub(super) enum FactKind {
 }
 
 impl FactKind {
-    fn recorded<T: Serialize + DeserializeOwned + 'static>() -> Self {
+    fn for_recording<T: Serialize + DeserializeOwned + 'static>() -> Self {
         Self::Recorded {
             encode: |known| json!(known.downcast_ref::<Known<T>>()),
-            decode: |record| Ok(Self::recorded::<T>().wrap(Known::<T>::deserialize(record)?)),
+            decode: |record| Ok(Self::for_recording::<T>().wrap(Known::<T>::deserialize(record)?)),
         }
     }
 
@@ -104,7 +104,7 @@ impl ClusterState {
         key: &[&str],
         read: impl AsyncFnOnce(&StateReader) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&T> {
-        self.require_fact(key, FactKind::recorded::<T>(), read)
+        self.require_fact(key, FactKind::for_recording::<T>(), read)
     }
 
     /// Returns a fact that is never recorded, such as a private key or the content of a backup set.

@@ -100,7 +100,7 @@ impl<'a> ClusterHost<'a> {
     }
 
     /// Returns keepalived's configuration, or `None` if the host has none.
-    pub(crate) fn keepalived(self) -> PlanResult<Option<&'a KeepalivedConfig>> {
+    pub(crate) fn keepalived_config(self) -> PlanResult<Option<&'a KeepalivedConfig>> {
         self.observe(&["keepalived"], async |remote| {
             KeepalivedConfig::read(remote).await
         })

@@ -146,9 +146,6 @@ async fn put(
     content: &[u8],
     [mode, owner, group]: &FileRights,
 ) -> Result<(), OperationError> {
-    let is_check = false;
-    remote
-        .write(path, content, [mode, owner, group], is_check)
-        .await?;
+    remote.write(path, content, [mode, owner, group]).await?;
     Ok(())
 }

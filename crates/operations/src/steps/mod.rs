@@ -1,5 +1,6 @@
 //! Steps that several operations share, with the code that reads the facts that they need.
 
+pub(crate) mod bundle_supply;
 pub(crate) mod change_settings;
 pub(crate) mod closed_ports;
 pub mod create;

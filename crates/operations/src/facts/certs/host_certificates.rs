@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-type FilesByPath = BTreeMap<String, HostFile>;
+type FilesOfHost = BTreeMap<String, HostFile>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct HostCertificates {
@@ -106,7 +106,7 @@ impl HostCertificates {
 
         let is_control_plane = site.roles()(&remote.name).control_plane;
         let direct = list_direct_names(&search, is_control_plane);
-        let mut files = FilesByPath::new();
+        let mut files = FilesOfHost::new();
         let mut usages = BTreeMap::new();
         for (path, file) in found {
             if own.contains(path.as_str()) {
@@ -125,7 +125,7 @@ impl HostCertificates {
     }
 
     /// `usages` has no entry for a file that was read only at the operator's request.
-    fn summarize(files: &FilesByPath, usages: &BTreeMap<String, FileUsage>) -> Self {
+    fn summarize(files: &FilesOfHost, usages: &BTreeMap<String, FileUsage>) -> Self {
         let summarize_file = |(path, file): (&String, &HostFile)| {
             let certificates = list_certificates(path, files);
             let is_pem = certificates.first()?.entry.is_none();
@@ -202,7 +202,7 @@ fn may_be_empty(path: &str, usage: &FileUsage) -> bool {
     usage.is_indirect && (usage.names.is_empty() || path.ends_with(".conf"))
 }
 
-fn list_certificates(path: &str, files: &FilesByPath) -> Vec<StoredCertificate> {
+fn list_certificates(path: &str, files: &FilesOfHost) -> Vec<StoredCertificate> {
     let file = &files[path];
     let sections = parse_sections(file.bytes.expose());
     if sections.iter().any(|section| section.entry().is_some()) {

@@ -15,7 +15,7 @@ use crate::facts::host::PREPARED;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::{node, package_manager, proxy};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
-use crate::tools::bundle::supply::{BundleSupply, BundleVersion, HostBundle};
+use crate::steps::bundle_supply::{BundleSupply, BundleVersion, HostBundle};
 use crate::wording::{count_of, list_some};
 use futures::future::try_join_all;
 use kopsrun_cluster::ReleaseVersion;

@@ -102,7 +102,7 @@ impl PeerChange {
     pub(super) fn is_needed(&self, state: &ClusterState) -> PlanResult<bool> {
         let hosts = self.list_staying_hosts();
         let is_outdated = hosts.iter().map(|host| {
-            Ok(match state.host(host).keepalived().attempt()? {
+            Ok(match state.host(host).keepalived_config().attempt()? {
                 Ok(Some(config)) => {
                     config.is_reload_due
                         || self.rewrite_config(host, &config.outline) != config.outline

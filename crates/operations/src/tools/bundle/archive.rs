@@ -14,36 +14,36 @@ use std::path::{Path, PathBuf};
 
 const MANIFEST: &str = "bundle.json";
 const MANIFEST_LIMIT: u64 = 4 << 20;
-pub(super) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct BundleFile {
-    pub(super) name: FileName,
-    pub(super) sha256: String,
+pub(crate) struct BundleFile {
+    pub(crate) name: FileName,
+    pub(crate) sha256: String,
     /// The image in this file, or `None` if the file belongs to the package repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) image: Option<ImageName>,
+    pub(crate) image: Option<ImageName>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct BundleManifest {
-    pub(super) format: u32,
+pub(crate) struct BundleManifest {
+    pub(crate) format: u32,
     /// The Kubernetes version, such as `1.35.1`.
-    pub(super) version: String,
-    pub(super) platform: MachinePlatform,
+    pub(crate) version: String,
+    pub(crate) platform: MachinePlatform,
     /// The files, in their order in the archive.
-    pub(super) files: Vec<BundleFile>,
+    pub(crate) files: Vec<BundleFile>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct BundleArchive {
-    pub(super) path: PathBuf,
-    pub(super) manifest: BundleManifest,
+pub(crate) struct BundleArchive {
+    pub(crate) path: PathBuf,
+    pub(crate) manifest: BundleManifest,
 }
 
 impl BundleArchive {
     /// Reads only the manifest.
-    pub(super) fn open(path: &Path) -> Result<Self, OperationError> {
+    pub(crate) fn open(path: &Path) -> Result<Self, OperationError> {
         let manifest = read_manifest(path).map_err(|why| {
             OperationError::new(format!(
                 "{} can't be read as a bundle: {why}",
@@ -61,7 +61,7 @@ impl BundleArchive {
     }
 
     /// Packs the manifest's files from `dir`. The bundle gets its final name only when complete.
-    pub(super) fn write(&self, dir: &Path) -> io::Result<()> {
+    pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         let part = self.path.with_extension("part");
         let written = self.pack_files(dir, &part);
         if written.is_err() {
@@ -90,7 +90,7 @@ impl BundleArchive {
 
     /// Writes all files into `dir`, and compares each with its hash. Only these copies are used
     /// afterwards.
-    pub(super) fn unpack(&self, dir: &Path) -> Result<(), OperationError> {
+    pub(crate) fn unpack(&self, dir: &Path) -> Result<(), OperationError> {
         let failed = |error: io::Error| {
             let path = self.path.display();
             let dir = dir.display();
@@ -148,7 +148,7 @@ fn read_manifest(path: &Path) -> io::Result<BundleManifest> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn write_bundle(dir: &Path, version: &str, platform: &str) -> BundleArchive {

@@ -3,7 +3,7 @@
 
 use super::image_name::ImageName;
 use super::image_store::LOCAL_FLAG;
-use super::supply::refuse_platform;
+use super::refuse_platform;
 use crate::engine::OperationError;
 use crate::facts::copy_binary::{self, SHA256};
 use crate::facts::platform::MachinePlatform;

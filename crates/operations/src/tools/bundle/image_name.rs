@@ -43,7 +43,7 @@ impl ImageName {
     }
 
     /// Returns true for the image of a control-plane component, which worker nodes never run.
-    pub(super) fn is_of_control_plane(&self) -> bool {
+    pub(crate) fn is_of_control_plane(&self) -> bool {
         let last = self.0.rsplit('/').next().unwrap_or_default();
         matches!(
             last.split([':', '@']).next(),

@@ -15,15 +15,15 @@ pub(crate) const LOCAL_FLAG: &str =
     r#"local_flag() { ! ctr images "$1" --help | grep -q -e '^ *--local' || echo --local; }"#;
 
 #[derive(Clone, Copy)]
-pub(super) struct NodeImageStore<'a> {
-    pub(super) remote: &'a RemoteHost,
+pub(crate) struct NodeImageStore<'a> {
+    pub(crate) remote: &'a RemoteHost,
     /// The architecture as Kubernetes names it, such as `amd64`.
-    pub(super) architecture: &'a str,
+    pub(crate) architecture: &'a str,
 }
 
 impl NodeImageStore<'_> {
     /// Lists the node's images with their digests.
-    pub(super) async fn list_images(self) -> Result<BTreeMap<ImageName, String>, OperationError> {
+    pub(crate) async fn list_images(self) -> Result<BTreeMap<ImageName, String>, OperationError> {
         let table = self
             .remote
             .command(&["ctr", "-n", "k8s.io", "images", "list"])
@@ -36,7 +36,7 @@ impl NodeImageStore<'_> {
         Ok(rows.collect())
     }
 
-    pub(super) async fn import_archive(
+    pub(crate) async fn import_archive(
         self,
         image: &ImageName,
         archive: &Path,
@@ -46,7 +46,7 @@ impl NodeImageStore<'_> {
         Ok(self.remote.pipe_from(&what, archive, &import).await?)
     }
 
-    pub(super) async fn export_image(
+    pub(crate) async fn export_image(
         self,
         image: &ImageName,
         to: &Path,
@@ -60,7 +60,7 @@ impl NodeImageStore<'_> {
 
     /// Returns true if the node can reach the image's registry or one of its mirrors. Fetches only
     /// the manifest, and stores nothing.
-    pub(super) async fn can_pull(self, image: &ImageName) -> bool {
+    pub(crate) async fn can_pull(self, image: &ImageName) -> bool {
         let script = format!(
             "{WITH_RUNTIME_PROXY}\nwith_runtime_proxy timeout 15 ctr content fetch-object --hosts-dir /etc/containerd/certs.d {}",
             quote(&image.to_string())
@@ -70,7 +70,7 @@ impl NodeImageStore<'_> {
 
     /// Sends `images` to `target` in one stream. The stream is not checked, so this node can make
     /// `target` store anything.
-    pub(super) async fn send_images(
+    pub(crate) async fn send_images(
         self,
         images: &[&ImageName],
         target: Self,

@@ -1,14 +1,13 @@
 //! Support for clusters without access to package repositories and registries.
 //!
-//! This file creates a bundle on a connected machine. `supply` copies its content to hosts.
+//! This file creates a bundle on a connected machine. `steps::bundle_supply` copies its content to hosts.
 //! `peer_images` copies images between nodes, without a bundle.
 
-mod archive;
+pub(crate) mod archive;
 mod connected_machine;
 pub(crate) mod image_name;
 pub(crate) mod image_store;
 pub(crate) mod peer_images;
-pub(crate) mod supply;
 mod wanted_content;
 
 use crate::engine::OperationError;
@@ -208,4 +207,10 @@ fn write_archive(
         version,
         platform,
     })
+}
+
+pub(crate) fn refuse_platform(host: &str) -> OperationError {
+    OperationError::new(format!(
+        "{host}: bundles need a distribution with apt or dnf"
+    ))
 }

@@ -1,8 +1,5 @@
 //! Hosts get packages and images from the bundle that their variable `kube_bundle` names.
 
-use super::archive::BundleArchive;
-use super::image_name::ImageName;
-use super::image_store::NodeImageStore;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
 use crate::engine::variables;
@@ -11,6 +8,10 @@ use crate::facts::copy_binary;
 use crate::facts::platform::MachinePlatform;
 use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
+use crate::tools::bundle::archive::BundleArchive;
+use crate::tools::bundle::image_name::ImageName;
+use crate::tools::bundle::image_store::NodeImageStore;
+use crate::tools::bundle::refuse_platform;
 use futures::{StreamExt, TryStreamExt, stream};
 use kopsrun_safe_types::foreign::JoinName;
 use std::fs;
@@ -150,7 +151,7 @@ impl HostBundle {
             "#!/bin/sh\nmanager={} version={}\n{}",
             manifest.platform.format.manager(),
             manifest.version,
-            include_str!("install.sh")
+            include_str!("../tools/bundle/install.sh")
         );
         let path = format!("{dir}/install");
         let rights = ["0755", "root", "root"];
@@ -214,12 +215,6 @@ fn find_bundle(
         is_control_plane: groups::control_plane_hosts(&cx.site).contains(host),
         archive,
     }))
-}
-
-pub(super) fn refuse_platform(host: &str) -> OperationError {
-    OperationError::new(format!(
-        "{host}: bundles need a distribution with apt or dnf"
-    ))
 }
 
 /// Opens the bundle at `path`, or all `*.tar` files if `path` is a directory.
@@ -286,9 +281,9 @@ fn choose_bundle<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::super::archive::tests::write_bundle;
     use super::BundleVersion::{Preferred, Required};
     use super::*;
+    use crate::tools::bundle::archive::tests::write_bundle;
 
     #[test]
     fn a_host_gets_only_a_bundle_for_its_distribution_and_architecture() {
