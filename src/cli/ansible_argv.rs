@@ -27,6 +27,8 @@ fn verb_of(program: &OsStr) -> Option<&'static str> {
     found.map(|(_, verb)| *verb)
 }
 
+/// Returns the kopsrun command if kopsrun was started through a link that is named after an Ansible
+/// program, or else `None`.
 fn verb_of_link(words: &[OsString]) -> Option<&'static str> {
     verb_of(Path::new(words.first()?).file_name()?)
 }
@@ -46,7 +48,8 @@ pub(super) fn translate_program(words: &mut Vec<OsString>) {
 ///
 /// `--output` of ansible-vault and ansible-inventory names a file, and `-o` of ansible means one
 /// line per host. Both select the output format if a format name follows, except when kopsrun is
-/// called by an Ansible name: there, `decrypt --output text` must not decrypt in place.
+/// called by an Ansible name: `ansible-vault decrypt --output text` must write a file named `text`.
+/// If `text` were taken for a format, the input file would be decrypted in place.
 pub(super) fn translate_options(words: &mut [OsString], is_ansible: bool) {
     let texts: Vec<String> = words.iter().map(|w| w.to_string_lossy().into()).collect();
     let text = |at: usize| texts.get(at).map_or("", String::as_str);
@@ -55,6 +58,7 @@ pub(super) fn translate_options(words: &mut [OsString], is_ansible: bool) {
     for (at, word) in options.take_while(|(at, _)| text(*at) != "--") {
         let is_format = !is_ansible && FORMATS.contains(&text(at + 1));
         match (text(1), text(at)) {
+            // The word after `-a` holds the module's arguments, even if it looks like an option.
             ("exec", _) if ["-a", "--args"].contains(&text(at - 1)) => {}
             ("exec", "-o") if is_format => {}
             ("exec", "-o" | "--one-line") => *word = "--output=oneline".into(),

@@ -51,9 +51,9 @@ pub(crate) struct RollingArgs {
     #[arg(long = "confirm-each")]
     confirm_each: bool,
     #[command(flatten)]
-    patience: ReadyTimeoutArg,
+    ready_timeout: ReadyTimeoutArg,
     #[command(flatten)]
-    guards: SafetyArgs,
+    safety: SafetyArgs,
     #[command(flatten)]
     draining: DrainFlags,
     #[command(flatten)]
@@ -88,12 +88,13 @@ impl RollingArgs {
                 total: self.max_unavailable,
                 zone: self.max_per_zone.map(usize::from),
             },
-            hooks: self.guards.hooks(context),
-            backup_age: self.guards.backup_age(),
+            hooks: self.safety.hooks(context),
+            backup_age: self.safety.backup_age(),
             soak: self.soak,
             pause: self.pause,
-            ready_timeout: self.patience.limit(),
+            ready_timeout: self.ready_timeout.limit(),
             confirm_each: self.confirm_each,
+            // True to continue although kured or another operator has cordoned nodes.
             despite_others: self.draining.despite_others,
         })
     }

@@ -52,14 +52,14 @@ const MAX_COLUMNS: usize = 100;
 /// quoted lines, which are the messages that [`find`] matches.
 fn paragraphs(text: &str, width: usize) -> String {
     let mut parts: Vec<String> = Vec::new();
-    let mut goes_on = false;
+    let mut in_text = false;
     for line in text.lines().filter(|line| !line.starts_with("> ")) {
         let item = line.starts_with("- ") || line.starts_with(|c: char| c.is_ascii_digit());
         match parts.last_mut() {
-            Some(last) if goes_on && !item && !line.is_empty() => *last += &format!(" {line}"),
+            Some(last) if in_text && !item && !line.is_empty() => *last += &format!(" {line}"),
             _ => parts.push(line.to_owned()),
         }
-        goes_on = !line.is_empty();
+        in_text = !line.is_empty();
     }
     let lines = parts.iter().map(|part| fill(part, width));
     lines.collect::<Vec<_>>().join("\n").trim().to_owned()

@@ -10,15 +10,16 @@ use super::terminal::width;
 use std::sync::OnceLock;
 
 /// The width of the terminal in columns. If it is not set, tables have no width limit.
-static ROOM: OnceLock<usize> = OnceLock::new();
+static TERMINAL_COLUMNS: OnceLock<usize> = OnceLock::new();
 
 /// Sets the available width for all tables. Only the first call has an effect.
 pub fn fit_to(columns: usize) {
-    ROOM.get_or_init(|| columns);
+    TERMINAL_COLUMNS.get_or_init(|| columns);
 }
 
+/// Returns the width that a table may use, in terminal columns.
 pub(super) fn room() -> usize {
-    ROOM.get().copied().unwrap_or(usize::MAX)
+    TERMINAL_COLUMNS.get().copied().unwrap_or(usize::MAX)
 }
 
 const GAP_COLUMNS: usize = 2;
@@ -95,26 +96,27 @@ impl TextTable {
     /// its longest word.
     fn column_widths(&self, room: usize) -> Vec<usize> {
         let mut widths = vec![0; self.head.len()];
-        let mut least = widths.clone();
+        let mut min_widths = widths.clone();
         for row in std::iter::once(&self.head).chain(&self.rows) {
             for (at, (_, cell)) in row.iter().enumerate() {
                 let word = cell.split(' ').map(width).max().unwrap_or(0);
                 widths[at] = widths[at].max(width(cell));
-                least[at] = least[at]
+                min_widths[at] = min_widths[at]
                     .max(word)
                     .max(width(cell).min(MIN_WRAPPED_COLUMNS));
             }
         }
 
         let total = |widths: &[usize]| widths.iter().map(|w| w + GAP_COLUMNS).sum::<usize>();
+        // `total` counts a gap after the last column too, which is never printed.
         let room = room.saturating_add(GAP_COLUMNS);
-        while least.len() > 1 && total(&least) > room {
-            least.pop();
+        while min_widths.len() > 1 && total(&min_widths) > room {
+            min_widths.pop();
         }
-        widths.truncate(least.len());
+        widths.truncate(min_widths.len());
 
         while total(&widths) > room {
-            let can_give = (0..widths.len()).filter(|at| widths[*at] > least[*at]);
+            let can_give = (0..widths.len()).filter(|at| widths[*at] > min_widths[*at]);
             match can_give.max_by_key(|at| widths[*at]) {
                 Some(widest) => widths[widest] -= 1,
                 None => break,

@@ -29,10 +29,10 @@ fn pkcs8(der: &[u8]) -> Option<Vec<u8>> {
         &ECDSA_P256_SHA256_ASN1_SIGNING,
         &ECDSA_P384_SHA384_ASN1_SIGNING,
     ];
-    let curve = |curve| EcdsaKeyPair::from_pkcs8(curve, der, &random).ok();
+    let parse_with_curve = |curve| EcdsaKeyPair::from_pkcs8(curve, der, &random).ok();
     rsa(RsaKeyPair::from_pkcs8(der))
         .or_else(|| {
-            let pair = curves.into_iter().find_map(curve)?;
+            let pair = curves.into_iter().find_map(parse_with_curve)?;
             Some(pair.public_key().as_ref().to_vec())
         })
         .or_else(|| {

@@ -1,4 +1,5 @@
-//! Checks that a set has the keys with which the API servers encrypted the objects in its snapshot.
+//! Checks that a backup set has the keys with which the API servers encrypted the objects in its
+//! etcd snapshot.
 
 use super::manifest::SetGap;
 use super::node_files::MAX_FILE_BYTES;
@@ -18,6 +19,7 @@ pub type ProviderKey = (String, String);
 /// encrypted value begins with `k8s:enc:PROVIDER:VERSION:NAME:`.
 pub fn key_of_value(value: &[u8]) -> Option<ProviderKey> {
     let rest = value.strip_prefix(b"k8s:enc:")?;
+    // 300 bytes hold the longest provider and name that `keys_in_file` keeps.
     let mut parts = rest[..rest.len().min(300)].split(|byte| *byte == b':');
     let provider = parts.next()?;
     let name = parts.nth(1)?;
@@ -55,6 +57,7 @@ pub(crate) fn keys_in_file(content: &str) -> BTreeSet<ProviderKey> {
     let providers = items(&settings, "resources")
         .iter()
         .flat_map(|resource| items(resource, "providers"));
+    // The file comes from a host, so the number of providers and the lengths of names are limited.
     for (provider, options) in providers
         .flat_map(|provider| provider.as_map().unwrap_or_default())
         .take(512)
@@ -72,6 +75,7 @@ pub(crate) fn keys_in_file(content: &str) -> BTreeSet<ProviderKey> {
 }
 
 /// Returns a gap for each key that the set lacks and for each KMS provider, at most 16 of each.
+/// A KMS provider is always a gap, because its keys are outside the cluster and so in no set.
 /// `used` counts the objects in the snapshot by their key, and `held` are the keys in the set.
 pub(crate) fn find_gaps(
     used: &BTreeMap<ProviderKey, u64>,

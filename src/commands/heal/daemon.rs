@@ -30,11 +30,13 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Environment variables for DigitalOcean's token and, below, its cluster ID. Both spellings
-/// are accepted, as in Digital Mobius, a node healer for DigitalOcean.
-const TOKENS: [&str; 2] = ["DIGITALOCEAN_TOKEN", "DIGITAL_OCEAN_TOKEN"];
-const CLUSTERS: [&str; 2] = ["DIGITALOCEAN_CLUSTER_ID", "DIGITAL_OCEAN_CLUSTER_ID"];
-const PASSWORDS: [&str; 2] = ["OS_PASSWORD", "OS_APPLICATION_CREDENTIAL_SECRET"];
+/// Environment variables for DigitalOcean's token. Both spellings are accepted, as in Digital
+/// Mobius, a node healer for DigitalOcean.
+const TOKEN_VARS: [&str; 2] = ["DIGITALOCEAN_TOKEN", "DIGITAL_OCEAN_TOKEN"];
+/// Environment variables for DigitalOcean's cluster ID.
+const CLUSTER_VARS: [&str; 2] = ["DIGITALOCEAN_CLUSTER_ID", "DIGITAL_OCEAN_CLUSTER_ID"];
+/// Environment variables for the password or secret of OpenStack Magnum.
+const PASSWORD_VARS: [&str; 2] = ["OS_PASSWORD", "OS_APPLICATION_CREDENTIAL_SECRET"];
 /// Timeout for learning who the leader is. The lease of a dead daemon stays valid for 20 s.
 const ELECTION_LIMIT: Duration = Duration::from_secs(45);
 /// Pause between two attempts to reach the cluster when the daemon starts.
@@ -43,7 +45,7 @@ const CONNECT_PAUSE: Duration = Duration::from_secs(5);
 /// Limits on what a healer may do.
 struct HealerScope {
     /// The only node to heal, or `None` for all nodes.
-    own: Option<String>,
+    only_node: Option<String>,
     /// True if the healer only evaluates, and changes nothing.
     plan_only: bool,
 }
@@ -68,7 +70,8 @@ pub(super) fn run(args: &HealRunArgs, context: &CommandContext) -> Result<u8, Cl
             return Ok(0);
         }
 
-        let mut started = open(settings, &site, &args.operation, None, false, context).await?;
+        let mut started =
+            start_once(settings, &site, &args.operation, None, false, context).await?;
         let settled = tokio::time::timeout(ELECTION_LIMIT, started.wait_leader_known()).await;
         if settled.is_err() {
             let why = "cannot determine the leader: the API server does not answer";
@@ -92,9 +95,9 @@ pub(super) fn agent(args: &HealAgentArgs, context: &CommandContext) -> Result<u8
     operation.hosts.inventory = vec![format!("{},", args.node).into()];
     operation.connection.connection = Some("local".to_owned());
     let site = operation.site(context)?;
-    let own = Some(args.node.clone());
+    let only_node = Some(args.node.clone());
     block_on(context, async {
-        heal_until_cancelled(settings, &site, &operation, own, None, context).await?;
+        heal_until_cancelled(settings, &site, &operation, only_node, None, context).await?;
         Ok(0)
     })
 }
@@ -109,7 +112,7 @@ pub(crate) fn read(path: &Path, context: &CommandContext) -> Result<HealSettings
     for cloud in settings.clouds.values_mut() {
         if cloud["kind"] == "digitalocean"
             && cloud.get("cluster").is_none()
-            && let Some(id) = first(&CLUSTERS, context)
+            && let Some(id) = read_first_variable(&CLUSTER_VARS, context)
         {
             cloud["cluster"] = id.into();
         }
@@ -118,18 +121,18 @@ pub(crate) fn read(path: &Path, context: &CommandContext) -> Result<HealSettings
 }
 
 /// Returns the value of the first of these environment variables that is set.
-fn first(names: &[&str], context: &CommandContext) -> Option<String> {
+fn read_first_variable(names: &[&str], context: &CommandContext) -> Option<String> {
     let mut values = names.iter().filter_map(|name| context.variable(name));
     values.next().map(str::to_owned)
 }
 
-/// Heals until cancelled, and can run concurrently with other work. If `own` is set, only that node
-/// is healed.
+/// Heals until cancelled, and can run concurrently with other work. If `only_node` is set, only that
+/// node is healed.
 pub(crate) async fn heal_until_cancelled(
     settings: HealSettings,
     site: &ClusterSite,
     operation: &OperationArgs,
-    own: Option<String>,
+    only_node: Option<String>,
     evaluations: Option<&EvaluationSender>,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
@@ -137,7 +140,7 @@ pub(crate) async fn heal_until_cancelled(
         // `restart_api_servers` restarts control-plane services during an API outage. It returns at
         // once if the settings don't ask for that, which must not stop healing.
         () = async { restart_api_servers(site, &settings).await; std::future::pending().await } => Ok(()),
-        ended = heal(&settings, site, operation, own, evaluations, context) => ended,
+        ended = heal(&settings, site, operation, only_node, evaluations, context) => ended,
     }
 }
 
@@ -146,7 +149,7 @@ async fn heal(
     settings: &HealSettings,
     site: &ClusterSite,
     operation: &OperationArgs,
-    own: Option<String>,
+    only_node: Option<String>,
     evaluations: Option<&EvaluationSender>,
     context: &CommandContext,
 ) -> Result<(), CliFailure> {
@@ -154,24 +157,27 @@ async fn heal(
     let notifier = open_notifier(&settings.notify).await?;
     loop {
         let settings = settings.clone();
-        let own = own.clone();
-        let mut started =
-            match start_with_retries(settings, site, operation, own, &notifier, context).await {
-                Ok(Some(started)) => started,
-                Ok(None) => return Ok(()),
-                // It has started before, so the cause is temporary: a port in use, or a full disk.
-                Err(why) if has_run => {
-                    let first_fault = why.faults.first().map(|fault| fault.message.clone());
-                    tracing::error!(
-                        "cannot restart healing, will retry: {}",
-                        first_fault.unwrap_or_default()
-                    );
-                    let pause = tokio::time::sleep(CONNECT_PAUSE);
-                    context.cancel.run_until_cancelled(pause).await;
-                    continue;
-                }
-                Err(why) => return Err(why),
-            };
+        let only_node = only_node.clone();
+        let mut started = match start_with_retries(
+            settings, site, operation, only_node, &notifier, context,
+        )
+        .await
+        {
+            Ok(Some(started)) => started,
+            Ok(None) => return Ok(()),
+            // It has started before, so the cause is temporary: a port in use, or a full disk.
+            Err(why) if has_run => {
+                let first_fault = why.faults.first().map(|fault| fault.message.clone());
+                tracing::error!(
+                    "cannot restart healing, will retry: {}",
+                    first_fault.unwrap_or_default()
+                );
+                let pause = tokio::time::sleep(CONNECT_PAUSE);
+                context.cancel.run_until_cancelled(pause).await;
+                continue;
+            }
+            Err(why) => return Err(why),
+        };
 
         has_run = true;
         started.healer.evaluations = evaluations.cloned();
@@ -196,7 +202,8 @@ pub(crate) fn log(context: &CommandContext) {
         .with_writer(std::io::stderr)
         .with_target(false)
         .with_ansi(context.color);
-    let _set_before = match context.format {
+    // `try_init` fails if a logger is already installed. That one then stays in use.
+    let _already_installed = match context.format {
         OutputFormat::Json => builder.json().try_init(),
         OutputFormat::Text => builder.try_init(),
     };
@@ -208,7 +215,7 @@ async fn start_with_retries(
     settings: HealSettings,
     site: &ClusterSite,
     operation: &OperationArgs,
-    own: Option<String>,
+    only_node: Option<String>,
     notifier: &Arc<Notifier>,
     context: &CommandContext,
 ) -> Result<Option<StartedHealer>, CliFailure> {
@@ -224,11 +231,13 @@ async fn start_with_retries(
         match kube {
             Ok(kube) => {
                 let scope = HealerScope {
-                    own,
+                    only_node,
                     plan_only: false,
                 };
-                let parts = parts(site, kube, operation, scope, notifier, &settings, context)?;
-                return start_healer(settings, parts).await.map(Some);
+                let dependencies = collect_dependencies(
+                    site, kube, operation, scope, notifier, &settings, context,
+                )?;
+                return start_healer(settings, dependencies).await.map(Some);
             }
             Err(why) => {
                 let first_fault = why.faults.first().map(|fault| fault.message.clone());
@@ -248,19 +257,23 @@ async fn start_with_retries(
 }
 
 /// Starts the healer. Fails at once if the cluster is unreachable.
-async fn open(
+async fn start_once(
     settings: HealSettings,
     site: &ClusterSite,
     operation: &OperationArgs,
-    own: Option<String>,
+    only_node: Option<String>,
     plan_only: bool,
     context: &CommandContext,
 ) -> Result<StartedHealer, CliFailure> {
     let kube = kube(site).await?;
     let notifier = open_notifier(if plan_only { &[] } else { &settings.notify }).await?;
-    let scope = HealerScope { own, plan_only };
-    let parts = parts(site, kube, operation, scope, &notifier, &settings, context)?;
-    start_healer(settings, parts).await
+    let scope = HealerScope {
+        only_node,
+        plan_only,
+    };
+    let dependencies =
+        collect_dependencies(site, kube, operation, scope, &notifier, &settings, context)?;
+    start_healer(settings, dependencies).await
 }
 
 async fn open_notifier(wanted: &[NotifySettings]) -> Result<Arc<Notifier>, CliFailure> {
@@ -270,9 +283,9 @@ async fn open_notifier(wanted: &[NotifySettings]) -> Result<Arc<Notifier>, CliFa
 
 async fn start_healer(
     settings: HealSettings,
-    parts: HealerDependencies,
+    dependencies: HealerDependencies,
 ) -> Result<StartedHealer, CliFailure> {
-    let started = start(settings, parts).await;
+    let started = start(settings, dependencies).await;
     started.map_err(|error| CliFailure::new(ExitKind::Input, error.to_string()))
 }
 
@@ -292,7 +305,7 @@ pub(super) async fn kube(site: &ClusterSite) -> Result<KubeClient, CliFailure> {
 }
 
 /// Collects the healer's dependencies, with the cloud credentials from the environment.
-fn parts(
+fn collect_dependencies(
     site: &ClusterSite,
     kube: KubeClient,
     operation: &OperationArgs,
@@ -305,27 +318,30 @@ fn parts(
     meta.user = run_record::user(context);
     let tokens = settings.clouds.iter().filter_map(|(name, cloud)| {
         let names = match cloud["kind"].as_str()? {
-            "digitalocean" => &TOKENS,
-            "magnum" => &PASSWORDS,
+            "digitalocean" => &TOKEN_VARS,
+            "magnum" => &PASSWORD_VARS,
             _ => return None,
         };
-        Some((name.clone(), Secret::new(first(names, context)?)))
+        Some((
+            name.clone(),
+            Secret::new(read_first_variable(names, context)?),
+        ))
     });
     Ok(HealerDependencies {
         site: site.clone(),
         kube,
-        launch: launch(operation, context)?,
+        launch: make_launcher(operation, context)?,
         notifier: Arc::clone(notifier),
         holder: LockHolder::from_run(&meta),
         tokens: tokens.collect(),
-        own: scope.own,
+        own: scope.only_node,
         plan_only: scope.plan_only,
     })
 }
 
 /// Returns a function that runs a playbook or an operation as a child process. The process is
 /// killed when the step that started it ends.
-fn launch(
+fn make_launcher(
     operation: &OperationArgs,
     context: &CommandContext,
 ) -> Result<Arc<SpawnCommand>, CliFailure> {
@@ -364,13 +380,16 @@ fn plan(
     operation: &OperationArgs,
     context: &CommandContext,
 ) -> Result<u8, CliFailure> {
-    let (settings, round) = evaluate_once(settings, operation, context)?;
-    let would = |decision: &&NodeDecision| matches!(decision.next_action, NextAction::Do { .. });
+    let (settings, evaluation) = evaluate_once(settings, operation, context)?;
+    let has_step = |decision: &&NodeDecision| matches!(decision.next_action, NextAction::Do { .. });
     match context.format {
-        OutputFormat::Json => context.print_json(&document(&settings, &round))?,
-        OutputFormat::Text => context.print(&table(&settings, &round))?,
+        OutputFormat::Json => context.print_json(&to_json(&settings, &evaluation))?,
+        OutputFormat::Text => context.print(&format_table(&settings, &evaluation))?,
     }
-    let any = round.decisions.iter().any(|decision| would(&decision));
+    let any = evaluation
+        .decisions
+        .iter()
+        .any(|decision| has_step(&decision));
     Ok(if any { ExitKind::Failed.code() } else { 0 })
 }
 
@@ -383,49 +402,50 @@ fn evaluate_once(
     settings.mode = HealMode::Plan;
     let site = operation.site_or_none(context)?;
     block_on(context, async {
-        let mut started = open(settings.clone(), &site, operation, None, true, context).await?;
-        let round = started.healer.reconcile_until_decided().await;
+        let mut started =
+            start_once(settings.clone(), &site, operation, None, true, context).await?;
+        let evaluation = started.healer.reconcile_until_decided().await;
         started.end().await;
-        let blind = || {
+        let unreadable_nodes = || {
             CliFailure::new(
                 ExitKind::Failed,
                 "cannot read the nodes from the API server",
             )
         };
-        Ok((settings, round.ok_or_else(blind)?))
+        Ok((settings, evaluation.ok_or_else(unreadable_nodes)?))
     })
 }
 
 /// Describes the node's next remediation step, or returns `None` if there is none.
-fn step(settings: &HealSettings, decision: &NodeDecision) -> Option<String> {
+fn describe_step(settings: &HealSettings, decision: &NodeDecision) -> Option<String> {
     match &decision.next_action {
         NextAction::Do { record, act } => Some(describe(settings, record, *act)),
         _ => None,
     }
 }
 
-fn table(settings: &HealSettings, round: &Evaluation) -> String {
+fn format_table(settings: &HealSettings, evaluation: &Evaluation) -> String {
     let mut table = TextTable::new(["NODE", "RULE", "HEALTH", "STEP", "BLOCKED BY"]);
-    for decision in &round.decisions {
+    for decision in &evaluation.decisions {
         let blocked = decision.blocked.first();
         table.row([
             decision.node.clone(),
             settings.rules[decision.rule].name.clone(),
             decision.verdict.to_string(),
-            step(settings, decision).unwrap_or_else(|| "-".to_owned()),
+            describe_step(settings, decision).unwrap_or_else(|| "-".to_owned()),
             blocked.map_or_else(String::new, |b| format!("{}: {}", b.guard, b.why)),
         ]);
     }
-    let storm = if round.storm {
+    let storm_note = if evaluation.storm {
         "\nToo many nodes are unhealthy: no remediation starts until enough have recovered.\n"
     } else {
         ""
     };
-    format!("{}{storm}", table.text())
+    format!("{}{storm_note}", table.text())
 }
 
-fn document(settings: &HealSettings, round: &Evaluation) -> Value {
-    let nodes = round.decisions.iter().map(|decision| {
+fn to_json(settings: &HealSettings, evaluation: &Evaluation) -> Value {
+    let nodes = evaluation.decisions.iter().map(|decision| {
         let verdict = match &decision.verdict {
             Diagnosis::Well => "well",
             Diagnosis::Suspect(_) => "suspect",
@@ -438,18 +458,23 @@ fn document(settings: &HealSettings, round: &Evaluation) -> Value {
             "rule": settings.rules[decision.rule].name,
             "verdict": verdict,
             "why": decision.verdict.to_string(),
-            "step": step(settings, decision),
+            "step": describe_step(settings, decision),
             "blocked": decision.blocked,
         })
     });
-    json!({ "storm": round.storm, "nodes": nodes.collect::<Vec<_>>() })
+    json!({ "storm": evaluation.storm, "nodes": nodes.collect::<Vec<_>>() })
 }
 
 pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Result<u8, CliFailure> {
-    let (settings, round) = evaluate_once(read(&args.config, context)?, &args.operation, context)?;
-    let mut decisions = round.decisions.iter();
+    let (settings, evaluation) =
+        evaluate_once(read(&args.config, context)?, &args.operation, context)?;
+    let mut decisions = evaluation.decisions.iter();
     let Some(decision) = decisions.find(|decision| decision.node == args.node) else {
-        let known: Vec<&str> = round.decisions.iter().map(|d| d.node.as_str()).collect();
+        let known: Vec<&str> = evaluation
+            .decisions
+            .iter()
+            .map(|d| d.node.as_str())
+            .collect();
         let failure = format!("no rule matches a node named {}", args.node);
         return Err(CliFailure::new(ExitKind::Input, failure)
             .hint(format!("the rules match these nodes: {}", known.join(", "))));
@@ -458,16 +483,16 @@ pub(super) fn explain(args: &HealExplainArgs, context: &CommandContext) -> Resul
     if context.format == OutputFormat::Json {
         let one = Evaluation {
             decisions: vec![decision.clone()],
-            storm: round.storm,
+            storm: evaluation.storm,
         };
-        context.print_json(&document(&settings, &one)["nodes"][0])?;
+        context.print_json(&to_json(&settings, &one)["nodes"][0])?;
         return Ok(0);
     }
 
     let rule = &settings.rules[decision.rule];
     let mut text = format!("{}: {}\n", args.node, decision.verdict);
     text.push_str(&format!("rule      {}\n", rule.name));
-    match (&decision.next_action, step(&settings, decision)) {
+    match (&decision.next_action, describe_step(&settings, decision)) {
         (NextAction::Do { .. }, Some(step)) if decision.blocked.is_empty() => {
             text.push_str(&format!("next      {step}\n"));
         }

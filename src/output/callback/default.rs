@@ -1,4 +1,4 @@
-//! The callback `default`.
+//! Prints the events of a playbook run in the format of Ansible's `default` stdout callback.
 
 use super::loop_results::with_failure_message;
 use super::{CallbackSettings, TaskUnderWay, label};
@@ -27,7 +27,7 @@ pub(super) struct DefaultCallback {
     /// The results of loop items by host. Ansible prints them again if a loop ends with an
     /// unreachable host.
     items: IndexMap<String, Vec<Value>>,
-    advice: FailureHints,
+    failure_hints: FailureHints,
 }
 
 /// A result of a task or of one item.
@@ -51,10 +51,10 @@ impl DefaultCallback {
         match event {
             RunEvent::PlaybookStarted { path, plays, check } => {
                 self.check = *check;
-                self.playbook(path, *plays, settings, screen)
+                self.print_playbook_start(path, *plays, settings, screen)
             }
             RunEvent::PlayStarted { name, check, .. } => {
-                let mark = mark(*check && settings.check_mode_markers);
+                let mark = format_check_mark(*check && settings.check_mode_markers);
                 match name.trim() {
                     "" => screen.banner(&format!("PLAY{mark}")),
                     name => screen.banner(&format!("PLAY [{name}]{mark}")),
@@ -77,7 +77,7 @@ impl DefaultCallback {
                 let line = format!(" [started {kind}: {task} on {host}]");
                 screen.line(LineTone::Good, &line)
             }
-            RunEvent::HostResult { .. } => self.result(event, task, settings, screen),
+            RunEvent::HostResult { .. } => self.print_result(event, task, settings, screen),
             RunEvent::LoopFinished { .. } => self.show_loop_end(event, task, settings, screen),
             RunEvent::Included { path, hosts, item } => {
                 let item = item.as_ref().map(|item| format!(" => (item={item})"));
@@ -93,7 +93,7 @@ impl DefaultCallback {
         }
     }
 
-    fn playbook<W: Write>(
+    fn print_playbook_start<W: Write>(
         &mut self,
         path: &str,
         plays: usize,
@@ -133,7 +133,7 @@ impl DefaultCallback {
             Some(text) if settings.display_args => format!(" {text}"),
             _ => String::new(),
         };
-        let mark = mark(task.check && settings.check_mode_markers);
+        let mark = format_check_mark(task.check && settings.check_mode_markers);
         screen.banner(&format!("{kind} [{}{arguments}]{mark}", task.title()))?;
         if settings.format.verbosity > 1 {
             task_path(task, screen)?;
@@ -141,7 +141,7 @@ impl DefaultCallback {
         Ok(())
     }
 
-    fn result<W: Write>(
+    fn print_result<W: Write>(
         &mut self,
         event: &RunEvent,
         task: &TaskUnderWay,
@@ -189,18 +189,19 @@ impl DefaultCallback {
             delegate,
             detail: *detail,
         };
+        // A successful include has no status line. `RunEvent::Included` prints its own line.
         if task.is_include() && *status == TaskStatus::Ok {
             return match item {
                 Some(_) => Ok(()),
                 None => self.banner(task, settings, screen),
             };
         }
-        self.line(shown, task, settings, screen)?;
+        self.print_status(shown, task, settings, screen)?;
 
         // Extra details are only for terminals. Programs must get exactly what Ansible prints.
         if settings.advice && is_bad(*status) {
-            tail(result, screen)?;
-            for line in self.advice.new_lines(place.as_deref(), hints) {
+            print_output_tail(result, screen)?;
+            for line in self.failure_hints.new_lines(place.as_deref(), hints) {
                 screen.line(LineTone::Plain, &format!("  {line}"))?;
             }
         }
@@ -211,7 +212,7 @@ impl DefaultCallback {
     }
 
     /// Prints the status line of a result, unless the settings hide results of that status.
-    fn line<W: Write>(
+    fn print_status<W: Write>(
         &mut self,
         shown: ShownResult<'_>,
         task: &TaskUnderWay,
@@ -229,12 +230,13 @@ impl DefaultCallback {
         self.banner(task, settings, screen)?;
 
         let mut result = shown.result;
+        // The result of a skipped loop is shown without the results of its items.
         if let (TaskStatus::Skipped, Some(map)) = (shown.status, result.as_object_mut()) {
             map.shift_remove("results");
         }
         let label = label(shown.host, shown.delegate);
         if shown.status != TaskStatus::Skipped {
-            warn(&mut result, screen)?;
+            print_warnings(&mut result, screen)?;
         }
         if task.is_module("debug") {
             result = results::of_debug(&result);
@@ -313,7 +315,7 @@ impl DefaultCallback {
         };
 
         let items = self.items.shift_remove(host).unwrap_or_default();
-        let whole = |result| ShownResult {
+        let loop_result = |result| ShownResult {
             host,
             item: None,
             status: *status,
@@ -326,7 +328,7 @@ impl DefaultCallback {
         match status {
             // A censored result has no item results, so it is printed like any other result.
             _ if result.get("censored").is_some() => {
-                self.line(whole(result.clone()), task, settings, screen)?;
+                self.print_status(loop_result(result.clone()), task, settings, screen)?;
             }
             TaskStatus::Ok | TaskStatus::Changed => {
                 return if task.is_include() {
@@ -339,17 +341,17 @@ impl DefaultCallback {
             TaskStatus::Failed | TaskStatus::Rescued | TaskStatus::Ignored
                 if task.is_module("debug") && !is_unreachable =>
             {
-                self.line(whole(result.clone()), task, settings, screen)?;
+                self.print_status(loop_result(result.clone()), task, settings, screen)?;
             }
             TaskStatus::Skipped => {
-                self.line(whole(result.clone()), task, settings, screen)?;
+                self.print_status(loop_result(result.clone()), task, settings, screen)?;
             }
             _ if is_unreachable => {
                 let mut result = result.clone();
                 if let Some(map) = result.as_object_mut() {
                     map.insert("results".to_owned(), items.into());
                 }
-                self.line(whole(result), task, settings, screen)?;
+                self.print_status(loop_result(result), task, settings, screen)?;
             }
             _ => {}
         }
@@ -387,7 +389,7 @@ impl DefaultCallback {
     }
 }
 
-fn mark(check: bool) -> &'static str {
+fn format_check_mark(check: bool) -> &'static str {
     if check { " [CHECK MODE]" } else { "" }
 }
 
@@ -456,7 +458,7 @@ fn task_path<W: Write>(task: &TaskUnderWay, screen: &mut TerminalOutput<W>) -> i
 }
 
 /// Prints the warnings of a module to standard error. Removes them and deprecations from `result`.
-fn warn<W: Write>(result: &mut Value, screen: &mut TerminalOutput<W>) -> io::Result<()> {
+fn print_warnings<W: Write>(result: &mut Value, screen: &mut TerminalOutput<W>) -> io::Result<()> {
     let Some(map) = result.as_object_mut() else {
         return Ok(());
     };
@@ -482,6 +484,7 @@ fn recap_line<W: Write>(host: &str, c: HostRecap, screen: &TerminalOutput<W>) ->
         _ => LineTone::Bad,
     };
 
+    // Both are 26 columns wide on the screen: the colour codes take 11 characters.
     let name = if screen.paint.on {
         format!("{:<37}", screen.paint.text(tone, host))
     } else {
@@ -516,6 +519,7 @@ fn custom_stats<W: Write>(
 ) -> io::Result<()> {
     const RUN: &str = "_run";
     let dumped = |value: &Value| {
+        // The arguments are `always` and `indent`. The line breaks go, but the indentation stays.
         let text = settings.format.format_value(value, false, Some(1));
         text.replace('\n', "")
     };
@@ -537,7 +541,7 @@ fn custom_stats<W: Write>(
 }
 
 /// Prints the last lines of the stdout and stderr of a failed command.
-fn tail<W: Write>(result: &Value, screen: &mut TerminalOutput<W>) -> io::Result<()> {
+fn print_output_tail<W: Write>(result: &Value, screen: &mut TerminalOutput<W>) -> io::Result<()> {
     for stream in ["stdout", "stderr"] {
         let text = result.get(stream).and_then(Value::as_str);
         let text = text.unwrap_or_default().trim_end();

@@ -129,6 +129,8 @@ pub fn lease_renew_time(value: &[u8]) -> Option<jiff::Timestamp> {
 
     #[derive(prost::Message)]
     struct StoredLeaseSpec {
+        // This is a `MicroTime` message, whose field 1 has the seconds. prost decodes an `i64`
+        // message as `Int64Value`, which reads that field and skips the nanoseconds.
         #[prost(message, tag = 4)]
         renew_time: Option<i64>,
     }
@@ -145,6 +147,7 @@ pub fn lease_renew_time(value: &[u8]) -> Option<jiff::Timestamp> {
 mod tests {
     use super::*;
 
+    /// Encodes a protobuf field of wire type 2, which is a length followed by the content.
     fn field(tag: u8, content: &[u8]) -> Vec<u8> {
         let length = u8::try_from(content.len()).expect("short");
         [&[tag << 3 | 2, length], content].concat()

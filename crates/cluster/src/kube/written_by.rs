@@ -2,15 +2,15 @@
 //! writers.
 //!
 //! A value that only an administrator can write is a plain value, and may trigger an action. Every
-//! other value comes as [`WrittenBy`], whose methods are the allowed uses. Code for which none of
-//! them fits needs another source. docs/security.md lists the fields.
+//! other value comes as [`WrittenBy`], whose methods are the allowed uses. If no method fits a use,
+//! the code must get the value from a more trusted source. docs/security.md lists the fields.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::Resource;
 use std::marker::PhantomData;
 
-/// Root on a node, who can use the kubelet's credentials to write that Node's status, annotations,
-/// cordon and most labels.
+/// A node's kubelet, or anyone who is root on that node and so has its credentials. Both can write
+/// that Node's status, annotations, cordon and most labels.
 #[derive(Debug, Clone, Copy)]
 pub struct Kubelet;
 

@@ -51,7 +51,7 @@ impl ComponentKind {
         Self::Dockerd,
         Self::CriDockerd,
     ];
-    /// The components of Kubernetes and etcd.
+    /// The components of Kubernetes and etcd. It doesn't include those in [`Self::RUNTIME`].
     pub const ALL: [Self; 6] = [
         Self::Etcd,
         Self::ApiServer,
@@ -175,7 +175,8 @@ impl ComponentState {
         path.filter(|path| HostPath::new(path).is_some())
     }
 
-    /// Returns whether the process may be this pod's. With an unknown container runtime, pods and processes can't be matched.
+    /// Returns true if this is a static pod without a known process, and `unsupervised` may be that
+    /// process. With an unknown container runtime, only the program's name links the two.
     pub fn may_own(&self, unsupervised: &InspectedProcess) -> bool {
         self.is_pod()
             && self.process.is_none()
@@ -286,16 +287,17 @@ impl MachineModel {
         path.unwrap_or_else(|| layout::KUBELET_KUBECONFIG.to_owned())
     }
 
-    /// Returns the kubelet's `staticPodPath`, or `None` unless it differs from [`layout::MANIFESTS`].
+    /// Returns the kubelet's `staticPodPath`, or `None` if it is the usual [`layout::MANIFESTS`],
+    /// or is unset or invalid.
     pub fn unusual_pod_path(&self) -> Option<String> {
         let kubelet = self.component(ComponentKind::Kubelet)?;
         let file = kubelet.config_file.as_ref();
         let file = file.and_then(|path| config::parse_yaml(kubelet.file(path)?));
-        let command = kubelet.current_config();
-        let of_file = || config::text(file.as_ref()?, "staticPodPath");
-        let path = command
+        let current = kubelet.current_config();
+        let path_in_file = || config::text(file.as_ref()?, "staticPodPath");
+        let path = current
             .flag("pod-manifest-path")
-            .or_else(of_file)?
+            .or_else(path_in_file)?
             .trim_end_matches('/');
         (path != layout::MANIFESTS && HostPath::new(path).is_some()).then(|| path.to_owned())
     }
@@ -328,6 +330,7 @@ impl MachineModel {
             .iter()
             .map(|(path, text)| (path.clone(), Some(text.clone())));
         inspection.files.extend(files);
+        // The second result lists the files that the inspection lacks. None is read here.
         recognise::recognise(inspection).0
     }
 }

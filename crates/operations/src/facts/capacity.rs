@@ -63,13 +63,14 @@ pub(crate) fn resource_requests(pod: &Pod) -> ResourceAmount {
         return ResourceAmount::default();
     };
 
-    // An init container runs beside the sidecars that were started before it.
+    // An init container runs beside the sidecars that were started before it. A sidecar is an init
+    // container with `restartPolicy: Always`. `running` sums the containers that keep running.
     let mut running = ResourceAmount::default();
-    let mut most = ResourceAmount::default();
+    let mut peak = ResourceAmount::default();
     for container in spec.init_containers.iter().flatten() {
         let mut needs = running;
         needs.add(container_requests(container));
-        most.raise_to(needs);
+        peak.raise_to(needs);
         if container.restart_policy.as_deref() == Some("Always") {
             running = needs;
         }
@@ -78,11 +79,11 @@ pub(crate) fn resource_requests(pod: &Pod) -> ResourceAmount {
     for container in &spec.containers {
         running.add(container_requests(container));
     }
-    most.raise_to(running);
+    peak.raise_to(running);
     if let Some(overhead) = &spec.overhead {
-        most.add(amount(overhead));
+        peak.add(amount(overhead));
     }
-    ResourceAmount { pods: 1.0, ..most }
+    ResourceAmount { pods: 1.0, ..peak }
 }
 
 fn container_requests(container: &Container) -> ResourceAmount {
@@ -100,7 +101,8 @@ fn amount(resources: &BTreeMap<String, Quantity>) -> ResourceAmount {
     }
 }
 
-/// Parses a Kubernetes quantity such as `100m`, `1.5Gi` or `2e3`. Returns 0 for any other text.
+/// Parses a Kubernetes quantity such as `100m`, `1.5Gi` or `2e3`. Returns 0 for any other text,
+/// and for the suffix `E` (exa), which is not supported.
 fn number(text: &str) -> f64 {
     const UNITS: [(&str, f64); 14] = [
         ("Ki", 1024.0),

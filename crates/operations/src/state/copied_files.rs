@@ -1,5 +1,6 @@
-//! The contents and owners of files that are copied to a new node. They are never recorded. A plan
-//! from a report doesn't ask for them, because its template has no files.
+//! The contents and owners of files that are copied to a new node. They may be secret, so they
+//! never go into `doctor --report`. A plan that is made from a report doesn't ask for them, because
+//! there the template (the existing node that is copied) has no files.
 
 use super::{ClusterHost, PlanResult};
 use crate::engine::OperationError;

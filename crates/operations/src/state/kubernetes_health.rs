@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AnsweringServer {
     pub(crate) version: String,
-    /// The host through which it was reached, or `None` with a kubeconfig on the controller.
+    /// The host through which it was reached, or `None` if kopsrun used a local kubeconfig.
     pub(crate) through: Option<String>,
 }
 
@@ -28,7 +28,8 @@ impl ClusterState {
         })
     }
 
-    /// Like [`Self::stalled_controllers`], but it doesn't wait for a change of leader.
+    /// Returns the control-plane components whose leader doesn't renew its Lease. Unlike
+    /// [`Self::stalled_controllers`], it doesn't wait long enough for a new leader to be elected.
     pub(crate) fn stalled_controllers_now(&self) -> PlanResult<&[String]> {
         self.observe(&["stalled_controllers_now"], async |reader| {
             let stalled = reader.ask_kube(async |kube| controllers::find_stalled_now(kube).await);
@@ -39,6 +40,7 @@ impl ClusterState {
 
     /// Returns a sentence for each workload that has fewer Ready pods than desired.
     pub(crate) fn short_workloads(&self) -> PlanResult<&[String]> {
+        // The closure takes the nodes from the state, so they must have been read before it runs.
         self.nodes()?;
         self.observe(&["short_workloads"], async |reader| {
             let nodes = reader.state.nodes()?;

@@ -15,14 +15,15 @@ pub(crate) struct NewestHostArchive {
     pub(crate) set_name: String,
     /// False if the host was a worker when the set was taken.
     pub(crate) is_of_member: bool,
-    /// The steps restore files from it. It is not recorded, because it has hashes of private keys.
+    /// The set from which the steps restore files. It has hashes of private keys, so it is left out
+    /// of `doctor --report`, and is `None` in a plan that is made from a report.
     #[serde(skip)]
     pub(crate) set: Option<BackupSet>,
 }
 
 impl ClusterState {
-    /// Returns the newest archive of `host` among the sets that may belong to this cluster. It
-    /// can't be read if there is none, or if a newer set is damaged.
+    /// Returns the newest archive of `host` among the sets that may belong to this cluster.
+    /// Fails if there is none, or if a newer set is damaged.
     pub(crate) fn newest_archive(&self, host: &str) -> PlanResult<&NewestHostArchive> {
         let name = host.to_owned();
         self.observe(&["hosts", host, "newest_archive"], async move |reader| {
@@ -35,13 +36,15 @@ impl ClusterState {
         })
     }
 
-    /// Returns the faults of the ordered certificates in the [`Self::newest_archive`] of the target.
+    /// Checks the certificates that the new member needs, as they are in the
+    /// [`Self::newest_archive`] of its host. The CAs come from the template host, which runs an
+    /// existing member.
     pub(crate) fn archived_certificates(
         &self,
         order: &CertificateOrder,
     ) -> PlanResult<&[FileVerdict]> {
         let template = self.host(&order.template_host);
-        let live = template.etcd_authorities(&order.template_settings)?.clone();
+        let live_cas = template.etcd_authorities(&order.template_settings)?.clone();
         let set = self.newest_archive(&order.target_host)?.set.clone();
 
         let key = ["archived_certificates", &order.to_key()];
@@ -50,15 +53,16 @@ impl ClusterState {
             let set = set.ok_or_else(|| OperationError::new("the backup set was not read"))?;
             let archive = ArchivedHost::open(&set, &order.target_host, &reader.site.backup_keys)?;
             let settings = &order.target_settings;
+            // No addresses are required beyond those that follow from the settings.
             let addresses = BTreeSet::new();
-            etcd_member_certs::check_member_certificates(&archive, settings, &addresses, &live)
+            etcd_member_certs::check_member_certificates(&archive, settings, &addresses, &live_cas)
                 .await
         })
         .map(Vec::as_slice)
     }
 
-    /// Returns why the template host can't issue the ordered certificates, or `None` if it can.
-    /// Nothing is signed for this.
+    /// Returns why the template host can't issue the certificates in `order`, or `None` if it
+    /// can. Nothing is signed for this.
     pub(crate) fn issuing_obstacle(&self, order: &CertificateOrder) -> PlanResult<Option<&str>> {
         let key = ["issuing_obstacle", &order.to_key()];
         let order = order.clone();
@@ -68,7 +72,7 @@ impl ClusterState {
         .map(Option::as_deref)
     }
 
-    /// Returns the paths on the target that issuing the ordered certificates would write.
+    /// Returns the paths on the target that issuing the certificates in `order` would write.
     pub(crate) fn paths_to_issue(&self, order: &CertificateOrder) -> PlanResult<&[String]> {
         let key = ["paths_to_issue", &order.to_key()];
         let order = order.clone();

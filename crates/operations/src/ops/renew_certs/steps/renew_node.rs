@@ -19,7 +19,8 @@ use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The time limit for etcd to serve a new certificate. It reads its files for every connection.
+/// The time limit for etcd to serve a new certificate. etcd needs no restart for that, because it
+/// reads its certificate files for every connection.
 const RELOAD_LIMIT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(300);
 
@@ -68,12 +69,14 @@ async fn run(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<(), Operatio
     renewal.cx.check_cancelled()?;
 
     let paths = renewal.paths(host);
-    // No API server comes back while etcd is down, so none is waited for.
+    // `comes_later` means that etcd is down until more nodes have new certificates. No API server
+    // can become healthy before that, so none is restarted or waited for.
     let mut restarts = Vec::new();
     if !renewal.health.comes_later() {
         restarts = processes::list_readers(&read_machine(remote).await?, &paths);
     }
-    let has_restarts = !restarts.is_empty() && !renewal.unwell.contains(host);
+    // A control plane that was already unhealthy for another reason is not waited for.
+    let must_stabilise = !restarts.is_empty() && !renewal.unwell.contains(host);
     let reconfigure = Reconfigure {
         restarts,
         gate: GateRule::Repair,
@@ -94,7 +97,7 @@ async fn run(NodeRenewal { renewal, host }: &NodeRenewal) -> Result<(), Operatio
     if !renewal.health.comes_later() {
         renewal.wait_for_control_plane(host).await?;
     }
-    if has_restarts {
+    if must_stabilise {
         supervise::wait_until_stable(
             &renewal.cx.site,
             host,
@@ -111,6 +114,7 @@ async fn wait_for_etcd_ports(
     remote: &RemoteHost,
 ) -> Result<(), OperationError> {
     let host = &remote.name;
+    // An inner `Err(url)` means that the wait continues. An outer `Err` ends it.
     let probe = || async { Ok(renewal.stale_endpoint(remote).await?.map_or(Ok(()), Err)) };
     let on_timeout = |url| {
         OperationError::new(format!(
@@ -173,6 +177,8 @@ fn saved_suffix(renewal: &RenewContext) -> String {
     format!("{BEFORE}{}", renewal.cx.run.id())
 }
 
+/// Runs the tasks with this tag in the step file for certificates. `save` copies each of the
+/// `files` to a name with [`saved_suffix`], and `back` moves those copies back.
 async fn run_tag(
     renewal: &RenewContext,
     host: &str,
@@ -215,8 +221,9 @@ async fn undo(node_renewal: &NodeRenewal) -> Result<String, OperationError> {
     }
 
     run_tag(renewal, host, "back", &files).await?;
-    // Nothing is restarted. The restored files have their old times, so the processes that have
-    // read the new ones cannot be detected, and the certificates that they loaded are valid too.
+    // Nothing is restarted: a process that has loaded a new certificate can keep it, since it is
+    // valid. Nor could such a process be found, because the restored files have their old
+    // modification times.
     Ok(format!(
         "old certificates restored in {}",
         count_of(files.len(), "file")

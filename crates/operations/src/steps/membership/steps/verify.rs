@@ -62,6 +62,7 @@ async fn check_result(
 ) -> Result<String, OperationError> {
     let fail = |text: String| Err(OperationError::new(text));
     let voters = view.voters();
+    // A view is stale if no quorum has confirmed its member list.
     if view.stale {
         return fail("quorum is lost".to_owned());
     }
@@ -106,11 +107,12 @@ async fn check_result(
             member_change.target.host
         ));
     };
-    // This run wrote the cluster lock before it changed anything. The etcd for events has no lock.
+    // This run wrote the cluster lock before it changed anything, so the new member must have that
+    // key if it has received the data. The separate etcd cluster for events has no lock.
     let etcd = member_change.cx.etcd().await?;
     if member_change.cx.site.etcd_cluster == EtcdClusterKind::Main
-        && let Some(mark) = member_change.cx.read_lock_value().await
-        && etcd.get_from(new, LOCK_KEY).await?.as_deref() != Some(mark.as_bytes())
+        && let Some(lock_value) = member_change.cx.read_lock_value().await
+        && etcd.get_from(new, LOCK_KEY).await?.as_deref() != Some(lock_value.as_bytes())
     {
         return fail(format!(
             "{} is missing a key that was written before the change",

@@ -15,7 +15,7 @@ pub(crate) fn step(rollout: &Arc<RollingContext>, what: &str) -> SharedStep {
 }
 
 async fn run(rollout: &RollingContext) -> Result<String, OperationError> {
-    rollout.wait_for_package_managers(|_| true).await?;
+    rollout.wait_for_package_managers(|_host| true).await?;
     rollout.change.stage(rollout).await?;
     Ok("staged and checked".to_owned())
 }
