@@ -21,7 +21,7 @@ pub(crate) enum AdmissionFault {
     Rejected {
         is_webhook_down: bool,
         /// The API server's message. It is not recorded, because a policy may quote the pod.
-        #[serde(skip)]
+        #[serde(skip, default = "crate::facts::unrecorded::name_unrecorded_reason")]
         message: String,
     },
 }

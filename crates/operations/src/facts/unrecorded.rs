@@ -20,6 +20,10 @@ impl UnrecordedFailure {
     }
 }
 
+pub(crate) fn name_unrecorded_reason() -> String {
+    NOT_RECORDED.to_owned()
+}
+
 pub(crate) fn describe_unrecorded() -> OperationError {
     OperationError::new(NOT_RECORDED)
 }

@@ -2,6 +2,7 @@
 
 use super::{ClusterState, PlanResult, PlanStop, StateReader};
 use crate::engine::OperationError;
+use crate::facts::unrecorded::describe_unrecorded;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use serde::de::DeserializeOwned;
@@ -19,12 +20,8 @@ pub(super) type FactKey = Vec<String>;
 #[serde(rename_all = "snake_case")]
 enum Known<T> {
     /// The reason is not recorded, because it may quote a login or the options of SSH.
-    Failed(#[serde(skip, default = "describe_recorded_failure")] OperationError),
+    Failed(#[serde(skip, default = "describe_unrecorded")] OperationError),
     Read(T),
-}
-
-fn describe_recorded_failure() -> OperationError {
-    OperationError::new("it could not be read when the report was written")
 }
 
 /// A [`Known`] of any type.
@@ -173,6 +170,11 @@ impl ClusterState {
             let known = fact.known.downcast_ref::<Known<T>>();
             return match known.expect("each key belongs to one fact") {
                 Known::Read(value) => Ok(value),
+                Known::Failed(_) if self.is_recorded && fact.encode.is_some() => {
+                    let name = key.join(" ");
+                    let text = format!("'{name}' could not be read when the report was written");
+                    Err(OperationError::new(text).into())
+                }
                 Known::Failed(why) => Err(why.clone().into()),
             };
         }

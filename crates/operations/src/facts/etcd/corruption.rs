@@ -17,7 +17,7 @@ pub(crate) enum DataAgreement {
     Outliers(Vec<EtcdMember>),
     /// No quorum has the same data. The text says how the members differ. It is not recorded,
     /// because it names keys.
-    NoMajority(#[serde(skip)] String),
+    NoMajority(#[serde(skip, default = "crate::facts::unrecorded::name_unrecorded_reason")] String),
 }
 
 impl DataAgreement {

@@ -61,6 +61,11 @@ impl RecoverOptions {
 
     /// Shows how the recovery of a recorded cluster would begin. No child run is started.
     async fn show_recorded_plan(&self, cx: &RunContext) -> Result<OperationReport, OperationStop> {
+        if self.from.is_some() {
+            let refusal = "--from needs the host's etcd data, which no report has";
+            return Err(OperationError::new(refusal).into());
+        }
+
         let mut reader = StateReader::new(cx);
         let mut plan = reader.decide(|state| self.plan_start(cx, state)).await?;
         plan.notes.push(FROM_REPORT.to_owned());

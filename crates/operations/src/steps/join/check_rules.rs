@@ -28,7 +28,8 @@ impl JoinContext {
             None => BTreeMap::new(),
         };
         let Some(version) = ReleaseVersion::parse(&self.version) else {
-            return Ok(Vec::new());
+            let note = "the template's version is not understood, so the kernel, cgroups and containerd are NOT checked";
+            return Ok(vec![note.to_owned()]);
         };
 
         let info = system_info(template).use_to_refuse_or_wait();

@@ -160,8 +160,14 @@ fn remove(
     }
 
     if seen.healthy() && voters.total <= 3 {
+        // Of at most two voters that are left, a quorum needs every one.
+        let result = if voters.healthy < voters.total {
+            "without a quorum, because another is unhealthy"
+        } else {
+            "with a failure tolerance of 0"
+        };
         return Err(OperationError::new(format!(
-            "{} is healthy, and {} would be left, with a failure tolerance of 0",
+            "{} is healthy, and {} would be left, {result}",
             seen.member.label(),
             count_of(voters.total - 1, "voter")
         ))
