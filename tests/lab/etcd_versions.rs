@@ -123,7 +123,8 @@ fn every_operation(version: &str, newer: Option<&str>) {
     lab.kopsrun(&["backup", "drill", &file])
         .says(4, &["kopsrun backup import"]);
     let imported = run(&format!("backup import {file}")).stdout;
-    let set = imported.split_whitespace().last().expect("a set");
+    let (_, rest) = imported.split_once("backup drill ").expect("a hint");
+    let set = rest.split_whitespace().next().expect("a set");
     run(&format!("backup drill {set}"));
     change(&format!("restore etcd {set}"));
 
