@@ -34,6 +34,16 @@ impl PlanArgs {
         }
     }
 
+    /// Refuses `--from-report` for a command that takes a backup set. Looking for the set would use
+    /// this controller's own inventory.
+    pub(crate) fn refuse_report(&self) -> Result<(), CliFailure> {
+        if self.from_report.is_none() {
+            return Ok(());
+        }
+        let message = "this plan needs a backup set, which no report has";
+        Err(CliFailure::new(ExitKind::Input, message))
+    }
+
     /// Builds the site of the inventory, or that of the report.
     pub(crate) fn site(
         &self,
@@ -64,6 +74,10 @@ pub(crate) fn build_recorded_site(
     }
 
     let recording = read_report(path, context)?;
+    warnings::show(
+        "this is about the cluster in the report: don't run the suggested commands on yours",
+        context,
+    );
     let empty = operation.site_of(Arc::default(), String::new(), context)?;
     let site = recording.to_site(&empty);
     site.map_err(|why| file_failure(path, &why.message))

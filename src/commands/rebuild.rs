@@ -48,6 +48,7 @@ pub(crate) struct RebuildArgs {
 }
 
 pub(super) fn run(args: &RebuildArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    args.planning.refuse_report()?;
     let site = args.planning.site(&args.operation, context)?;
     let options = RebuildOptions {
         set: args.operation.resolve_set(&args.set, context)?,

@@ -56,8 +56,9 @@ fn every_recorded_cluster_has_its_plans() {
         for command in COMMANDS {
             let output = plan_from(&report, &command.replace("CONSENTS", CONSENTS)).text;
             writeln!(text, "$ kopsrun {command}").expect("written");
-            // The first line of a run has its ID.
-            for line in output.lines().skip(usize::from(command != "doctor")) {
+            // The first and the last line of a run have its ID.
+            let lines = output.lines().skip(usize::from(command != "doctor"));
+            for line in lines.filter(|line| !line.starts_with("took ")) {
                 writeln!(text, "{line}").expect("written");
             }
             text.push('\n');
@@ -128,10 +129,20 @@ fn the_text_of_a_report_is_no_template() {
 #[test]
 fn a_report_gives_only_plans_and_must_be_a_report() {
     plan_from(&json!({}), "remove-node node4").says(4, &["report.json", "doctor --report"]);
+    let report = read_recording("units-healthy");
+    plan_from(&report, "restore etcd latest").says(4, &["needs a backup set"]);
+
     let without_plan = case(&[]).kopsrun(&["remove-node", "node4", "--from-report", "report.json"]);
     assert!(
         without_plan.text.contains("--plan"),
         "{}",
         without_plan.text
     );
+}
+
+#[test]
+fn the_name_of_a_unit_is_one_word_of_a_hint() {
+    let changes = json!({ "/hosts/node1/readings/read/failed": ["x;reboot"] });
+    let output = plan_from(&change_state("units-healthy", &changes), "doctor");
+    assert!(output.text.contains("-u 'x;reboot'"), "{}", output.text);
 }

@@ -41,7 +41,7 @@ pub(crate) struct DoctorArgs {
     ///
     /// It has the findings, the names of hosts, groups and variables, how the last runs ended, and the state from which plans are
     /// made (see --from-report). It leaves out login errors, options of runs, task output, the environment and arguments of pods, keys,
-    /// the content of files, and the values of most variables. Names, labels, addresses, paths, versions and the settings of the
+    /// the text of units and manifests, and the values of most variables. Names, labels, addresses, paths, versions and the settings of the
     /// components are not hidden.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,

@@ -73,6 +73,7 @@ pub(super) struct CommitArgs {
 }
 
 pub(super) fn run(args: &RestoreEtcdArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    args.planning.refuse_report()?;
     let options = RestoreEtcdOptions {
         set: args.operation.resolve_set(&args.set, context)?,
         overrides: RestoreOverrides {

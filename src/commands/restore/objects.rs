@@ -120,6 +120,7 @@ impl RestoreObjectsArgs {
 }
 
 pub(super) fn run(args: &RestoreObjectsArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    args.planning.refuse_report()?;
     let (typed, names) = args.split_words()?;
     let site = args.planning.site(&args.operation, context)?;
     let name = typed

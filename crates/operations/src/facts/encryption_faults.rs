@@ -60,7 +60,10 @@ pub(crate) fn list_file_faults(nodes: &[&NodeEncryption]) -> Vec<(String, String
         if file.found.mode & 0o004 != 0 && !file.content.has_kms() {
             faults.push((
                 host.clone(),
-                format!("every user may read the keys; run there: chmod o-r {path}"),
+                format!(
+                    "every user may read the keys; run there: chmod o-r {}",
+                    ::host::words::quote(path)
+                ),
             ));
         }
     }

@@ -213,7 +213,9 @@ fn find_recorded(
         return Err(OperationError::new(format!(
             "the plan needs a fact that the report does not have: {name}"
         ))
-        .hint("a report has the facts for the usual options, and for at most 20 workers"));
+        .hint(
+            "a report has the facts for only some commands, their usual options and 20 workers",
+        ));
     };
     decode(record).map_err(|error| {
         OperationError::new(format!("the report's fact '{name}' is invalid: {error}"))

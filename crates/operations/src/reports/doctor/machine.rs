@@ -45,7 +45,8 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
                 Warning
             };
             let message = format!("failed systemd units: {}", failed.join(", "));
-            let log = format!("read the log on the host: journalctl -u {}", failed[0]);
+            let unit = ::host::words::quote(&failed[0]);
+            let log = format!("read the log on the host: journalctl -u {unit}");
             FindingCheck::Services
                 .on_host(host, severity, message)
                 .advise(log)
