@@ -28,7 +28,7 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ope
         OperationError::new("the Kubernetes dashboard isn't installed in this cluster").hint(
             suggest_command(
                 format!(
-                    "kopsrun looked for the services {} in the namespaces {}; for another service",
+                    "the services {} are not in the namespaces {}; for another service",
                     NAMES.join(", "),
                     NAMESPACES.join(", ")
                 ),
