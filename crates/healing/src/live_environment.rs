@@ -96,6 +96,7 @@ impl LiveEnvironment {
             Some(WatchedNode {
                 name: name.clone(),
                 host: inventory.has_host(name).then(|| name.clone()),
+                etcd_host: None,
                 rule: rule(&record.rule)?,
                 node: None,
                 is_contested: false,

@@ -14,7 +14,7 @@ use super::state_store::CORDON_PREFIX;
 use futures::future::{join, join_all};
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{
-    KubeClient, Node, annotations, conditions, cordoned_by, labels, ready, taints,
+    KubeClient, Node, annotations, conditions, cordoned_by, is_ready, labels, ready, taints,
 };
 use kopsrun_cluster::pki::{port_certificate, reissue::IssuedCertificate};
 use kopsrun_cluster::{ClusterView, ObservedMember as Member, RemoteHost};
@@ -50,6 +50,9 @@ pub struct WatchedNode {
     pub name: String,
     /// The name of the host in the inventory, or `None` if there is no SSH access.
     pub host: Option<String>,
+    /// The etcd host that this Node may be. Its member counts for the node even if `host` is unset.
+    /// A kubelet can claim any address, so no action goes to this host.
+    pub etcd_host: Option<String>,
     pub rule: usize,
     pub node: Option<Node>,
     /// True if this node and another one claim the address of the same host. The node then gets no
@@ -111,6 +114,7 @@ impl NodeProber {
         kube: &KubeClient,
         all: &[Node],
     ) -> Result<Vec<WatchedNode>, OperationError> {
+        let etcd_hosts_by_node = map_etcd_hosts(&self.site, all);
         let mut known = BTreeSet::new();
         let mut watched = Vec::new();
         for (index, rule) in self.settings.rules.iter().enumerate() {
@@ -132,6 +136,7 @@ impl NodeProber {
                     // A rule with `hosts` yields a node without a host only if several nodes report
                     // that host's address.
                     is_contested: rule.hosts.is_some() && host.is_none(),
+                    etcd_host: etcd_hosts_by_node.get(name.as_str()).cloned(),
                     name,
                     host,
                     rule: index,
@@ -177,6 +182,8 @@ impl NodeProber {
         let chosen = all.iter().filter(|node| names.contains(node::name(node)));
         Ok(chosen
             .map(|node| {
+                // A kubelet chooses its labels and addresses. Matching by address would let it
+                // direct an action at any host of the inventory that has no Node.
                 let name = node::name(node);
                 let host = self.site.inventory.has_host(name).then(|| name.to_owned());
                 (host, Some(node))
@@ -239,10 +246,7 @@ impl NodeProber {
             }),
         };
 
-        let node_is_ready = watched
-            .node
-            .as_ref()
-            .is_some_and(|node| ready(node) == "True");
+        let node_is_ready = watched.node.as_ref().is_some_and(is_ready);
         let known_member = self.member(watched, etcd);
         let member = known_member.as_ref().ok().copied().flatten();
 
@@ -346,13 +350,17 @@ impl NodeProber {
         watched: &WatchedNode,
         etcd: Option<&'a ClusterView>,
     ) -> Result<Option<&'a Member>, OperationError> {
-        let host = match watched.host.as_deref() {
-            Some(host) if self.has_member(watched) => host,
-            _ => return Ok(None),
+        let host = match (&watched.host, &watched.etcd_host) {
+            (Some(host), _) if self.has_member(watched) => {
+                if let Some(node) = &watched.node {
+                    addresses::note_node(&self.site, host, node);
+                }
+                host
+            }
+            (_, Some(host)) => host,
+            (_, None) => return Ok(None),
         };
-        if let Some(node) = &watched.node {
-            addresses::note_node(&self.site, host, node);
-        }
+
         let etcd = etcd.ok_or_else(|| OperationError::new("etcd doesn't answer"))?;
         identify_member(&self.site, etcd, host)
     }
@@ -405,6 +413,18 @@ impl NodeProber {
             },
         }
     }
+}
+
+/// Returns the etcd hosts by node name. If several nodes claim the address of a host, each of them
+/// gets it, because each may run its member.
+fn map_etcd_hosts<'a>(site: &ClusterSite, nodes: &'a [Node]) -> BTreeMap<&'a str, String> {
+    let mut hosts = BTreeMap::new();
+    for host in etcd_hosts(site) {
+        for candidate in node::list_candidates(site, nodes, &host) {
+            hosts.insert(node::name(candidate), host.clone());
+        }
+    }
+    hosts
 }
 
 /// Returns why healing must leave the node alone, if a label, annotation or taint says so.

@@ -23,28 +23,31 @@ struct LiveNode {
     pods: Vec<Pod>,
 }
 
-/// `name` is that of a node or of a host.
-async fn read_node(
-    site: &ClusterSite,
-    api: &KubeClient,
-    name: &str,
-) -> Result<LiveNode, KubeError> {
+/// Reads the node or the host `name`. Fails if it is unknown whether the host has a node.
+async fn read_node(site: &ClusterSite, api: &KubeClient, name: &str) -> Result<LiveNode, String> {
+    let describe = |error: KubeError| error.to_string();
     let is_host = site.inventory.has_host(name);
     let mut live = LiveNode::default();
     if is_host {
-        live.node = api.node(name).await?;
+        live.node = api.node(name).await.map_err(describe)?;
     }
+
     if live.node.is_none() {
-        let all = api.nodes().await?;
+        let all = api.nodes().await.map_err(describe)?;
         if is_host {
             live.node = node::find(site, &all, name).cloned();
+            if live.node.is_none() {
+                node::require_absent(site, &all, name).map_err(|why| why.to_line())?;
+            }
         } else {
             live.node = all.iter().find(|one| node::name(one) == name).cloned();
             live.host = node::host(site, &all, name);
         }
     }
+
     if let Some(found) = &live.node {
-        live.pods = api.pods_on(node::name(found), "").await?.use_for_display();
+        let pods = api.pods_on(node::name(found), "").await;
+        live.pods = pods.map_err(describe)?.use_for_display();
     }
     Ok(live)
 }
@@ -54,7 +57,7 @@ pub(super) async fn show(page: PageRequest, Path(name): Path<String>) -> Respons
     let seen = page.service.cluster_cache.latest();
     let read = match seen.as_ref().and_then(|seen| seen.kube.as_ref()) {
         Some(api) => match tokio::time::timeout(PATIENCE, read_node(site, api, &name)).await {
-            Ok(read) => read.map_err(|error| error.to_string()),
+            Ok(read) => read,
             Err(_) => Err("the API server does not answer".to_owned()),
         },
         None => Err("the API server is unreachable".to_owned()),
