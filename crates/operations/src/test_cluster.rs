@@ -14,6 +14,7 @@ use kopsrun_connection::{ConnectionPool, ConnectionSettings, ConnectionTarget};
 use kopsrun_journal::{RecordedRun, RunMeta};
 use kopsrun_language::inventory::Inventory;
 use kopsrun_runner::{PlaySource, PlaybookRequest, SshTransport};
+use serde_json::json;
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
@@ -29,27 +30,34 @@ pub(crate) struct TestCluster {
     _directory: tempfile::TempDir,
 }
 
-fn make_site(dir: &Path) -> ClusterSite {
+fn make_site(dir: &Path, inventory: &str) -> ClusterSite {
+    let has_defaults = inventory == INVENTORY;
     let hosts = dir.join("hosts");
     let network = dir.join("network.yml");
-    std::fs::write(&hosts, INVENTORY).expect("written");
+    std::fs::write(&hosts, inventory).expect("written");
     std::fs::write(&network, "kind: DaemonSet").expect("written");
 
     let inventory = Arc::new(Inventory::load(&[hosts]).expect("an inventory"));
     let pool = ConnectionPool::new(ConnectionSettings::new(dir, "root"));
-    let variable = move |host: &str, name: &str| match name {
+    let find_default = move |host: &str, name: &str| match name {
         "ip" => Some(host.replace("node", "10.0.0.")),
         "kube_version" => Some("v1.34.3".to_owned()),
         "kube_network_manifest" => Some(network.display().to_string()),
         _ => None,
     };
+    let declared = Arc::clone(&inventory);
+    let read_variable = move |host: &str, name: &str| {
+        if has_defaults {
+            return Ok(find_default(host, name).map(Into::into));
+        }
+        let variables = declared.vars(host).unwrap_or_default();
+        Ok(variables.get(name).map(|found| json!(found.value)))
+    };
     let settings = pool.settings().clone();
 
     ClusterSite {
         target: Arc::new(move |host| Ok(ConnectionTarget::resolve(host, &|_| None, &settings)?)),
-        variables: HostVariables::new(Arc::new(move |host, name| {
-            Ok(variable(host, name).map(Into::into))
-        })),
+        variables: HostVariables::new(Arc::new(read_variable)),
         escalate: Arc::new(|_| Ok(None)),
         make_lookups: Arc::new(|_| unreachable!("a plan reads no other inventory")),
         connect: Arc::new(SshTransport::new(pool.clone())),
@@ -79,16 +87,32 @@ fn make_site(dir: &Path) -> ClusterSite {
 }
 
 impl TestCluster {
+    #[allow(clippy::new_without_default, reason = "it makes a directory")]
     pub(crate) fn new() -> Self {
+        Self::with_inventory(INVENTORY)
+    }
+
+    /// Returns a cluster with this INI inventory. Its variables are not rendered.
+    pub(crate) fn with_inventory(inventory: &str) -> Self {
         let directory = tempfile::tempdir().expect("a directory");
 
-        let site = make_site(directory.path());
+        let site = make_site(directory.path(), inventory);
         let meta = RunMeta::new("test", &[], Vec::new());
         let run = Arc::new(RecordedRun::create(&site.runs, meta, None).expect("a run"));
         Self {
             cx: RunContext::new(site, run, RunMode::default(), Default::default()),
             _directory: directory,
         }
+    }
+
+    /// Returns a cluster in which each connection fails at once.
+    pub(crate) fn with_unreachable_hosts() -> Self {
+        let mut cluster = Self::new();
+        cluster.cx.site.target = Arc::new(|host| {
+            let text = format!("{host}: no route to host");
+            Err(crate::engine::OperationError::new(text))
+        });
+        cluster
     }
 
     pub(crate) fn target(&self, host: &str) -> RollingTarget {

@@ -230,6 +230,8 @@ pub struct MachineModel {
     /// reason for caution, and are never executed or trusted.
     pub unsupervised: Vec<InspectedProcess>,
     pub has_docker: bool,
+    #[serde(default)]
+    pub has_openssl: bool,
     inspection: HostInspection,
 }
 

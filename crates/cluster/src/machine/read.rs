@@ -97,7 +97,7 @@ async fn inspect_host(
     let args = json!({
         "programs": programs,
         "manifest_directories": manifest_directories,
-        "tools": ["docker"],
+        "tools": ["docker", "openssl"],
     });
     let Some(mut outcome) = host_access.inspect(args).await? else {
         return Ok(None);

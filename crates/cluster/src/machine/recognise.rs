@@ -102,6 +102,7 @@ pub(super) fn recognise(inspection: HostInspection) -> (MachineModel, BTreeSet<S
     let model = MachineModel {
         unsupervised: unsupervised.cloned().collect(),
         has_docker: inspection.tools.iter().any(|tool| tool == "docker"),
+        has_openssl: inspection.tools.iter().any(|tool| tool == "openssl"),
         components,
         inspection,
     };

@@ -176,6 +176,21 @@ mod tests {
     }
 
     #[test]
+    fn a_password_in_the_same_word_as_its_flag_is_hidden() {
+        let mut process = InspectedProcess::default();
+        process.argv.push("--password hunter2".to_owned());
+        let mut config = ComponentConfig::default();
+        let flag = ("password hunter2".to_owned(), "true".to_owned());
+        config.flags.push(flag);
+
+        redact_process(&mut process);
+        redact_config(&mut config);
+
+        assert_eq!(process.argv, [HIDDEN]);
+        assert_eq!(config.flags[0].0, HIDDEN);
+    }
+
+    #[test]
     fn a_value_in_a_word_of_its_own_is_hidden_too() {
         let mut process = InspectedProcess {
             argv: ["kubelet", "--v", "2", "--password", "hunter2"]

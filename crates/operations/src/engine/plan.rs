@@ -29,6 +29,9 @@ pub(crate) struct PlanPart {
     /// The steps as the plan shows them. With `--plan`, some may have no entry in `steps`, because
     /// their host is not connected.
     pub(crate) planned: Vec<PlannedStep>,
+    /// Steps that change nothing, and wait until what the plan assumes is true. They run before all
+    /// `steps`, and their failure is a refusal.
+    pub(crate) first_waits: Vec<SharedStep>,
     pub(crate) steps: Vec<SharedStep>,
     /// The intents, which are saved before the first change.
     pub(crate) intents: Vec<PlanIntent>,
@@ -61,6 +64,7 @@ impl PlanPart {
         Self {
             planned: planned.collect(),
             notes,
+            first_waits: Vec::new(),
             steps,
             intents: Vec::new(),
             effects: PlanEffects::default(),
@@ -73,6 +77,16 @@ impl PlanPart {
 
     pub(crate) fn from_steps(steps: impl IntoIterator<Item = SharedStep>) -> Self {
         Self::new(Vec::new(), steps.into_iter().collect())
+    }
+
+    /// Returns a part with one of the [`Self::first_waits`]. Put it before all parts with steps, so
+    /// that the plan shows it where it runs.
+    pub(crate) fn from_first_wait(wait: SharedStep) -> Self {
+        Self {
+            planned: vec![planned_step(wait.as_ref())],
+            first_waits: vec![wait],
+            ..Self::default()
+        }
     }
 
     /// Joins `parts` in their order.
@@ -120,6 +134,7 @@ impl PlanPart {
     pub(crate) fn followed_by(mut self, other: Self) -> Self {
         self.notes.extend(other.notes);
         self.planned.extend(other.planned);
+        self.first_waits.extend(other.first_waits);
         self.steps.extend(other.steps);
         self.intents.extend(other.intents);
 

@@ -15,23 +15,9 @@ impl RunClients {
     pub(crate) async fn open_kube(
         &self,
         site: &ClusterSite,
-    ) -> Result<&KubeClient, OperationError> {
-        let open = || Box::pin(node::open(site));
+    ) -> Result<&KubeClient, node::KubeOpenFailure> {
+        let open = || Box::pin(node::try_open(site));
         self.kube.get_or_try_init(open).await
-    }
-
-    /// Returns `None` in the cases of [`node::open_if_there`].
-    pub(crate) async fn open_kube_if_there(
-        &self,
-        site: &ClusterSite,
-    ) -> Result<Option<&KubeClient>, OperationError> {
-        // The cell must stay empty without Kubernetes, so that case is an error without a failure.
-        let open = || async { Box::pin(node::open_if_there(site)).await?.ok_or(None) };
-        match self.kube.get_or_try_init(open).await {
-            Ok(kube) => Ok(Some(kube)),
-            Err(None) => Ok(None),
-            Err(Some(failure)) => Err(failure),
-        }
     }
 
     fn add_more_etcd_hosts(&self, mut hosts: Vec<String>) -> Vec<String> {
@@ -95,7 +81,8 @@ impl RunContext {
     }
 
     pub(crate) async fn kube(&self) -> Result<&KubeClient, OperationError> {
-        self.clients.open_kube(&self.site).await
+        let opened = self.clients.open_kube(&self.site).await;
+        opened.map_err(|failure| failure.why)
     }
 
     pub(crate) async fn etcd(&self) -> Result<&Arc<EtcdCluster>, OperationError> {

@@ -2,7 +2,7 @@
 
 use crate::engine::OperationError;
 use crate::facts::settings;
-use crate::hint::OperatorHint;
+use crate::hint::{OperatorHint, quote_value};
 use jiff::Timestamp;
 use kopsrun_backup::PATHS;
 use kopsrun_backup::{clean_path, paths_of_flag};
@@ -59,6 +59,7 @@ pub(crate) fn check_start_at_boot(
         running.filter(|state| ComponentKind::ALL.contains(&state.kind) && !state.is_enabled);
     let units: Vec<_> = disabled
         .filter_map(|state| state.supervisor.unit())
+        .map(quote_value)
         .collect();
     let units = units.join(" ");
     if units.is_empty() {

@@ -118,3 +118,18 @@ impl MachineReadings {
         machine
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_login_in_an_ssh_error_is_not_recorded() {
+        let fault = AccessFault {
+            stage: AccessStage::Login,
+            why: OperationError::new("hunter2@node1: permission denied"),
+        };
+
+        assert_eq!(json!(fault), json!({ "stage": "login" }));
+    }
+}

@@ -2,7 +2,7 @@
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{
-    self, OperationError, OperationPlan, RunContext, SharedStep, StepsEnd, overtaken, shown_plan,
+    self, OperationError, OperationPlan, RunContext, StepsEnd, overtaken, shown_plan,
 };
 use crate::facts::addresses;
 use crate::facts::api_route;
@@ -23,9 +23,28 @@ pub(crate) async fn execute<O: Operation>(
     cx: &RunContext,
 ) -> Result<OperationReport, OperationStop> {
     let _locks = operation.lock_controller(cx)?;
+    if cx.site.recording.is_some() {
+        return Box::pin(show_recorded_plan(operation, cx)).await;
+    }
+
     let result = Box::pin(execute_locked(operation, cx)).await;
     cx.unlock_cluster().await;
     result
+}
+
+/// Shows the plan for the cluster of a report. No step runs, whatever `cx.mode` is.
+async fn show_recorded_plan<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<OperationReport, OperationStop> {
+    let planning = Box::pin(plan_from_report(operation, cx));
+    let (facts, plan) = cx.read_before_steps(planning).await?;
+    show_plan::<O>(cx, &plan, vec![FROM_REPORT.to_owned()])?;
+
+    if plan.part.planned.is_empty() {
+        return Box::pin(operation.report(cx, &facts, StepsEnd::DONE)).await;
+    }
+    Ok(operation.report_plan())
 }
 
 async fn execute_locked<O: Operation>(
@@ -33,12 +52,15 @@ async fn execute_locked<O: Operation>(
     cx: &RunContext,
 ) -> Result<OperationReport, OperationStop> {
     let plan_and_show = async {
-        if cx.site.recording.is_none() {
-            addresses::observe(&cx.site, None).await;
-        }
-        let planning = Box::pin(make_plan(operation, cx));
+        addresses::observe(&cx.site, None).await;
+        let planning = Box::pin(plan_from_cluster(operation, cx));
         let (facts, plan, watch) = planning.instrument(tracing::debug_span!("observe")).await?;
-        show_plan(cx, &plan, O::CHANGES_HOSTS).await?;
+
+        let mut routes = Vec::new();
+        if changes_hosts::<O>(&plan) {
+            routes = api_route::plan_notes(&cx.site).await;
+        }
+        show_plan::<O>(cx, &plan, routes)?;
         Ok((facts, plan, watch))
     };
     let (facts, plan, watch) = cx.read_before_steps(Box::pin(plan_and_show)).await?;
@@ -50,7 +72,7 @@ async fn execute_locked<O: Operation>(
         confirm_plan(cx, &plan).await?;
     }
 
-    let steps = Box::pin(run_first_wait(cx, &plan.part.steps)).await?;
+    Box::pin(run_first_waits(cx, &plan)).await?;
     let mut baseline = None;
     if let Some(watch) = &watch {
         baseline =
@@ -60,7 +82,7 @@ async fn execute_locked<O: Operation>(
         cx.write_intents(&plan.part.intents).await?;
     }
 
-    let ended = engine::run(steps, cx, &cx.site.hint_completer, &cx.stop).await?;
+    let ended = engine::run(&plan.part.steps, cx, &cx.site.hint_completer, &cx.stop).await?;
     let is_done = ended.is_done() && !cx.mode.plan_only;
 
     let mut report = Box::pin(operation.report(cx, &facts, ended)).await?;
@@ -80,20 +102,15 @@ async fn execute_locked<O: Operation>(
     Ok(report)
 }
 
-/// Runs the wait for the old kubelet if the steps begin with it, and returns the other steps.
+/// Runs the waits that the plan begins with.
 ///
-/// Its failure is a refusal. So it must precede the intents, or later runs would take them for
-/// unfinished work. It also precedes the baseline, in which the dead node must not count as Ready.
-async fn run_first_wait<'a>(
-    cx: &RunContext,
-    steps: &'a [SharedStep],
-) -> Result<&'a [SharedStep], OperationStop> {
-    let is_wait = |step: &&SharedStep| step.id() == shown_plan::WAIT_FOR_KUBELET;
-    let (waits, changes) = steps.split_at(steps.iter().take_while(is_wait).count());
-
+/// Their failure is a refusal. So they must precede the intents, or later runs would take those for
+/// unfinished work. They also precede the baseline, in which a dead node must not count as Ready.
+async fn run_first_waits(cx: &RunContext, plan: &OperationPlan) -> Result<(), OperationStop> {
+    let waits = &plan.part.first_waits;
     let ended = engine::run(waits, cx, &cx.site.hint_completer, &cx.stop).await?;
     match ended.failure {
-        None => Ok(changes),
+        None => Ok(()),
         Some((_, why)) if ended.end == RunEnd::Interrupted => {
             Err(OperationReport::from_interruption(why).into())
         }
@@ -103,43 +120,68 @@ async fn run_first_wait<'a>(
 
 /// Reads the facts that the operation asks for, and makes its plan. The watch is `None` if the
 /// operation doesn't watch, nothing will be changed, or Kubernetes is absent or unreachable.
-async fn make_plan<'a, O: Operation>(
+async fn plan_from_cluster<'a, O: Operation>(
     operation: &O,
     cx: &'a RunContext,
 ) -> Result<(O::Facts, OperationPlan, Option<ClusterWatch<'a>>), OperationStop> {
-    let is_live = cx.site.recording.is_none();
-    if is_live {
-        Box::pin(operation.prepare(cx)).await?;
-    }
+    Box::pin(operation.prepare(cx)).await?;
     let mut reader = StateReader::new(cx);
-    let facts = reader.decide(|state| operation.decide(cx, state)).await?;
-    let facts = Box::pin(operation.preview_children(cx, facts)).await?;
-    let mut plan = operation.plan(cx, &facts)?;
-
-    // A run that was killed after its last step must still do the comparison.
-    let is_idle = plan.part.planned.is_empty() && (cx.mode.plan_only || !outcome::has_baseline(cx));
-    if !O::WATCHES_KUBERNETES || is_idle {
+    let (facts, mut plan) = Box::pin(make_plan(operation, cx, &mut reader)).await?;
+    if !needs_watch::<O>(cx, &plan) {
         return Ok((facts, plan, None));
     }
 
-    let mut watch = None;
-    let has_kubernetes = if is_live {
-        watch = Box::pin(begin_watch(cx, &mut plan)).await;
-        if let Some(watch) = &watch {
-            reader.use_kube(watch.kube());
-        }
-        watch.is_some()
-    } else {
-        let answer = reader.decide(|state| state.has_kubernetes().attempt());
-        answer.await? == Ok(true)
-    };
-    if has_kubernetes {
+    let watch = Box::pin(begin_watch(cx, &mut plan)).await;
+    if let Some(watch) = &watch {
+        reader.use_kube(watch.kube());
         let dead_nodes = &plan.part.effects.dead_nodes;
         reader
             .decide(|state| check_machines(operation, cx, dead_nodes, state))
             .await?;
     }
     Ok((facts, plan, watch))
+}
+
+/// Makes the same plan as [`plan_from_cluster`] from the facts of a report. It reaches no host.
+async fn plan_from_report<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<(O::Facts, OperationPlan), OperationStop> {
+    let mut reader = StateReader::new(cx);
+    let (facts, plan) = Box::pin(make_plan(operation, cx, &mut reader)).await?;
+    if !needs_watch::<O>(cx, &plan) {
+        return Ok((facts, plan));
+    }
+
+    let answer = reader.decide(|state| state.has_kubernetes().attempt());
+    if answer.await? == Ok(true) {
+        let dead_nodes = &plan.part.effects.dead_nodes;
+        reader
+            .decide(|state| check_machines(operation, cx, dead_nodes, state))
+            .await?;
+    }
+    Ok((facts, plan))
+}
+
+async fn make_plan<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+    reader: &mut StateReader,
+) -> Result<(O::Facts, OperationPlan), OperationStop> {
+    let facts = reader.decide(|state| operation.decide(cx, state)).await?;
+    let facts = Box::pin(operation.preview_children(cx, facts)).await?;
+    let plan = operation.plan(cx, &facts)?;
+    Ok((facts, plan))
+}
+
+fn needs_watch<O: Operation>(cx: &RunContext, plan: &OperationPlan) -> bool {
+    // A run that was killed after its last step must still do the comparison.
+    let is_idle = plan.part.planned.is_empty() && (cx.mode.plan_only || !outcome::has_baseline(cx));
+    O::WATCHES_KUBERNETES && !is_idle
+}
+
+fn changes_hosts<O: Operation>(plan: &OperationPlan) -> bool {
+    O::CHANGES_HOSTS && !plan.part.planned.is_empty()
 }
 
 /// Refuses if a host that the operation may change is not the machine of its node.
@@ -176,7 +218,13 @@ pub(crate) async fn preview<O: Operation>(
     cx: &RunContext,
 ) -> Result<Vec<String>, OperationStop> {
     let cx = cx.for_preview();
-    let (facts, plan, _) = Box::pin(make_plan(operation, &cx)).await?;
+    let (facts, plan) = if cx.site.recording.is_some() {
+        Box::pin(plan_from_report(operation, &cx)).await?
+    } else {
+        let (facts, plan, _) = Box::pin(plan_from_cluster(operation, &cx)).await?;
+        (facts, plan)
+    };
+
     if plan.part.planned.is_empty() {
         let report = Box::pin(operation.report(&cx, &facts, StepsEnd::DONE)).await?;
         if report.end != RunEnd::Done {
@@ -186,24 +234,19 @@ pub(crate) async fn preview<O: Operation>(
     Ok(plan.part.notes)
 }
 
-async fn show_plan(
+fn show_plan<O: Operation>(
     cx: &RunContext,
     plan: &OperationPlan,
-    changes_hosts: bool,
+    last_notes: Vec<String>,
 ) -> Result<(), OperationStop> {
     if plan.title.is_empty() {
         return Ok(());
     }
     let mut notes = plan.part.notes.clone();
-    if changes_hosts && !plan.part.planned.is_empty() {
+    if changes_hosts::<O>(plan) {
         notes.extend(engine::playbook_path::plan_notes(&cx.site, &cx.run)?);
-        if cx.site.recording.is_none() {
-            notes.extend(api_route::plan_notes(&cx.site).await);
-        }
     }
-    if cx.site.recording.is_some() {
-        notes.push(FROM_REPORT.to_owned());
-    }
+    notes.extend(last_notes);
 
     Ok(cx.emit_synced(RunEvent::Plan {
         title: plan.title.clone(),

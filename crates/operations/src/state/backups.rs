@@ -59,6 +59,7 @@ impl ClusterState {
 /// The facts that a restore of etcd takes from a set.
 impl ClusterState {
     /// Returns the set of this name, or `None` if it is not on the controller. Downloads nothing.
+    /// The recorded [`Self::controller_sets`] has only a summary of each set.
     pub(crate) fn controller_set(&self, name: &str) -> PlanResult<Option<&BackupSet>> {
         let wanted = name.to_owned();
         self.observe_secret(&["controller_set", name], async move |reader| {

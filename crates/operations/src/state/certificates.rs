@@ -235,14 +235,6 @@ impl<'a> ClusterHost<'a> {
         })?;
         Ok(rotated.check_archive(archive)?)
     }
-
-    pub(crate) fn has_openssl(self) -> PlanResult<bool> {
-        self.observe(&["has_openssl"], async |remote| {
-            let answer = remote.query(&["sh", "-c", "command -v openssl"]).await?;
-            Ok(answer.is_success)
-        })
-        .copied()
-    }
 }
 
 async fn read_within<T>(

@@ -54,7 +54,8 @@ impl ClusterState {
 
 impl<'a> ClusterHost<'a> {
     /// Returns the content of the files of [`Self::certificates`], of their keys, and of the
-    /// credentials of network add-ons and users.
+    /// credentials of network add-ons and users. Public summaries such as
+    /// [`Self::authority_expiries`] are facts of their own, so that a report has them.
     pub(crate) fn credentials(self) -> PlanResult<&'a HostCredentials> {
         self.state.credentials_of(self.name)
     }

@@ -12,6 +12,7 @@ use kopsrun_backup::snapshot::StoredDatabase;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_cluster::etcd::wal::{WalIdentity, WalPosition};
+use kopsrun_cluster::machine::layout::ETCD_DATA;
 
 /// The reachable hosts, and the others with the reason.
 type HostsByReach = (Vec<String>, Vec<(String, OperationError)>);
@@ -50,7 +51,7 @@ impl<'a> ClusterHost<'a> {
     /// Returns true if the machine is new: no etcd is set up or runs, and the default path has no
     /// data. A machine that can't be read may have data, so it is not new.
     pub(crate) fn is_empty_of_etcd(self) -> PlanResult<bool> {
-        let has_data = self.has_path("/var/lib/etcd/member").attempt();
+        let has_data = self.has_path(&format!("{ETCD_DATA}/member")).attempt();
         let Ok(instances) = self.etcd_instances(EtcdClusterKind::Main).attempt()? else {
             return Ok(false);
         };
@@ -161,14 +162,14 @@ impl<'a> ClusterHost<'a> {
         self,
         member: &RestoreHost,
     ) -> PlanResult<&'a Result<StoredDatabase, String>> {
-        if self.state.is_recorded {
+        if self.state.is_recorded() {
             return Err(describe_omitted_database(self.name).into());
         }
 
         let asked = member.clone();
         let key = ["stored_database", &member.data_dir];
         self.observe_by_name(&key, async move |reader, host| {
-            if reader.is_report() {
+            if reader.state.is_for_report() {
                 return Err(describe_omitted_database(host));
             }
             stored_data::database(&reader.site, &asked).await

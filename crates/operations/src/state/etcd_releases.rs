@@ -14,6 +14,7 @@ use std::path::Path;
 
 impl ClusterState {
     /// Returns the etcd release in a directory on the controller, or `None` if it lacks a program.
+    /// An upgrade needs all three programs, unlike [`Self::restore_programs_in`].
     pub(crate) fn etcd_release_in(&self, dir: &Path) -> PlanResult<Option<ReleaseVersion>> {
         let key = dir.to_string_lossy();
         let dir = dir.to_owned();
@@ -23,7 +24,8 @@ impl ClusterState {
         .copied()
     }
 
-    /// Returns the names of the flags that kubeadm adds to each etcd manifest that it writes.
+    /// Returns the names of the flags that kubeadm adds to each etcd manifest that it writes. Their
+    /// values may be secret, so this is no [`Self::kubeadm_setting`].
     pub(crate) fn kubeadm_etcd_flags(&self) -> PlanResult<&[String]> {
         self.observe(&["kubeadm_etcd_flags"], async |reader| {
             let (name, key) = DocumentKind::Cluster.config_map();
@@ -70,6 +72,8 @@ impl<'a> ClusterHost<'a> {
     }
 
     /// Returns the text of etcd's environment file or manifest. Any setting may have a password.
+    /// Unlike [`Self::text_of_file`], it reads as the step that rewrites the file does, and fails
+    /// where that would.
     pub(crate) fn etcd_settings_text(self, path: &str) -> PlanResult<&'a str> {
         let file = path.to_owned();
         self.observe_secret(&["etcd_settings_text", path], async move |remote| {

@@ -66,7 +66,8 @@ impl<'a> ClusterHost<'a> {
 }
 
 impl<'a> ClusterHost<'a> {
-    /// Refuses if SSH doesn't reach the host.
+    /// Refuses if SSH doesn't reach the host. The facts with a shorter wait use the same
+    /// connection.
     pub(crate) fn require_reachable(self) -> PlanResult<()> {
         self.observe(&["connection"], async |_| Ok(())).copied()
     }
@@ -97,13 +98,12 @@ impl<'a> ClusterHost<'a> {
         let text = format!("{limit:?}");
         let key = ["hosts", self.name, "is_reachable_within", &text];
         let host = self.name.to_owned();
-        let answer = self.state.observe(&key, async move |reader| {
+
+        // Thousands of dead hosts must cost the time limit only once.
+        let answer = self.state.observe_at_once(&key, async move |reader| {
             let attempt = reader.site.host_within(&host, limit).await;
             Ok(matches!(attempt, Some(Ok(_))))
         });
-
-        // Thousands of dead hosts must cost the time limit only once.
-        self.state.skip_queue(&key);
         answer.copied()
     }
 
@@ -136,7 +136,8 @@ impl<'a> ClusterHost<'a> {
         .map(String::as_str)
     }
 
-    /// Returns the CPU architecture as `uname -m` prints it, such as `x86_64`.
+    /// Returns the CPU architecture as `uname -m` prints it, such as `x86_64`. Unlike
+    /// [`Self::system`] and [`Self::platform`], it needs nothing else of the machine.
     pub(crate) fn architecture(self) -> PlanResult<&'a str> {
         self.observe(&["architecture"], async |remote| {
             host::read_architecture(remote).await

@@ -16,7 +16,9 @@ use std::time::Duration;
 const WATCH_LIMIT: Duration = Duration::from_secs(12);
 
 impl<'a> ClusterHost<'a> {
-    /// Returns why no task runs on the host, or `None` if tasks run.
+    /// Returns why no task runs on the host, or `None` if tasks run. Unlike
+    /// [`Self::require_reachable`], it also runs a task, and says whether the inventory, the login
+    /// or sudo is at fault.
     pub(crate) fn access_fault(self) -> PlanResult<Option<&'a AccessFault>> {
         self.observe_by_name(&["access_fault"], async |reader, host| {
             Ok(AccessFault::find(&reader.site, host).await)
@@ -33,7 +35,8 @@ impl<'a> ClusterHost<'a> {
     }
 
     /// Watches the control plane for some seconds. Returns why it doesn't stay up, or `None` if it
-    /// does.
+    /// does. A single look, as in [`Self::control_plane_fault`], can miss a program that keeps
+    /// crashing.
     pub(crate) fn why_unstable(self) -> PlanResult<Option<&'a str>> {
         let fault = self.observe_by_name(&["why_unstable"], async |reader, host| {
             let site = &reader.site;

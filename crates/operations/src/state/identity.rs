@@ -39,7 +39,7 @@ impl ClusterState {
     }
 
     /// Returns the cluster that is on the disks as this controller last saw it, or `None` if it
-    /// never did.
+    /// never did. Unlike [`Self::expected_cluster`], it doesn't wait for etcd.
     pub(crate) fn last_seen_cluster(
         &self,
         site: &ClusterSite,
@@ -59,9 +59,10 @@ impl ClusterState {
     }
 
     /// Returns the runs on this cluster, the oldest first. Their records are on the controller, so
-    /// a report has none.
+    /// a report has none. Unlike [`Self::open_runs`], it doesn't wait for etcd to identify the
+    /// cluster.
     pub(crate) fn cluster_runs(&self) -> PlanResult<&[RunSummary]> {
-        if self.is_recorded {
+        if self.is_recorded() {
             return Ok(&[]);
         }
 

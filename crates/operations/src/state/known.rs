@@ -15,18 +15,18 @@ use std::any::Any;
 /// key may be the beginning of another.
 pub(super) type FactKey = Vec<String>;
 
-/// The result of reading a fact.
+/// The result of reading a fact, as a recording has it.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Known<T> {
+enum RecordedFact<T> {
     /// The reason is not recorded, because it may quote a login or the options of SSH.
     Failed(#[serde(skip, default = "describe_unrecorded")] OperationError),
     Read(T),
 }
 
-/// A [`Known`] of any type.
+/// A fact of any type, or the reason why it could not be read.
 pub(super) struct ObservedFact {
-    known: Box<dyn Any>,
+    value: Result<Box<dyn Any>, OperationError>,
     /// `None` for a fact that is never recorded.
     encode: Option<fn(&dyn Any) -> Json>,
 }
@@ -34,7 +34,11 @@ pub(super) struct ObservedFact {
 impl ObservedFact {
     /// Returns the fact as a recording has it, or `None` if it is never recorded.
     pub(super) fn to_record(&self) -> Option<Json> {
-        Some(self.encode?(self.known.as_ref()))
+        let encode = self.encode?;
+        Some(json!(match &self.value {
+            Ok(value) => RecordedFact::Read(encode(value.as_ref())),
+            Err(why) => RecordedFact::Failed(why.clone()),
+        }))
     }
 }
 
@@ -56,18 +60,28 @@ pub(super) enum FactKind {
 impl FactKind {
     fn for_recording<T: Serialize + DeserializeOwned + 'static>() -> Self {
         Self::Recorded {
-            encode: |known| json!(known.downcast_ref::<Known<T>>()),
-            decode: |record| Ok(Self::for_recording::<T>().wrap(Known::<T>::deserialize(record)?)),
+            encode: |value| json!(value.downcast_ref::<T>()),
+            decode: |record| {
+                let value = match RecordedFact::<T>::deserialize(record)? {
+                    RecordedFact::Read(value) => Ok(value),
+                    RecordedFact::Failed(why) => Err(why),
+                };
+                Ok(Self::for_recording::<T>().wrap(value))
+            },
         }
     }
 
-    fn wrap<T: 'static>(self, known: Known<T>) -> ObservedFact {
+    pub(super) fn is_on_controller(self) -> bool {
+        matches!(self, Self::Input | Self::Question)
+    }
+
+    pub(super) fn wrap<T: 'static>(self, value: Result<T, OperationError>) -> ObservedFact {
         let encode = match self {
             Self::Recorded { encode, .. } => Some(encode),
             _ => None,
         };
         ObservedFact {
-            known: Box::new(known),
+            value: value.map(|value| Box::new(value) as Box<dyn Any>),
             encode,
         }
     }
@@ -79,7 +93,7 @@ type ReadFact = dyn for<'r> FnOnce(&'r StateReader) -> LocalBoxFuture<'r, Observ
 pub(super) struct WantedFact {
     pub(super) kind: FactKind,
     pub(super) read: Box<ReadFact>,
-    /// True if the read doesn't count against the limit of hosts that are read at once.
+    /// True if the read doesn't count against the limit of facts that are read at once.
     pub(super) skips_queue: bool,
 }
 
@@ -88,7 +102,7 @@ pub(super) fn hash_input(input: &Json) -> String {
     hex::encode(Sha256::digest(input.to_string()))
 }
 
-fn to_key(key: &[&str]) -> FactKey {
+pub(super) fn to_key(key: &[&str]) -> FactKey {
     key.iter().map(ToString::to_string).collect()
 }
 
@@ -102,6 +116,19 @@ impl ClusterState {
         read: impl AsyncFnOnce(&StateReader) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&T> {
         self.require_fact(key, FactKind::for_recording::<T>(), read)
+    }
+
+    /// Like [`Self::observe`], but the read begins at once, however many others there are.
+    pub(super) fn observe_at_once<T: Serialize + DeserializeOwned + 'static>(
+        &self,
+        key: &[&str],
+        read: impl AsyncFnOnce(&StateReader) -> Result<T, OperationError> + 'static,
+    ) -> PlanResult<&T> {
+        let fact = self.observe(key, read);
+        if let Some(wanted) = self.wanted.borrow_mut().get_mut(&to_key(key)) {
+            wanted.skips_queue = true;
+        }
+        fact
     }
 
     /// Returns a fact that is never recorded, such as a private key or the content of a backup set.
@@ -120,7 +147,7 @@ impl ClusterState {
         key: &[&str],
         read: impl FnOnce(&StateReader) -> Result<T, OperationError> + 'static,
     ) -> PlanResult<&T> {
-        self.require_fact(key, FactKind::Input, async move |reader| read(reader))
+        self.query_input(key, async move |reader| read(reader))
     }
 
     /// Like [`Self::read_input`], for work that takes so long that it needs its own thread.
@@ -129,7 +156,7 @@ impl ClusterState {
         key: &[&str],
         read: impl FnOnce() -> Result<T, OperationError> + Send + 'static,
     ) -> PlanResult<&T> {
-        self.require_fact(key, FactKind::Input, async move |_| {
+        self.query_input(key, async move |_| {
             let result = tokio::task::spawn_blocking(read).await;
             result.map_err(|error| OperationError::new(error.to_string()))?
         })
@@ -167,23 +194,19 @@ impl ClusterState {
     ) -> PlanResult<&T> {
         let key = to_key(key);
         if let Some(fact) = self.facts.get(&key) {
-            let known = fact.known.downcast_ref::<Known<T>>();
-            return match known.expect("each key belongs to one fact") {
-                Known::Read(value) => Ok(value),
-                Known::Failed(_) if self.is_recorded && fact.encode.is_some() => {
+            return match &fact.value {
+                Ok(value) => Ok(value.downcast_ref().expect("each key belongs to one fact")),
+                Err(_) if self.is_recorded() && fact.encode.is_some() => {
                     let name = key.join(" ");
                     let text = format!("'{name}' could not be read when the report was written");
                     Err(OperationError::new(text).into())
                 }
-                Known::Failed(why) => Err(why.clone().into()),
+                Err(why) => Err(why.clone().into()),
             };
         }
 
         let read: Box<ReadFact> = Box::new(move |reader| {
-            let observe = async move {
-                let result = read(reader).await;
-                kind.wrap(result.map_or_else(Known::Failed, Known::Read))
-            };
+            let observe = async move { kind.wrap(read(reader).await) };
             observe.boxed_local()
         });
         let fact = WantedFact {
@@ -224,13 +247,6 @@ impl ClusterState {
         }
         result
     }
-
-    /// Lets the read of a fact that was just asked for begin at once, however many others there are.
-    pub(super) fn skip_queue(&self, key: &[&str]) {
-        if let Some(fact) = self.wanted.borrow_mut().get_mut(&to_key(key)) {
-            fact.skips_queue = true;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -239,12 +255,12 @@ mod tests {
 
     #[test]
     fn the_reason_of_a_failure_is_not_recorded() {
-        let failed = Known::<bool>::Failed(OperationError::new("login of hunter2 refused"));
+        let failed = RecordedFact::<bool>::Failed(OperationError::new("login of hunter2 refused"));
 
         let text = serde_json::to_string(&failed).expect("JSON");
-        let read: Known<bool> = serde_json::from_str(&text).expect("a fact");
+        let read: RecordedFact<bool> = serde_json::from_str(&text).expect("a fact");
 
         assert!(!text.contains("hunter2"), "{text}");
-        assert!(matches!(read, Known::Failed(_)));
+        assert!(matches!(read, RecordedFact::Failed(_)));
     }
 }

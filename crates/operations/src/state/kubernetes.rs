@@ -22,11 +22,9 @@ impl ClusterState {
     }
 
     /// Refuses if no client for Kubernetes can be opened. Unlike [`Self::nodes`], it lists nothing.
+    /// Unlike [`Self::has_kubernetes`], it says why no host provides a kubeconfig.
     pub(crate) fn require_kubernetes(&self) -> PlanResult<()> {
-        self.observe(&["kubernetes_client"], async |reader| {
-            reader.kube().await.map(drop)
-        })
-        .copied()
+        self.api_host().map(drop)
     }
 
     /// Returns the labels and taints that the last `apply` found in the inventory, by node name.
@@ -39,7 +37,7 @@ impl ClusterState {
     pub(crate) fn nodes(&self) -> PlanResult<&[Node]> {
         let nodes = self.observe(NODES, async |reader| {
             let nodes = reader.ask_kube(async |kube| {
-                if reader.report.is_for_overview {
+                if reader.state.is_for_overview() {
                     return Ok(kube.nodes().await?);
                 }
                 addresses::list_nodes(&reader.site, kube).await
@@ -83,7 +81,7 @@ impl ClusterState {
 
     /// Returns true if listing all nodes costs nothing. A recording has only the whole list.
     fn has_all_nodes(&self) -> bool {
-        self.is_recorded || self.has_fact(NODES)
+        self.is_recorded() || self.has_fact(NODES)
     }
 
     /// Returns the node that has the name of this host, without listing all nodes. `None` proves

@@ -16,6 +16,8 @@ pub(crate) struct AnsweringServer {
 }
 
 impl ClusterState {
+    /// Returns the API server that answers. Unlike [`Self::api_host`], it sends a request, after
+    /// which the client may be on another host.
     pub(crate) fn answering_server(&self) -> PlanResult<&AnsweringServer> {
         self.observe(&["answering_server"], async |reader| {
             let server = reader.ask_kube(async |kube| {
@@ -74,6 +76,7 @@ impl ClusterState {
         .map(Vec::as_slice)
     }
 
+    /// Returns the age of each VolumeAttachment. [`Self::attachments`] has their volumes instead.
     pub(crate) fn attachment_ages(&self) -> PlanResult<&[AttachmentAge]> {
         self.observe(&["attachment_ages"], async |reader| {
             AttachmentAge::read_all(reader.kube().await?).await

@@ -22,8 +22,10 @@ pub(crate) struct NewestHostArchive {
 }
 
 impl ClusterState {
-    /// Returns the newest archive of `host` among the sets that may belong to this cluster.
-    /// Fails if there is none, or if a newer set is damaged.
+    /// Returns the newest archive of `host` among the sets that may belong to this cluster. Fails
+    /// if there is none, or if a newer set is damaged. Unlike
+    /// [`ClusterHost::unpacked_archive`](super::ClusterHost::unpacked_archive), it decrypts nothing
+    /// and is recorded.
     pub(crate) fn newest_archive(&self, host: &str) -> PlanResult<&NewestHostArchive> {
         let name = host.to_owned();
         self.observe(&["hosts", host, "newest_archive"], async move |reader| {

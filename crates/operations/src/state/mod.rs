@@ -6,6 +6,7 @@
 //! the file of `doctor --report`.
 //!
 //! Each fact is one method, in the file of its subject. It names the fact, and says how to read it.
+//! Derive an answer from an existing fact if you can. If two facts overlap, one of them says why.
 //! There are four kinds:
 //!
 //! - A recorded fact (`observe`) goes into `doctor --report`, so its JSON must have no secret.
@@ -47,6 +48,8 @@ mod open_work;
 mod own_machine;
 mod packages;
 mod plan_result;
+#[cfg(test)]
+mod planted_state;
 mod ports;
 mod reader;
 mod recording;
@@ -62,6 +65,8 @@ mod unpacked_sets;
 pub(crate) use archived_certificates::UnpackedHostArchive;
 pub(crate) use host::ClusterHost;
 pub(crate) use plan_result::{PlanChecks, PlanOutcome, PlanResult, PlanStop, collect_all};
+#[cfg(test)]
+pub use planted_state::PlantedState;
 pub(crate) use reader::StateReader;
 pub use recording::StateRecording;
 
@@ -77,9 +82,7 @@ use std::collections::BTreeMap;
 /// Everything that has been read about one cluster. The methods say what each fact means.
 pub(crate) struct ClusterState {
     now: Timestamp,
-    /// True if the facts come from a recording.
-    is_recorded: bool,
-    is_for_report: bool,
+    mode: ReadingMode,
     facts: BTreeMap<FactKey, ObservedFact>,
     /// The facts that the current call of the plan lacks.
     wanted: RefCell<BTreeMap<FactKey, WantedFact>>,
@@ -90,6 +93,19 @@ pub(crate) struct ClusterState {
     /// The results of [`Self::compute_once`] in the rounds of the current plan.
     computed: RefCell<BTreeMap<FactKey, Box<dyn Any>>>,
     admission: applications::AdmissionTrials,
+}
+
+/// Says where the facts come from, and what they are read for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ReadingMode {
+    /// An operation reads the cluster.
+    Operation,
+    /// A report reads the cluster. It asks all hosts at once, and waits for a dead one only once.
+    Report,
+    /// Like [`Self::Report`], for `status`: it skips slow hosts, and searches for no worker's address.
+    Overview,
+    /// The facts come from the file of `doctor --report`.
+    Recording,
 }
 
 struct PlanMessage {
@@ -111,10 +127,15 @@ impl PlanMessage {
 impl ClusterState {
     fn new(site: &ClusterSite) -> Self {
         let recording = site.recording.as_deref();
+        let mode = match recording {
+            Some(_) => ReadingMode::Recording,
+            None if site.is_for_report => ReadingMode::Report,
+            None => ReadingMode::Operation,
+        };
+
         Self {
             now: recording.map_or_else(Timestamp::now, |facts| facts.at),
-            is_recorded: recording.is_some(),
-            is_for_report: site.is_for_report || recording.is_some(),
+            mode,
             facts: BTreeMap::new(),
             wanted: RefCell::default(),
             messages: RefCell::default(),
@@ -132,7 +153,15 @@ impl ClusterState {
     /// Returns true if the facts go into a report, or come from one. A report must leave the hosts
     /// as they are, so its plans do without each check that opens a port or refreshes package lists.
     pub(crate) fn is_for_report(&self) -> bool {
-        self.is_for_report
+        self.mode != ReadingMode::Operation
+    }
+
+    fn is_for_overview(&self) -> bool {
+        self.mode == ReadingMode::Overview
+    }
+
+    fn is_recorded(&self) -> bool {
+        self.mode == ReadingMode::Recording
     }
 
     /// Shows a warning once, although the plan is called several times.

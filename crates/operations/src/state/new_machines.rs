@@ -18,7 +18,8 @@ impl<'a> ClusterHost<'a> {
         .map(Option::as_ref)
     }
 
-    /// Returns the clock, the free space, the kernel and the other things that a kubelet depends on.
+    /// Returns the clock, the free space, the kernel and the other things that a kubelet depends
+    /// on. One script reads them all, so it repeats small facts such as [`Self::machine_id`].
     pub(crate) fn inspection(self) -> PlanResult<&'a NewMachineInspection> {
         self.observe(&["inspection"], async |remote| {
             NewMachineInspection::read_from(remote).await

@@ -8,6 +8,7 @@ use crate::engine::cluster_site::{ClusterSite, RecordedFacts};
 use crate::engine::fan_out::join_hosts;
 use crate::engine::run_context::RunClients;
 use crate::engine::{OperationError, RunContext};
+use crate::facts::node::KubeOpenFailure;
 use futures::future::{join, join_all};
 use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::kube::KubeClient;
@@ -25,7 +26,7 @@ pub(crate) struct StateReader {
     pub(super) state: ClusterState,
     pub(super) clients: Arc<RunClients>,
     /// The results of opening the clients. Without them, each fact would wait for a dead server anew.
-    kube_attempt: OnceCell<Result<(), OperationError>>,
+    kube_attempt: OnceCell<Result<KubeClient, KubeOpenFailure>>,
     etcd_attempt: OnceCell<Result<(), OperationError>>,
     /// `None` for a report, which has no run.
     run: Option<RunContext>,
@@ -57,13 +58,9 @@ impl StateReader {
         }
     }
 
-    /// Keeps the facts, and reads further ones through this client.
+    /// Keeps the facts, and reads further ones through this client. The run doesn't get the client.
     pub(crate) fn use_kube(&mut self, kube: &KubeClient) {
-        self.kube_attempt.take();
-        self.clients = Arc::new(RunClients {
-            kube: kube.clone().into(),
-            ..RunClients::default()
-        });
+        self.kube_attempt = OnceCell::new_with(Some(Ok(kube.clone())));
     }
 
     /// Calls `plan` until every fact that it asks for has been read. Facts that it asks for in the
@@ -115,13 +112,15 @@ impl StateReader {
         let mut queued = Vec::new();
         for (key, fact) in wanted {
             // A report asks all hosts at once, so that thousands of silent ones cost one timeout.
-            if self.is_report() || fact.skips_queue {
+            if self.state.is_for_report() || fact.skips_queue {
                 at_once.push(self.read_fact(key, fact));
             } else {
                 queued.push(self.read_fact(key, fact));
             }
         }
 
+        // The limit counts facts, so fewer hosts are read at once if each has several. That is
+        // slower in a big cluster, but it also bounds the reads on one host and on the API server.
         let (first, others) = join(join_all(at_once), join_hosts(queued)).await;
         for result in first.into_iter().chain(others) {
             let (key, fact) = result?;
@@ -130,14 +129,15 @@ impl StateReader {
         Ok(())
     }
 
-    async fn read_fact(
+    pub(super) async fn read_fact(
         &self,
         key: FactKey,
         wanted: WantedFact,
     ) -> Result<(FactKey, ObservedFact), OperationError> {
-        let is_on_controller = matches!(wanted.kind, FactKind::Input | FactKind::Question);
         let fact = match &self.site.recording {
-            Some(recording) if !is_on_controller => find_recorded(recording, &key, wanted.kind)?,
+            Some(recording) if !wanted.kind.is_on_controller() => {
+                find_recorded(recording, &key, wanted.kind)?
+            }
             _ => (wanted.read)(self).await,
         };
         Ok((key, fact))
@@ -146,16 +146,23 @@ impl StateReader {
 
 /// The sources from which facts are read.
 impl StateReader {
+    async fn open_kube_once(&self) -> &Result<KubeClient, KubeOpenFailure> {
+        let open = || async { self.clients.open_kube(&self.site).await.cloned() };
+        self.kube_attempt.get_or_init(open).await
+    }
+
     pub(super) async fn kube(&self) -> Result<&KubeClient, OperationError> {
-        let open = || self.clients.open_kube(&self.site);
-        let attempt = || async { open().await.map(drop) };
-        self.kube_attempt.get_or_init(attempt).await.clone()?;
-        open().await
+        let opened = self.open_kube_once().await;
+        opened.as_ref().map_err(|failure| failure.why.clone())
     }
 
     /// Returns `None` if the hosts don't seem to run Kubernetes.
     pub(super) async fn kube_if_there(&self) -> Result<Option<&KubeClient>, OperationError> {
-        self.clients.open_kube_if_there(&self.site).await
+        match self.open_kube_once().await {
+            Ok(kube) => Ok(Some(kube)),
+            Err(failure) if failure.is_absent => Ok(None),
+            Err(failure) => Err(failure.why.clone()),
+        }
     }
 
     pub(super) async fn etcd(&self) -> Result<&Arc<EtcdCluster>, OperationError> {
@@ -168,7 +175,7 @@ impl StateReader {
     pub(super) async fn read_etcd_view(
         &self,
     ) -> Result<kopsrun_cluster::ClusterView, OperationError> {
-        if self.is_report() {
+        if self.state.is_for_report() {
             return Box::pin(self.view_etcd_once()).await.cloned();
         }
         Box::pin(self.clients.read_etcd_view(&self.site)).await

@@ -289,3 +289,57 @@ impl From<EtcdViewRecord> for EtcdView {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::{TestCluster, view_of};
+
+    fn load_site(at: &str, node1: &Json) -> Result<ClusterSite, OperationError> {
+        let record = json!({ "groups": {}, "hosts": { "node1": node1 }, "at": at, "state": {} });
+        let recording: StateRecording = serde_json::from_value(record).expect("a recording");
+        recording.to_site(&TestCluster::new().cx.site)
+    }
+
+    #[test]
+    fn the_login_in_the_health_of_a_member_is_not_recorded() {
+        let mut view = view_of("+-");
+        view.members[1].health = MemberHealth::Sick {
+            reason: "hunter2@node2: permission denied".to_owned(),
+        };
+
+        let text = serde_json::to_string(&EtcdView(view)).expect("JSON");
+
+        assert!(!text.contains("hunter2"), "{text}");
+    }
+
+    #[test]
+    fn a_report_from_an_impossible_time_is_refused() {
+        for at in ["1969-01-01T00:00:00Z", "9999-01-01T00:00:00Z"] {
+            let why = load_site(at, &json!({})).err().expect("a refusal");
+            assert_eq!(why.message, "the time of the report is impossible");
+        }
+    }
+
+    #[test]
+    fn a_report_leads_to_no_host_no_playbook_and_no_hidden_value() {
+        let node1 = json!({
+            "variables": { "provisioner": "/tmp/theirs.yml" },
+            "hidden_variables": ["kubeadm_patches"],
+        });
+        let site = load_site("2026-01-01T00:00:00Z", &node1).expect("a site");
+
+        let route = (site.target)("node1").err();
+        let playbook = site.variable("node1", variables::PROVISIONER).err();
+        let hidden = site.variable("node1", variables::KUBEADM_PATCHES).err();
+
+        assert_eq!(
+            [route, playbook, hidden].map(|why| why.expect("a refusal").message),
+            [
+                "a report leads to no host",
+                "a plan from a report does not read the playbook that `provisioner` names",
+                "a report does not have the value of `kubeadm_patches`",
+            ]
+        );
+    }
+}

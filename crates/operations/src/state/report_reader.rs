@@ -1,7 +1,7 @@
 //! How a report reads. Unlike an operation, it shows what it gets, and it waits for a dead part of
 //! the cluster only once and briefly.
 
-use super::StateReader;
+use super::{ReadingMode, StateReader};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::HOSTS_AT_ONCE;
 use crate::engine::{OperationError, groups};
@@ -17,10 +17,8 @@ use tokio_util::sync::CancellationToken;
 /// The time for which Kubernetes may still answer after etcd was found to be down.
 const GRACE_SECONDS: u64 = 5;
 
-/// The settings and the progress that the readers of one report share.
+/// The progress and the limits that the reads of one report share.
 pub(super) struct ReportAttempts {
-    /// True for `status`, which skips slow hosts and searches for no worker's address.
-    pub(super) is_for_overview: bool,
     etcd_view: OnceCell<Result<ClusterView, OperationError>>,
     /// Cancelled when a report finds that etcd has no quorum, or can't be read.
     etcd_down: CancellationToken,
@@ -31,7 +29,6 @@ pub(super) struct ReportAttempts {
 impl Default for ReportAttempts {
     fn default() -> Self {
         Self {
-            is_for_overview: false,
             etcd_view: OnceCell::new(),
             etcd_down: CancellationToken::new(),
             fence_permits: Semaphore::new(HOSTS_AT_ONCE),
@@ -43,12 +40,10 @@ impl StateReader {
     /// Returns a reader for `status` and for the server.
     pub(crate) fn for_overview(site: &ClusterSite) -> Self {
         let mut reader = Self::without_run(site);
-        reader.report.is_for_overview = true;
+        if !reader.state.is_recorded() {
+            reader.state.mode = ReadingMode::Overview;
+        }
         reader
-    }
-
-    pub(super) fn is_report(&self) -> bool {
-        self.site.is_for_report || self.report.is_for_overview
     }
 
     /// Returns the client through which a report has read Kubernetes, if it could open one.
@@ -98,7 +93,7 @@ impl StateReader {
     /// Does the work of [`cluster_identity::expected_cluster`]. A report uses its one view of etcd.
     pub(super) async fn identify_cluster(&self) -> Result<Option<KnownCluster>, OperationError> {
         let site = &self.site;
-        if !self.is_report() {
+        if !self.state.is_for_report() {
             return cluster_identity::expected_cluster(site).await;
         }
 

@@ -35,7 +35,7 @@ impl ClusterState {
     }
 
     /// Returns the URL to which the cluster sends new nodes, or `None` if each node has a local
-    /// load balancer.
+    /// load balancer. It is in `cluster-info`, and may differ from [`Self::configured_endpoint`].
     pub(crate) fn api_endpoint(&self) -> PlanResult<Option<&str>> {
         self.observe(&["api_endpoint"], async |reader| {
             api_route::cluster_endpoint(reader.kube().await?).await
@@ -92,7 +92,7 @@ impl<'a> ClusterHost<'a> {
     /// Returns the route by which the node reaches an API server.
     pub(crate) fn route(self) -> PlanResult<&'a NodeRoute> {
         self.observe_by_name(&["route"], async |reader, host| {
-            if reader.report.is_for_overview {
+            if reader.state.is_for_overview() {
                 return NodeRoute::read_in_time(&reader.site, host).await;
             }
             NodeRoute::read(&reader.site.host(host).await?).await

@@ -32,7 +32,8 @@ impl ClusterState {
     }
 
     /// Returns the setting at a JSON pointer of one of kubeadm's documents, or null if it is unset.
-    /// The value is recorded, so it must be one that can't be a secret.
+    /// The value is recorded, so it must be one that can't be a secret. Unlike
+    /// [`Self::setting_documents`], it doesn't fail because of another document.
     pub(crate) fn kubeadm_setting(
         &self,
         kind: DocumentKind,
@@ -153,7 +154,7 @@ impl<'a> ClusterHost<'a> {
     /// Returns how the node's files differ from those that kubeadm writes from its ConfigMaps.
     pub(crate) fn kubeadm_preview(self, is_control_plane: bool) -> PlanResult<&'a KubeadmPreview> {
         // Only the reader needs the documents, and a recording doesn't have them.
-        if !self.state.is_recorded {
+        if !self.state.is_recorded() {
             self.state.setting_documents()?;
         }
 
@@ -165,7 +166,9 @@ impl<'a> ClusterHost<'a> {
         })
     }
 
-    /// Returns the first certificate in a file, or `None` if the file is missing or has none.
+    /// Returns the first certificate in a file, or `None` if the file is missing or has none. It
+    /// reads one file at any path, while [`Self::certificates`] searches the host and reads its
+    /// keys too.
     pub(crate) fn certificate_at(self, path: &str) -> PlanResult<Option<&'a CertificateInfo>> {
         let file = path.to_owned();
         self.observe(&["certificate_at", path], async move |remote| {

@@ -79,7 +79,8 @@ impl ClusterState {
     }
 
     /// Returns the socket of the container runtime, as kubeadm has annotated it on the node.
-    /// Returns `None` if there is no such annotation, or if it has unusual characters.
+    /// Returns `None` if there is no such annotation, or if it has unusual characters. A recording
+    /// of [`Self::node_details`] lacks the value.
     pub(crate) fn runtime_socket(&self, listed: &Node) -> PlanResult<Option<&str>> {
         // A listed node has the keys of its annotations, but not their values.
         if !annotations(listed)

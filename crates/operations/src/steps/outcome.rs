@@ -195,12 +195,18 @@ async fn open_kube(
 }
 
 impl<'a> ClusterWatch<'a> {
-    /// Connects to the API server. Returns `None` if the cluster has no Kubernetes.
+    /// Takes the run's client if it has one, and connects otherwise. Returns `None` if the cluster
+    /// has no Kubernetes. The client is used only before the first change.
     ///
     /// # Errors
     /// No API server is ready.
     pub(crate) async fn connect(cx: &'a RunContext) -> Result<Option<Self>, OperationError> {
-        let Some(kube) = open_kube(&cx.site, groups::control_plane_hosts(&cx.site)).await? else {
+        // A new client leaves slow hosts out. The steps may need those, so the run doesn't get it.
+        let kube = match cx.clients.kube.get() {
+            Some(kube) => Some(kube.clone()),
+            None => open_kube(&cx.site, groups::control_plane_hosts(&cx.site)).await?,
+        };
+        let Some(kube) = kube else {
             return Ok(None);
         };
         kube.readyz().await?;
@@ -435,6 +441,8 @@ fn advise_comparing() -> OperatorHint {
 
 /// Returns the last hint of a run that began while Kubernetes was down.
 pub(crate) async fn describe_unwatched(cx: &RunContext) -> OperatorHint {
+    // The steps may have replaced the hosts and the certificate of the run's client.
+    let cx = &cx.with_new_clients();
     match ClusterWatch::connect(cx).await {
         Ok(_) => advise_comparing(),
         Err(_) => advise_on_outage(),

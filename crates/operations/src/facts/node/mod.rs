@@ -72,29 +72,48 @@ pub async fn accesses(
     Ok((accesses, closed))
 }
 
-/// Connects to any API server that answers.
-pub async fn open(site: &ClusterSite) -> Result<KubeClient, OperationError> {
-    if let Some(path) = &site.kubeconfig {
-        return Ok(KubeClient::direct(path).await?);
-    }
-    let (accesses, closed) = accesses(site).await?;
-    let opened = KubeClient::open(accesses).await;
-    opened.map_err(|error| OperationError::from_kube(error, &closed))
+/// The reason why no client for Kubernetes could be opened.
+#[derive(Clone)]
+pub struct KubeOpenFailure {
+    pub why: OperationError,
+    /// True if the hosts don't seem to run Kubernetes: the inventory has no control-plane host, or
+    /// none of them provides a kubeconfig.
+    pub is_absent: bool,
 }
 
-/// Connects like [`open`], but returns `None` if the hosts don't seem to run Kubernetes: the
-/// inventory has no control-plane host, or none of them provides a kubeconfig.
+/// Connects like [`open`], but its failure also says whether Kubernetes is absent.
+pub async fn try_open(site: &ClusterSite) -> Result<KubeClient, KubeOpenFailure> {
+    if let Some(path) = &site.kubeconfig {
+        let opened = KubeClient::direct(path).await;
+        return opened.map_err(|error| KubeOpenFailure {
+            why: error.into(),
+            is_absent: false,
+        });
+    }
+
+    let (accesses, closed) = accesses(site).await.map_err(|why| KubeOpenFailure {
+        why,
+        is_absent: control_plane_hosts(site).is_empty(),
+    })?;
+    let opened = KubeClient::open(accesses).await;
+    opened.map_err(|error| KubeOpenFailure {
+        is_absent: matches!(error, KubeError::NoWayIn { .. }),
+        why: OperationError::from_kube(error, &closed),
+    })
+}
+
+/// Connects to any API server that answers.
+pub async fn open(site: &ClusterSite) -> Result<KubeClient, OperationError> {
+    let opened = Box::pin(try_open(site)).await;
+    opened.map_err(|failure| failure.why)
+}
+
+/// Connects like [`open`], but returns `None` if Kubernetes is absent (see [`KubeOpenFailure`]).
 pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, OperationError> {
-    if site.kubeconfig.is_some() {
-        return open(site).await.map(Some);
-    }
-    if control_plane_hosts(site).is_empty() {
-        return Ok(None);
-    }
-    match KubeClient::open(accesses(site).await?.0).await {
+    match Box::pin(try_open(site)).await {
         Ok(kube) => Ok(Some(kube)),
-        Err(KubeError::NoWayIn { .. }) => Ok(None),
-        Err(error) => Err(error.into()),
+        Err(failure) if failure.is_absent => Ok(None),
+        Err(failure) => Err(failure.why),
     }
 }
 
@@ -235,7 +254,7 @@ pub(crate) fn list_unlisted<'a>(site: &ClusterSite, nodes: &'a [Node]) -> Vec<&'
 /// # Errors
 /// The host may be one of the nodes that match no host: that node would have another name, and the
 /// host's address in the cluster is unknown.
-pub(crate) fn require_absent(
+pub fn require_absent(
     site: &ClusterSite,
     nodes: &[Node],
     host: &str,
@@ -460,5 +479,51 @@ mod tests {
     fn a_node_with_the_name_of_a_host_is_no_other_host() {
         let site = &TestCluster::new().cx.site;
         assert_eq!(find(site, &[claim("node4", "10.0.0.5")], "node5"), None);
+    }
+
+    #[test]
+    fn a_host_without_an_address_may_be_a_node_of_another_name() {
+        let nodes = [claim("node1", "10.0.0.1"), claim("ip-5", "10.0.0.5")];
+        let check = |worker: &str| {
+            let inventory = format!("[kube_control_plane]\nnode1\n[kube_node]\n{worker}\n");
+            let cluster = TestCluster::with_inventory(&inventory);
+            require_absent(&cluster.cx.site, &nodes, "node5")
+        };
+
+        let why = check("node5").expect_err("a refusal").to_line();
+        assert!(
+            why.contains("node5 is: none has its name or its address"),
+            "{why}"
+        );
+        assert!(why.contains("ip-5 (10.0.0.5)"), "{why}");
+        assert_eq!(check("node5 ip=10.0.0.9"), Ok(()));
+    }
+
+    #[tokio::test]
+    async fn kubernetes_is_not_reached_without_control_plane_hosts() {
+        let cluster = TestCluster::with_inventory("[kube_node]\nnode4\n");
+
+        let why = accesses(&cluster.cx.site)
+            .await
+            .map(drop)
+            .expect_err("a refusal");
+
+        assert_eq!(
+            why.message,
+            "the inventory group 'kube_control_plane' is missing or empty"
+        );
+    }
+
+    #[test]
+    fn a_kubelet_that_reports_no_version_number_is_named() {
+        let parse = |version: &str| {
+            let status = json!({ "nodeInfo": { "kubeletVersion": version } });
+            let node = json!({ "metadata": { "name": "node4" }, "status": status });
+            parse_kubelet_version(&serde_json::from_value(node).expect("a node"))
+        };
+
+        assert!(parse("v1.34.3").is_ok());
+        let why = parse("devel").expect_err("a refusal");
+        assert_eq!(why.message, "node4: 'devel' is not a valid kubelet version");
     }
 }

@@ -32,7 +32,7 @@ pub(super) fn plan_part(cx: &RunContext, node: &str) -> PlanPart {
         ))
         .bind_context(&Arc::new(awaited));
 
-    PlanPart::from_steps([step]).with_effects(PlanEffects {
+    PlanPart::from_first_wait(step).with_effects(PlanEffects {
         dead_nodes: vec![node.to_owned()],
         ..PlanEffects::default()
     })
