@@ -2,7 +2,7 @@
 //! the terminal.
 
 use super::context::CommandContext;
-use crate::journal::{EventObserver, EventRecord, RunMeta};
+use crate::journal::{EventObserver, EventRecord};
 use crate::output::operation::{OperationRenderer, OperationStyle, TerminalSize};
 use jiff::Timestamp;
 use std::io::{self, Stdout};
@@ -46,14 +46,19 @@ pub(crate) fn style(context: &CommandContext) -> OperationStyle {
     }
 }
 
-/// Returns an observer that draws the operation of this run on standard output.
-pub(super) fn observer(meta: &RunMeta, context: &CommandContext) -> EventObserver {
+/// Returns an observer that draws the operation on standard output. `run` is the ID of its run, or
+/// `None` if the record is not kept.
+pub(super) fn observer(
+    run: Option<&str>,
+    command: &str,
+    context: &CommandContext,
+) -> EventObserver {
     let is_live = context.terminal && context.variable("TERM") != Some("dumb");
     let style = OperationStyle {
         terminal: is_live.then(terminal_size),
         ..style(context)
     };
-    let renderer = OperationRenderer::new(io::stdout(), style, &meta.id, &meta.command);
+    let renderer = OperationRenderer::new(io::stdout(), style, run, command);
 
     let slot = Arc::new(Mutex::new(Some(renderer)));
     *lock(&CURRENT) = Arc::downgrade(&slot);

@@ -182,7 +182,10 @@ impl OperationArgs {
         meta.steps = playbook_path::find_directory(site)?;
         meta.options = request.to_record(mode);
 
-        let observer = run_record::observer(&meta, context)?;
+        let observer = match site.recording {
+            Some(_) => run_record::observe_without_record(&meta, context)?,
+            None => run_record::observer(&meta, context)?,
+        };
         let run = RecordedRun::create(&site.runs, meta, Some(observer))?;
         run_request(request, mode, site, run, context)
     }

@@ -111,7 +111,9 @@ pub(crate) fn observer(
                 }
             })
         }
-        OutputFormat::Text if !meta.is_repeated() => live_output::observer(meta, context),
+        OutputFormat::Text if !meta.is_repeated() => {
+            live_output::observer(Some(&meta.id), &meta.command, context)
+        }
         OutputFormat::Text => {
             let style = context.style(meta.command == "play")?;
             let human = Mutex::new(TextRenderer::new(
@@ -126,6 +128,17 @@ pub(crate) fn observer(
             })
         }
     })
+}
+
+/// Returns an observer like [`observer`] for an operation whose record is not kept. Its text names no run.
+pub(crate) fn observe_without_record(
+    meta: &RunMeta,
+    context: &CommandContext,
+) -> Result<EventObserver, CliFailure> {
+    match context.format {
+        OutputFormat::Json => observer(meta, context),
+        OutputFormat::Text => Ok(live_output::observer(None, &meta.command, context)),
+    }
 }
 
 impl From<RunError> for CliFailure {

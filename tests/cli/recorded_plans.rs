@@ -56,9 +56,7 @@ fn every_recorded_cluster_has_its_plans() {
         for command in COMMANDS {
             let output = plan_from(&report, &command.replace("CONSENTS", CONSENTS)).text;
             writeln!(text, "$ kopsrun {command}").expect("written");
-            // The first and the last line of a run have its ID.
-            let lines = output.lines().skip(usize::from(command != "doctor"));
-            for line in lines.filter(|line| !line.starts_with("took ")) {
+            for line in output.lines() {
                 writeln!(text, "{line}").expect("written");
             }
             text.push('\n');

@@ -50,6 +50,20 @@ pub fn suggest_options(purpose: impl Into<String>, options: &'static str) -> Ope
     OperatorHint::from(purpose).words(options)
 }
 
+/// Returns `value` as one argument of another program than kopsrun, for the text of a hint. It has
+/// the same protection as [`OperatorHint::value`].
+pub fn quote_value(value: &(impl Display + ?Sized)) -> String {
+    let value = value.to_string();
+    if is_unsafe_value(&value) {
+        return UNSAFE_VALUE.to_owned();
+    }
+    quote(&value)
+}
+
+fn is_unsafe_value(value: &str) -> bool {
+    value.starts_with('-') || value.contains(char::is_control)
+}
+
 impl OperatorHint {
     /// Appends fixed words to the command. A word in capitals, such as `NODE`, is a placeholder.
     #[must_use]
@@ -71,7 +85,7 @@ impl OperatorHint {
     #[must_use]
     pub fn value(self, value: &(impl Display + ?Sized)) -> Self {
         let value = value.to_string();
-        if value.starts_with('-') || value.contains(char::is_control) {
+        if is_unsafe_value(&value) {
             return self.words(UNSAFE_VALUE);
         }
         self.edit_last_clause(|clause| clause.argv.push(value))
@@ -262,6 +276,14 @@ mod tests {
     fn list_argvs(hint: &OperatorHint) -> Vec<String> {
         let commands = list_commands(std::slice::from_ref(hint));
         commands.iter().map(|one| one.argv.join("|")).collect()
+    }
+
+    #[test]
+    fn a_name_is_one_argument_of_another_program() {
+        assert_eq!(quote_value("node3"), "node3");
+        assert_eq!(quote_value("a; reboot"), "'a; reboot'");
+        assert_eq!(quote_value("--all"), "NAME");
+        assert_eq!(quote_value("a\nreboot"), "NAME");
     }
 
     #[test]

@@ -155,7 +155,8 @@ fn show(id: &str, records: &RecordArgs, context: &CommandContext) -> Result<u8, 
             needs_plan: true,
             ..live_output::style(context)
         };
-        let mut renderer = OperationRenderer::new(io::stdout(), style, &meta.id, &meta.command);
+        let mut renderer =
+            OperationRenderer::new(io::stdout(), style, Some(&meta.id), &meta.command);
         for event in &events {
             renderer.draw(event);
         }

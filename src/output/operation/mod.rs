@@ -77,7 +77,8 @@ enum PlanTable {
 pub struct OperationRenderer<W: Write> {
     screen: LiveScreen<W>,
     style: OperationStyle,
-    run: String,
+    /// The ID of the run, or `None` if its record is not kept.
+    run: Option<String>,
     command: String,
     /// The start time of the run, or `None` if the run has ended.
     since: Option<Timestamp>,
@@ -98,11 +99,11 @@ pub struct OperationRenderer<W: Write> {
 }
 
 impl<W: Write> OperationRenderer<W> {
-    pub fn new(out: W, style: OperationStyle, run: &str, command: &str) -> Self {
+    pub fn new(out: W, style: OperationStyle, run: Option<&str>, command: &str) -> Self {
         Self {
             screen: LiveScreen::new(out),
             style,
-            run: run.to_owned(),
+            run: run.map(str::to_owned),
             command: command.to_owned(),
             since: None,
             planned_at: None,
@@ -193,7 +194,7 @@ impl<W: Write> OperationRenderer<W> {
                     .map_or(0.0, |since| seconds_between(since, now));
                 let message = message.as_deref().map(|text| self.strip_step_id(text));
                 let summary = std::mem::take(&mut self.summary);
-                let lines = summary.end_lines(*end, message, next, &self.run, seconds);
+                let lines = summary.end_lines(*end, message, next, self.run.as_deref(), seconds);
                 self.step = None;
                 self.print_lines(lines);
             }
@@ -262,8 +263,12 @@ impl<W: Write> OperationRenderer<W> {
         self.abandon_run();
         self.since = Some(now);
         // A log needs the run id at once, because the process may be killed before its summary.
-        if !self.style.quiet && (self.style.terminal.is_none() || !by_whom.is_empty()) {
-            self.print_lines(vec![(LineTone::Dim, format!("run {}{by_whom}", self.run))]);
+        if let Some(run) = &self.run
+            && !self.style.quiet
+            && (self.style.terminal.is_none() || !by_whom.is_empty())
+        {
+            let line = format!("run {run}{by_whom}");
+            self.print_lines(vec![(LineTone::Dim, line)]);
         }
     }
 

@@ -53,7 +53,7 @@ impl OperationSummary {
         end: RunEnd,
         message: Option<&str>,
         next: &[String],
-        run: &str,
+        run: Option<&str>,
         seconds: f64,
     ) -> Vec<(LineTone, String)> {
         let says_unchanged = message.is_some_and(|text| text.contains(UNCHANGED));
@@ -84,7 +84,10 @@ impl OperationSummary {
 
         // `says_unchanged` counts only for a successful run: a failed task may use the same words
         // about a single file.
-        if end != RunEnd::Refused && !(end == RunEnd::Done && says_unchanged) {
+        if let Some(run) = run
+            && end != RunEnd::Refused
+            && !(end == RunEnd::Done && says_unchanged)
+        {
             let totals = self.describe_work(seconds);
             lines.push((
                 LineTone::Plain,

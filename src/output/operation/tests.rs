@@ -37,7 +37,7 @@ fn at(second: i64) -> Timestamp {
 impl DrawnRun {
     fn new(style: OperationStyle) -> Self {
         let out = SharedBuffer::default();
-        let renderer = OperationRenderer::new(out.clone(), style, "7", "add-node");
+        let renderer = OperationRenderer::new(out.clone(), style, Some("7"), "add-node");
         let mut run = Self { renderer, out };
         let step = |id, title| json!({"id": id, "title": title, "sentence": ""});
         let steps = [step("prepare", "Prepare"), step("join", "Join")];

@@ -5,12 +5,12 @@ use super::etcd::advise_recovery;
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::groups;
-use crate::facts::certs::list_certs::EXPIRY_WARNING_PERIOD;
 use crate::facts::certs::list_certs::{
     CertificateLine, CertificateListing, CertificateState as Ending,
 };
+use crate::facts::certs::list_certs::{EXPIRY_WARNING_PERIOD, ExpiryLimits};
 use crate::facts::node;
-use crate::hint::{OperatorHint, suggest_command};
+use crate::hint::{OperatorHint, quote_value, suggest_command};
 use crate::ops::upgrade::is_supported_skew;
 use crate::reports::cluster_status::overview::list_unreadable_backups;
 use crate::reports::cluster_status::problems::{NO_CLUSTER, renew_kubelet_hint};
@@ -29,7 +29,7 @@ impl ClusterCheckup<'_> {
             self.check_etcd(),
             self.check_kubernetes(),
             Ok(self.list_unchecked().into_iter().collect()),
-            Ok(self.check_certificates()),
+            self.check_certificates(),
             self.check_backups(),
             Ok(self.check_jobs()),
             Ok(self.check_runs()),
@@ -103,16 +103,23 @@ impl ClusterCheckup<'_> {
         })
     }
 
-    fn check_certificates(&self) -> Vec<DoctorFinding> {
+    fn check_certificates(&self) -> PlanResult<Vec<DoctorFinding>> {
+        // The overview has read the workers too, but it names only the servers as unread.
+        let workers = groups::plain_workers(self.site);
+        let limits = ExpiryLimits::warn_within(EXPIRY_WARNING_PERIOD);
+        let of_workers = self
+            .state
+            .certificate_listing(self.site, &workers, &[], limits, None)?;
+
         let mut findings = check_expiry(&self.certificates);
-        let unread = self.certificates.unread.iter();
+        let unread = self.certificates.unread.iter().chain(&of_workers.unread);
         for (host, why) in unread.filter(|(host, _)| self.hosts.has_root(host)) {
             let why = without_host(host, why);
             let message = format!("the certificates can't be read: {why}");
             let finding = FindingCheck::Certificates.on_host(host, Warning, message);
             findings.push(finding.advise(suggest_command("see the details", "kopsrun certs list")));
         }
-        findings
+        Ok(findings)
     }
 
     fn check_backups(&self) -> PlanResult<Vec<DoctorFinding>> {
@@ -227,10 +234,9 @@ fn check_nodes(
                 )
                 .advise(renew_kubelet_hint(name)),
             ),
-            "False" => findings.push(
-                finding(Bad, "the node is NotReady".to_owned())
-                    .advise(format!("see why: kubectl describe node {}", node.name)),
-            ),
+            "False" => findings.push(finding(Bad, "the node is NotReady".to_owned()).advise(
+                format!("see why: kubectl describe node {}", quote_value(&node.name)),
+            )),
             _ => findings.push(
                 finding(Bad, "the kubelet has stopped reporting".to_owned()).advise(
                     suggest_command(

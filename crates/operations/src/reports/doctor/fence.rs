@@ -83,7 +83,12 @@ mod tests {
             is_identified: false,
             power: PowerState::Stopped,
         };
-        assert_eq!(check_device("node1", &device, true).severity, Bad);
+        let finding = check_device("node1", &device, true);
+        assert_eq!(finding.severity, Bad);
+        assert_eq!(
+            finding.message,
+            "redfish reports that the machine is off, but the host answers"
+        );
         assert_eq!(check_device("node1", &device, false).severity, Fine);
     }
 }

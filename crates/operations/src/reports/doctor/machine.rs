@@ -3,6 +3,7 @@
 use super::FindingSeverity::{Bad, Fine, Warning};
 use super::{DoctorFinding, FindingCheck};
 use crate::facts::machine_readings::MachineReadings;
+use crate::hint::quote_value;
 use crate::wording::list_some;
 use kopsrun_health::disk::{FULL, INODES, SPACE};
 use kopsrun_health::{clock, memory};
@@ -45,7 +46,7 @@ pub(super) fn check_machine(host: &str, machine: &MachineReadings) -> Vec<Doctor
                 Warning
             };
             let message = format!("failed systemd units: {}", failed.join(", "));
-            let unit = ::host::words::quote(&failed[0]);
+            let unit = quote_value(&failed[0]);
             let log = format!("read the log on the host: journalctl -u {unit}");
             FindingCheck::Services
                 .on_host(host, severity, message)
@@ -124,7 +125,8 @@ fn disks(host: &str, machine: &MachineReadings) -> Vec<DoctorFinding> {
             format!("{:.0} % of inodes free on {place}", inodes * 100.0)
         };
         let advice = format!(
-            "see what uses the space: du -xh {place} | sort -h | tail; delete old logs: journalctl --vacuum-size=200M"
+            "see what uses the space: du -xh {} | sort -h | tail; delete old logs: journalctl --vacuum-size=200M",
+            quote_value(place)
         );
         findings.push(
             FindingCheck::Disk

@@ -4,7 +4,7 @@ use super::FindingSeverity::{Bad, Fine, Warning};
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::{controllers, node};
-use crate::hint::suggest_command;
+use crate::hint::{quote_value, suggest_command};
 use crate::state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use crate::wording::list_some;
 use kopsrun_cluster::common_cause::shorten_list;
@@ -65,8 +65,9 @@ fn check_webhooks(state: &ClusterState) -> PlanResult<Vec<DoctorFinding>> {
             dead.webhook, dead.service
         );
         let advice = format!(
-            "repair its pods; if its application is gone: kubectl delete {}webhookconfiguration {}",
-            dead.kind, dead.webhook
+            "repair its pods; if its application is gone: kubectl delete {} {}",
+            quote_value(&format!("{}webhookconfiguration", dead.kind)),
+            quote_value(&dead.webhook)
         );
         findings.push(
             FindingCheck::Webhook
@@ -99,7 +100,8 @@ fn check_api_services(state: &ClusterState) -> PlanResult<Vec<DoctorFinding>> {
         FindingCheck::Api
             .on_cluster(Warning, message)
             .advise(format!(
-                "repair its pods; if its application is gone: kubectl delete apiservice {name}"
+                "repair its pods; if its application is gone: kubectl delete apiservice {}",
+                quote_value(name)
             ))
     });
     Ok(findings.collect())

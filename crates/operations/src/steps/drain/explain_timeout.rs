@@ -93,8 +93,9 @@ mod tests {
         let budgets: Vec<DisruptionBudget> =
             from_value(json!(vec![budget; budgets])).expect("budgets");
         let left = [(&pod, Some("refused"))];
-        let hints = failure("node4", &left, &budgets, Duration::ZERO).hints;
-        crate::hint::list_texts(&hints).join("\n")
+        let why = failure("node4", &left, &budgets, Duration::from_secs(300));
+        assert_eq!(why.message, "node4 isn't drained after 300 s; pods left: 1");
+        crate::hint::list_texts(&why.hints).join("\n")
     }
 
     #[test]

@@ -8,7 +8,7 @@ use crate::facts::placement::{PodPlacement, StrandedPod};
 use crate::facts::pod_census::PodCensus;
 use crate::facts::volumes::{ClaimedVolumes, LocalVolume, list_host_paths};
 use crate::facts::workloads::{is_bound_to_node, pod_label};
-use crate::hint::{suggest_command, suggest_options};
+use crate::hint::{quote_value, suggest_command, suggest_options};
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
 use crate::steps::drain::{PodSurvey, advise_downtime};
 use crate::wording::list_some;
@@ -338,6 +338,8 @@ impl RemoveFacts {
                     .stranded_workloads
                     .extend(volume.workloads.iter().cloned());
                 let alternative = volume.claim.iter().map(|(namespace, name)| {
+                    let namespace = quote_value(namespace);
+                    let name = quote_value(name);
                     format!(", or start without it: kubectl delete pvc -n {namespace} {name} --wait=false, then delete its pods; without a provisioner, also create a new PersistentVolume")
                 });
                 let alternative: String = alternative.collect();

@@ -6,7 +6,7 @@ use crate::engine::{OperationError, StepCheck};
 use crate::facts::etcd::events;
 use crate::facts::machine::read_machine;
 use crate::facts::node;
-use crate::hint::suggest_command;
+use crate::hint::{quote_value, suggest_command};
 use crate::state::{ClusterState, PlanResult};
 use crate::steps::leave::{self, STEP_FILE};
 use crate::steps::remove_keys;
@@ -154,7 +154,8 @@ pub(super) fn finalizer_failure(node: &str, finalizers: &str) -> OperationError 
     ))
     .hint("check the log of the Kubernetes controller that owns them")
     .hint(format!(
-        r#"if that controller no longer exists: kubectl patch node {node} -p '{{"metadata":{{"finalizers":null}}}}'"#
+        r#"if that controller no longer exists: kubectl patch node {} -p '{{"metadata":{{"finalizers":null}}}}'"#,
+        quote_value(node)
     ))
 }
 

@@ -10,7 +10,7 @@ use crate::facts::machine::read_machine;
 use crate::facts::node::disruption_budget::{BudgetNode, describe_exhausted};
 use crate::facts::workloads::{has_finished, workload_name};
 use crate::facts::{control_plane, node};
-use crate::hint::suggest_command;
+use crate::hint::{quote_value, suggest_command};
 use crate::steps::{maintenance_cordon, outcome, readiness};
 use crate::wording::list_some;
 use futures::future::join_all;
@@ -248,7 +248,7 @@ impl RollingContext {
 
         proof.map_err(|why| if wait.is_cancelled() { why } else { why
         .hint(groups::advise_limit(&format!("{name} was not drained or changed; repair it, or exclude it"), &self.cx.site, &self.options.hosts, &[host]))
-        .hint(format!("if the change is its repair: kubectl cordon {name}; run this with --limit {host} --despite-others; kubectl uncordon {name}"))
+        .hint(format!("if the change is its repair: kubectl cordon {0}; run this with --limit {1} --despite-others; kubectl uncordon {0}", quote_value(name), quote_value(host)))
         .hint("if only the test pod can't work there, set `kopsrun_probe_image: none` for that host") })
     }
 
