@@ -4,7 +4,8 @@
 use super::{add_cluster_facts, failure_result, open};
 use crate::cluster::etcd::quorum::{MembershipChange, UnsafeChange, VoterCount};
 use crate::cluster::{
-    ClusterLock, ClusterView, EtcdCluster, EtcdError, EtcdMember, MemberHealth, ObservedMember,
+    ClusterLock, ClusterView, EtcdCluster, EtcdError, EtcdMember, LeaseError, MemberHealth,
+    ObservedMember,
 };
 use crate::journal::LockHolder;
 use crate::language::source_location::Diagnostic;
@@ -56,7 +57,7 @@ pub(super) async fn run(call: ActionCall<'_>) -> Result<TaskResult, Diagnostic> 
     }
 
     let sentence = todo.sentence();
-    match carry_out(call, &etcd, &wanted, todo).await {
+    match carry_out(call, &etcd, &view, &wanted, todo).await {
         Ok(id) => {
             let view = match etcd.cluster_view().await {
                 Ok(view) => view,
@@ -93,6 +94,14 @@ impl MemberStep {
             Self::Remove(member) => Some(member.id),
             Self::Add(_) | Self::Promote(_) => None,
         }
+    }
+
+    /// Returns true if the change may be made without the cluster lock. An alarm blocks the lock, and
+    /// a dead member blocks the defragmentation that ends the alarm.
+    fn may_skip_lock(&self, view: &ClusterView) -> bool {
+        let leaving = self.find_leaving().and_then(|id| view.by_id(id));
+        !view.alarms.is_empty()
+            && leaving.is_some_and(|seen| !seen.healthy() && seen.health != MemberHealth::Learning)
     }
 
     fn sentence(&self) -> String {
@@ -138,7 +147,7 @@ impl MemberArgs {
             ("absent", None) => Ok(None),
             ("absent", Some(seen)) => {
                 members::can_remove(view, seen.member.id).map_err(|why| why.to_line())?;
-                // Unlike `etcd remove`, a task never works without the lock, which an alarm blocks.
+                // Unlike `etcd remove`, a task skips the lock in an alarm only for a dead member.
                 if seen.healthy() && !view.alarms.is_empty() {
                     return Err(format!(
                         "etcd has raised an alarm ({}): refusing to remove a healthy member",
@@ -221,10 +230,11 @@ fn describe_refusal(why: UnsafeChange, now: VoterCount) -> String {
 }
 
 /// Makes the change under the cluster lock, and returns the member's ID. The safety checks are
-/// repeated once the lock is held.
+/// repeated once the lock is held. See [`MemberStep::may_skip_lock`] for the one exception.
 async fn carry_out(
     call: ActionCall<'_>,
     etcd: &Arc<EtcdCluster>,
+    before: &ClusterView,
     wanted: &MemberArgs,
     todo: MemberStep,
 ) -> Result<u64, String> {
@@ -238,11 +248,16 @@ async fn carry_out(
         since: jiff::Timestamp::now(),
     };
     let holder = serde_json::to_string(&holder).map_err(|error| error.to_string())?;
-    let lock = ClusterLock::take(Arc::clone(etcd), holder, |_| false).await;
-    let lock = lock.map_err(|error| format!("the cluster lock could not be taken: {error}"))?;
+    let lock = match ClusterLock::take(Arc::clone(etcd), holder, |_| false).await {
+        Ok(lock) => Some(lock),
+        Err(LeaseError::Etcd(_)) if todo.may_skip_lock(before) => None,
+        Err(error) => return Err(format!("the cluster lock could not be taken: {error}")),
+    };
+    let has_lock = lock.is_some();
 
     let result = async {
         let view = etcd.cluster_view().await.map_err(text)?;
+        let may_remove = has_lock || todo.may_skip_lock(&view);
         match (wanted.todo(&view)?, todo) {
             (Some(MemberStep::Add(urls)), MemberStep::Add(_)) => {
                 etcd.add_learner(&urls).await.map_err(text)
@@ -252,7 +267,7 @@ async fn carry_out(
                 .await
                 .map(|()| member.id)
                 .map_err(text),
-            (Some(MemberStep::Remove(member)), MemberStep::Remove(_)) => {
+            (Some(MemberStep::Remove(member)), MemberStep::Remove(_)) if may_remove => {
                 let removed = members::remove_by_id(etcd, &view, member.id).await;
                 removed.map(|()| member.id).map_err(|why| why.to_line())
             }
@@ -264,6 +279,43 @@ async fn carry_out(
     }
     .await;
 
-    lock.release().await;
+    if let Some(lock) = lock {
+        lock.release().await;
+    }
     result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_dead_member_leaves_without_the_lock_and_only_in_an_alarm() {
+        let member = EtcdMember {
+            id: 1,
+            name: "etcd1".to_owned(),
+            peer_urls: Vec::new(),
+            client_urls: Vec::new(),
+            learner: false,
+        };
+        let removal = MemberStep::Remove(member.clone());
+        let mut view = ClusterView::default();
+        view.members.push(ObservedMember {
+            member,
+            health: MemberHealth::Sick {
+                reason: "no answer".to_owned(),
+            },
+            status: None,
+        });
+        assert!(!removal.may_skip_lock(&view));
+
+        view.alarms.push("NOSPACE on etcd2".to_owned());
+        assert!(removal.may_skip_lock(&view));
+        assert!(!MemberStep::Add(Vec::new()).may_skip_lock(&view));
+
+        view.members[0].health = MemberHealth::Healthy {
+            took: std::time::Duration::ZERO,
+        };
+        assert!(!removal.may_skip_lock(&view));
+    }
 }

@@ -150,7 +150,7 @@ impl KubeClient {
         Ok(WrittenBy::new(list.items))
     }
 
-    /// Returns the address and port of one ready pod for each subset of the Service's endpoints.
+    /// Returns the address and port of each ready pod of the Service.
     ///
     /// # Errors
     /// No API server answers, or it refuses the request.
@@ -162,15 +162,38 @@ impl KubeClient {
         let api: Api<Endpoints> = Api::namespaced(self.client.clone(), namespace);
         let what = format!("read the endpoints of {namespace}/{service}");
         let endpoints = self.call(&what, || api.get_opt(service)).await?;
-        let subsets = endpoints
-            .into_iter()
-            .flat_map(|e| e.subsets.unwrap_or_default());
-        Ok(subsets
-            .filter_map(|subset| {
-                let address = subset.addresses?.into_iter().next()?.ip;
-                let port = subset.ports?.into_iter().next()?.port;
-                Some((address, u16::try_from(port).ok()?))
-            })
-            .collect())
+        Ok(endpoints.map(list_ready_addresses).unwrap_or_default())
+    }
+}
+
+/// Returns each ready address, with the first port of its subset.
+fn list_ready_addresses(endpoints: Endpoints) -> Vec<(String, u16)> {
+    let mut ready = Vec::new();
+    for subset in endpoints.subsets.unwrap_or_default() {
+        let first = subset.ports.iter().flatten().next();
+        if let Some(port) = first.and_then(|first| u16::try_from(first.port).ok()) {
+            let addresses = subset.addresses.unwrap_or_default();
+            ready.extend(addresses.into_iter().map(|address| (address.ip, port)));
+        }
+    }
+    ready
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_ready_pod_of_a_subset_is_listed() {
+        let endpoints = serde_json::json!({ "metadata": {}, "subsets": [{
+            "addresses": [{ "ip": "10.1.0.1" }, { "ip": "10.1.0.2" }],
+            "notReadyAddresses": [{ "ip": "10.1.0.3" }],
+            "ports": [{ "port": 8443 }],
+        }] });
+
+        let ready = list_ready_addresses(serde_json::from_value(endpoints).expect("endpoints"));
+
+        let expected = ["10.1.0.1", "10.1.0.2"].map(|ip| (ip.to_owned(), 8443_u16));
+        assert_eq!(ready, expected);
     }
 }

@@ -3,7 +3,7 @@
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::ops::Operation;
-use crate::state::{ClusterState, PlanResult};
+use crate::state::{ClusterState, PlanOutcome, PlanResult};
 use crate::steps::update_apiservers::UpdateApiServers;
 use serde::{Deserialize, Serialize};
 
@@ -23,13 +23,24 @@ impl Operation for EtcdServersOptions {
         Ok(())
     }
 
-    fn decide(&self, cx: &RunContext, _: &ClusterState) -> PlanResult<Self::Facts> {
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        // A failure of the etcd for events must not block the repair of the main list.
+        let has_events_etcd = match state.events_etcd().attempt()? {
+            Ok(None) => false,
+            Ok(Some(view)) if !view.stale => true,
+            _ => {
+                let text = "--etcd-servers-overrides is not checked: the etcd for events is unreachable or has no quorum";
+                state.warn(None, text);
+                false
+            }
+        };
+
         Ok(UpdateApiServers {
             cx: cx.clone(),
             without: None,
             with: None,
             has_new_address: false,
-            has_events_etcd: false,
+            has_events_etcd,
         })
     }
 

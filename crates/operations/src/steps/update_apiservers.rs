@@ -11,13 +11,14 @@ use crate::facts::machine::read_machine;
 use crate::facts::node::api;
 use crate::facts::restart_mark::RestartMark;
 use crate::facts::{control_plane, urls};
-use crate::state::{ClusterHost, PlanResult};
+use crate::state::{ClusterHost, ClusterState, PlanResult};
 use crate::steps::reconfigure::replace_files::{FileReplacement, RestartCourse};
 use crate::wording::{count_of, list_some};
 use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdMember, RemoteHost};
 use kopsrun_journal::EventSink;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,9 +44,52 @@ pub(crate) struct UpdateApiServers {
 }
 
 /// The client URLs of the voters. For an empty set, the API servers keep the list that they have.
+#[derive(Clone)]
 struct EtcdServers {
     main: BTreeSet<String>,
     events: BTreeSet<String>,
+}
+
+impl EtcdServers {
+    /// Returns the lists with which the machine's API server runs.
+    fn from_machine(machine: &MachineModel) -> Self {
+        Self {
+            main: control_plane::etcd_servers_of(machine),
+            events: parse_events_list(&list_arguments(machine)),
+        }
+    }
+
+    /// Keeps only the lists that an API server has in an outdated form. `own` has the addresses of
+    /// its host.
+    fn select_outdated(&self, running: &Self, own: &BTreeSet<String>) -> Self {
+        let select = |list: &BTreeSet<String>, members: &BTreeSet<String>| {
+            if misses_members(list, members, own) {
+                members.clone()
+            } else {
+                BTreeSet::new()
+            }
+        };
+        Self {
+            main: select(&running.main, &self.main),
+            events: select(&running.events, &self.events),
+        }
+    }
+}
+
+/// Returns the place of the list of URLs after `prefix`, or `None` if the text has none.
+fn find_list(text: &str, prefix: &str, separator: char) -> Option<Range<usize>> {
+    let at = text.find(prefix)? + prefix.len();
+    let ends =
+        |c: char| c != separator && (c.is_whitespace() || matches!(c, '"' | '\'' | '\\' | ','));
+    let length = text[at..].find(ends).unwrap_or(text.len() - at);
+    Some(at..at + length)
+}
+
+fn parse_events_list(arguments: &str) -> BTreeSet<String> {
+    let Some(place) = find_list(arguments, EVENTS, ';') else {
+        return BTreeSet::new();
+    };
+    arguments[place].split(';').map(str::to_owned).collect()
 }
 
 /// Returns the text with the current members. Returns `None` if the text lists them already, or
@@ -68,11 +112,8 @@ fn rewrite_list(
     separator: char,
     members: &BTreeSet<String>,
 ) -> Option<String> {
-    let at = text.find(prefix)? + prefix.len();
-    let ends =
-        |c: char| c != separator && (c.is_whitespace() || matches!(c, '"' | '\'' | '\\' | ','));
-    let length = text[at..].find(ends).unwrap_or(text.len() - at);
-    let now: BTreeSet<String> = text[at..at + length]
+    let place = find_list(text, prefix, separator)?;
+    let now: BTreeSet<String> = text[place.clone()]
         .split(separator)
         .map(str::to_owned)
         .collect();
@@ -84,7 +125,7 @@ fn rewrite_list(
 
     let list: Vec<&str> = members.iter().map(String::as_str).collect();
     let list = list.join(",").replace(',', &separator.to_string());
-    Some([&text[..at], &list, &text[at + length..]].concat())
+    Some([&text[..place.start], &list, &text[place.end..]].concat())
 }
 
 async fn list_client_urls(etcd: &EtcdCluster) -> Result<BTreeSet<String>, OperationError> {
@@ -113,11 +154,11 @@ fn misses_members(
 fn lacks_members(
     site: &ClusterSite,
     host: &str,
-    machine: &MachineModel,
-    members: &BTreeSet<String>,
+    list: &BTreeSet<String>,
+    view: &ClusterView,
 ) -> bool {
-    let own = site.addresses(host).for_etcd();
-    misses_members(&control_plane::etcd_servers_of(machine), members, &own)
+    let members = client_urls_of(view.members.iter().map(|seen| seen.member.clone()));
+    misses_members(list, &members, &site.addresses(host).for_etcd())
 }
 
 /// Returns true if the host's API server runs with other etcd members than those in `view`.
@@ -129,8 +170,23 @@ pub(crate) fn is_outdated(
     view: &ClusterView,
     host: ClusterHost<'_>,
 ) -> PlanResult<bool> {
-    let members = client_urls_of(view.members.iter().map(|seen| seen.member.clone()));
-    Ok(lacks_members(site, host.name, host.machine()?, &members))
+    let list = control_plane::etcd_servers_of(host.machine()?);
+    Ok(lacks_members(site, host.name, &list, view))
+}
+
+/// Like [`is_outdated`], for the list for events. Without a quorum, the members of that etcd are not
+/// certain, so the result is false.
+pub(crate) fn has_outdated_events_list(
+    site: &ClusterSite,
+    host: &str,
+    state: &ClusterState,
+) -> PlanResult<bool> {
+    let list = EtcdServers::from_machine(state.host(host).machine()?).events;
+    if list.is_empty() {
+        return Ok(false);
+    }
+    let view = state.events_etcd()?;
+    Ok(view.is_some_and(|view| !view.stale && lacks_members(site, host, &list, view)))
 }
 
 /// Returns the result of the step when it has no more API server to update. `left_out` are the hosts
@@ -150,6 +206,8 @@ fn describe_result(members: usize, left_out: &[String]) -> String {
 struct ApiServerEdit {
     remote: RemoteHost,
     update: FileUpdate,
+    /// The lists that this API server must get.
+    lists: EtcdServers,
 }
 
 /// Returns the arguments of the running API servers, one line for each.
@@ -216,9 +274,14 @@ impl UpdateApiServers {
         };
 
         let is_due = RestartMark::EtcdServers.is_set(&remote).await?;
-        let may_rewrite =
-            self.has_new_address || lacks_members(&self.cx.site, host, &machine, &members.main);
-        let runs_old_list = may_rewrite && is_behind(&list_arguments(&machine), members);
+        let lists = if self.has_new_address {
+            members.clone()
+        } else {
+            let own = self.cx.site.addresses(host).for_etcd();
+            members.select_outdated(&EtcdServers::from_machine(&machine), &own)
+        };
+        let runs_old_list = is_behind(&list_arguments(&machine), &lists);
+
         // A later file overrides an earlier one.
         let Some((path, text)) = server.files.iter().rfind(|(_, text)| text.contains(FLAG)) else {
             if runs_old_list {
@@ -228,11 +291,7 @@ impl UpdateApiServers {
         };
 
         let is_old = is_due || runs_old_list;
-        let rewritten = if may_rewrite {
-            rewrite_etcd_servers(text, members)
-        } else {
-            None
-        };
+        let rewritten = rewrite_etcd_servers(text, &lists);
         let Some(text) = rewritten.or(is_old.then(|| text.clone())) else {
             return Ok(None);
         };
@@ -241,7 +300,11 @@ impl UpdateApiServers {
         let content =
             content.ok_or_else(|| OperationError::new(format!("{path} can't be read")))?;
         let update = FileUpdate::new(path, Some(&content), Some(text.as_bytes()));
-        Ok(Some(ApiServerEdit { remote, update }))
+        Ok(Some(ApiServerEdit {
+            remote,
+            update,
+            lists,
+        }))
     }
 
     /// Reports the hosts that can't be read, but doesn't fail for them: a dead control-plane node
@@ -286,7 +349,7 @@ impl UpdateApiServers {
             let readers = BTreeSet::from([ComponentKind::ApiServer]);
             // The mark stays until the API server is ready, so a later run doesn't skip one that
             // didn't come back.
-            let verify = self.verify_server(&edit.remote, &members);
+            let verify = self.verify_server(&edit.remote, &edit.lists);
             replacement
                 .run_with_finish(&[edit.update], readers, verify)
                 .await?;
@@ -347,6 +410,29 @@ mod tests {
             ["c b a", "a", "balancer", "127.0.0.1"].map(misses),
             [false; 4]
         );
+    }
+
+    #[test]
+    fn the_list_for_events_is_repaired_and_a_load_balancer_is_kept() {
+        let arguments =
+            "--etcd-servers=https://lb:2379 --etcd-servers-overrides=/events#https://b:2383 --v=2";
+        let running = EtcdServers {
+            main: ["https://lb:2379".to_owned()].into(),
+            events: parse_events_list(arguments),
+        };
+        let members = EtcdServers {
+            main: ["https://b:2379", "https://c:2379"]
+                .map(str::to_owned)
+                .into(),
+            events: ["https://b:2383", "https://c:2383"]
+                .map(str::to_owned)
+                .into(),
+        };
+
+        let lists = members.select_outdated(&running, &BTreeSet::new());
+
+        let expected = arguments.replace("b:2383", "b:2383;https://c:2383");
+        assert_eq!(rewrite_etcd_servers(arguments, &lists), Some(expected));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use crate::engine::OperationError;
 use crate::engine::cluster_site::ClusterSite;
 use crate::facts::node;
-use crate::hint::suggest_command;
+use crate::hint::{quote_value, suggest_command};
 use kopsrun_cluster::failover_dialer::FailoverDialer;
 use kopsrun_cluster::kube::{KubeClient, Service, TemporaryAccount};
 
@@ -38,25 +38,42 @@ pub async fn open(site: &ClusterSite, role: &str) -> Result<DashboardTunnel, Ope
     })?;
 
     let served = kube.endpoints(&namespace, &name).await?;
-    let (address, port) = served.first().ok_or_else(|| {
-        OperationError::new(format!("the service {namespace}/{name} has no ready pods"))
-            .hint(format!("check its pods: kubectl -n {namespace} get pods"))
-    })?;
+    if served.is_empty() {
+        let why = OperationError::new(format!("the service {namespace}/{name} has no ready pods"))
+            .hint(format!(
+                "check its pods: kubectl -n {} get pods",
+                quote_value(&namespace)
+            ));
+        return Err(why);
+    }
 
-    let dialer = FailoverDialer::new(node::accesses(site).await?.0, address, *port);
-    let tried = dialer.dial().await;
-    tried.map_err(|why| {
-        OperationError::new(format!(
-            "the dashboard at {address}:{port} is unreachable: {why}"
-        ))
-    })?;
-
+    let dialer = choose_pod(site, &served).await?;
     let temporary_account = kube.create_temporary_account(role).await?;
     Ok(DashboardTunnel {
         dialer,
         temporary_account,
         kube,
     })
+}
+
+/// Returns a dialer for the first pod that answers. A pod on a dead node stays ready for a while.
+async fn choose_pod(
+    site: &ClusterSite,
+    served: &[(String, u16)],
+) -> Result<FailoverDialer, OperationError> {
+    let accesses = node::accesses(site).await?.0;
+    let mut failures = Vec::new();
+    for (address, port) in served {
+        let dialer = FailoverDialer::new(accesses.clone(), address, *port);
+        let tried = dialer.dial().await;
+        let Err(why) = tried else {
+            return Ok(dialer);
+        };
+        failures.push(format!(
+            "the dashboard at {address}:{port} is unreachable: {why}"
+        ));
+    }
+    Err(OperationError::new(failures.join("; ")))
 }
 
 /// Returns the namespace and name of the dashboard's Service, or `None` if there is none.

@@ -10,14 +10,14 @@ mod old_address;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd, groups};
 use crate::facts::api_route::declared_endpoint::ServerAddress;
 use crate::facts::api_route::names_of;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::urls::url_host;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
-use crate::steps::lock_cluster;
+use crate::steps::{change_settings, lock_cluster};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -97,6 +97,10 @@ impl Operation for EndpointOptions {
     }
 
     async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        let nodes = groups::control_planes_and_workers(&cx.site);
+        let hosts: Vec<_> = nodes.into_iter().collect();
+        change_settings::wait_for_reverts(cx, &hosts).await?;
+
         // An unreachable API explains more than a failure of the lock would.
         cx.kube().await?;
         lock_cluster(cx).await

@@ -27,7 +27,7 @@ enum MemberRepair {
 impl DisasterFacts<'_> {
     /// Checks the data of a member that is not serving. Refuses if it is damaged, so that it is not
     /// started, or if it is ahead of the running etcd, so that it is not discarded.
-    fn check_idle_disk(
+    pub(super) fn check_idle_disk(
         &self,
         host: &RestoreHost,
         identity: WalIdentity,
@@ -264,10 +264,14 @@ impl DisasterFacts<'_> {
     /// Plans to update the API servers if one of them runs with other etcd members than `view` has.
     fn plan_for_api_servers(&self, view: &ClusterView, plan: &mut RecoveryPlan) -> PlanResult<()> {
         let hosts = groups::control_plane_hosts(self.site);
+        let needs_update = |name: &String| -> PlanResult<bool> {
+            if update_apiservers::is_outdated(self.site, view, self.state.host(name))? {
+                return Ok(true);
+            }
+            update_apiservers::has_outdated_events_list(self.site, name, self.state)
+        };
         // A host that can't be read must not keep the recovery from ending.
-        let answers = collect_all(hosts.iter().map(|name| {
-            update_apiservers::is_outdated(self.site, view, self.state.host(name)).attempt()
-        }))?;
+        let answers = collect_all(hosts.iter().map(|name| needs_update(name).attempt()))?;
 
         if answers.contains(&Ok(true)) {
             plan.actions.push(RecoveryAction::UpdateEtcdServers);

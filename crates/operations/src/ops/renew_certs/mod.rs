@@ -25,6 +25,7 @@ use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEn
 use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
+use crate::steps::change_settings;
 use std::sync::Arc;
 
 /// The name of this command in run records.
@@ -54,6 +55,8 @@ impl Operation for RenewOptions {
     }
 
     async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        change_settings::wait_for_reverts(cx, &self.hosts).await?;
+
         let members = decide::list_members(&cx.site);
         if cx.mode.plan_only || !members.iter().any(|host| self.hosts.contains(host)) {
             return Ok(());

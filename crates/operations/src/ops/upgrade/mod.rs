@@ -17,6 +17,8 @@ mod package_sources;
 mod plan;
 mod programs;
 mod provisioner;
+#[cfg(test)]
+mod refusal_tests;
 mod route;
 mod version_skew;
 #[cfg(test)]
@@ -27,12 +29,12 @@ pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, VersionPlan, plan};
 pub(crate) use version_skew::is_supported_skew;
 
 use crate::engine::report::{OperationReport, OperationStop};
-use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd, groups};
 use crate::ops::Operation;
 use crate::ops::upgrade_etcd::{EtcdUpgradeFindings, EtcdUpgradeOptions};
 use crate::state::{ClusterState, PlanResult};
-use crate::steps::lock_cluster;
 use crate::steps::rolling::{self, RollingContext, RollingOptions, steps};
+use crate::steps::{change_settings, lock_cluster};
 use kopsrun_cluster::ReleaseVersion;
 use kubernetes_change::KubernetesChange;
 use serde::{Deserialize, Serialize};
@@ -107,6 +109,11 @@ impl Operation for UpgradeOptions {
     }
 
     async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        let nodes = groups::control_planes_and_workers(&cx.site);
+        let mut hosts = self.rolling.hosts.clone();
+        hosts.retain(|host| nodes.contains(host));
+        change_settings::wait_for_reverts(cx, &hosts).await?;
+
         // An unreachable API explains more than a failure of the lock would.
         cx.kube().await?;
         lock_cluster(cx).await

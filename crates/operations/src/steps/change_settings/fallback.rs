@@ -3,10 +3,10 @@
 //!
 //! OpenShift has such a fallback: <https://github.com/openshift/enhancements/pull/833>.
 
+use crate::engine::fan_out::join_hosts;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{OperationError, RunContext, groups};
 use crate::facts::configuration::update::FileUpdate;
-use futures::future::join_all;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_language::value::Value;
@@ -83,7 +83,7 @@ pub(crate) async fn wait_for_reverts(
     });
 
     let waits: Vec<_> = waits.collect();
-    join_all(waits).await.into_iter().collect()
+    join_hosts(waits).await.into_iter().collect()
 }
 
 impl<'a> PendingChange<'a> {

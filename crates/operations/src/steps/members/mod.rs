@@ -213,3 +213,19 @@ pub async fn compare_hashes(
     }
     Ok((revision, same, lines))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::view_of;
+
+    #[test]
+    fn only_another_healthy_voter_succeeds_the_leader() {
+        let mut view = view_of("+-+");
+        assert_eq!(best_successor(&view, 1).expect("etcd3").id, 3);
+
+        view.members[2].member.learner = true;
+        let why = best_successor(&view, 1).expect_err("a refusal");
+        assert_eq!(why.message, "no other healthy voter can become the leader");
+    }
+}

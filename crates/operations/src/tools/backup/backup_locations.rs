@@ -3,7 +3,7 @@
 use crate::engine::cluster_site::BackupLocations;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{OperationError, until_stopped};
-use crate::facts::backup_catalog::{list_locations, merge_listings};
+use crate::facts::backup_catalog::{LocationListing, list_locations, merge_listings};
 use crate::facts::cluster_identity;
 use crate::hint::{suggest_command, suggest_options};
 use crate::tools::backup::snapshot::SnapshotVerdict;
@@ -138,17 +138,40 @@ pub(super) async fn list_names(
     sink: &dyn EventSink,
 ) -> Result<Vec<String>, OperationError> {
     let (listings, closed) = list_locations(places).await?;
+    Ok(select_names(&listings, &closed, wanted, sink))
+}
+
+/// Does the work of [`list_names`] with the result of [`list_locations`].
+fn select_names(
+    listings: &[LocationListing],
+    closed: &[OperationError],
+    wanted: &(dyn Fn(&BackupSet) -> bool + Sync),
+    sink: &dyn EventSink,
+) -> Vec<String> {
     let damaged = listings
         .iter()
         .flat_map(|listing| listing.found.damaged.last())
         .map(|(name, why)| format!("{name}: {why}"));
-    for why in closed.into_iter().map(|why| why.message).chain(damaged) {
+    for why in closed.iter().map(|why| why.message.clone()).chain(damaged) {
         sink.warn(None, format!("there may be newer backup sets: {why}"));
     }
 
-    let sets = merge_listings(&listings).into_iter().rev();
+    let sets = merge_listings(listings).into_iter().rev();
     let sets = sets.filter(|set| wanted(set));
-    Ok(sets.map(|set| set.manifest.set.clone()).collect())
+    sets.map(|set| set.manifest.set.clone()).collect()
+}
+
+/// Returns a predicate for the sets that have a snapshot. With `site`, only that cluster's sets count.
+async fn match_snapshots(
+    site: Option<&ClusterSite>,
+) -> Result<impl Fn(&BackupSet) -> bool + Sync + use<>, OperationError> {
+    let is_ours = match site {
+        Some(site) => Some(cluster_identity::sets_of_this_cluster(site).await?),
+        None => None,
+    };
+    Ok(move |set: &BackupSet| {
+        set.manifest.snapshot.is_some() && is_ours.as_ref().is_none_or(|is_ours| is_ours(set))
+    })
 }
 
 /// Returns the name of the newest set with a snapshot, on the controller or in a store, or `None`
@@ -158,13 +181,7 @@ pub(super) async fn find_latest(
     site: Option<&ClusterSite>,
     sink: &dyn EventSink,
 ) -> Result<Option<String>, OperationError> {
-    let is_ours = match site {
-        Some(site) => Some(cluster_identity::sets_of_this_cluster(site).await?),
-        None => None,
-    };
-    let wanted = |set: &BackupSet| {
-        set.manifest.snapshot.is_some() && is_ours.as_ref().is_none_or(|is_ours| is_ours(set))
-    };
+    let wanted = match_snapshots(site).await?;
     Ok(list_names(places, &wanted, sink).await?.into_iter().next())
 }
 
@@ -175,15 +192,41 @@ pub async fn require_latest(
     site: Option<&ClusterSite>,
     sink: &dyn EventSink,
 ) -> Result<String, OperationError> {
-    let name = find_latest(places, site, sink).await?.ok_or_else(|| {
+    let wanted = match_snapshots(site).await?;
+    let (listings, closed) = list_locations(places).await?;
+    let names = select_names(&listings, &closed, &wanted, sink);
+    let Some(name) = names.into_iter().next() else {
+        let sets = merge_listings(&listings);
+        let has_other_sets = sets.iter().any(|set| set.manifest.snapshot.is_some());
+        return Err(describe_missing_latest(&closed, has_other_sets));
+    };
+
+    sink.inform(None, format!("the latest backup set is {name}"));
+    Ok(name)
+}
+
+/// Says why `latest` names no set. `closed` has the failures of the stores. `has_other_sets` is true
+/// if there are snapshots that were taken for those of another cluster.
+fn describe_missing_latest(closed: &[OperationError], has_other_sets: bool) -> OperationError {
+    let failure = if let Some(why) = closed.first() {
+        OperationError::new(format!(
+            "the latest backup set is unknown, because a store can't be read: {}",
+            why.message
+        ))
+        .hints(why.hints.clone())
+    } else if has_other_sets {
+        OperationError::new(
+            "`latest` means nothing: all backup sets with an etcd snapshot seem to belong to other clusters",
+        )
+        .hint("while the hosts are unreachable, sets are compared with the cluster that this inventory had last")
+    } else {
         OperationError::new(
             "`latest` means nothing: this cluster has no usable backup set with an etcd snapshot",
         )
+    };
+    failure
         .hint(suggest_command("list all sets", "kopsrun backup list"))
         .hint(SETS_ELSEWHERE)
-    })?;
-    sink.inform(None, format!("the latest backup set is {name}"));
-    Ok(name)
 }
 
 /// Downloads the set that a restore needs: the set `name`, or else the newest with files of `node`.
@@ -255,4 +298,35 @@ pub async fn verify(
         wrong,
         locked: false,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+    use kopsrun_journal::NullSink;
+
+    #[test]
+    fn an_unreachable_store_is_not_taken_for_a_missing_backup() {
+        let closed = [OperationError::new("node1 is unreachable")];
+
+        let unread = describe_missing_latest(&closed, false).message;
+        let of_others = describe_missing_latest(&[], true).message;
+
+        assert!(unread.ends_with("node1 is unreachable"), "{unread}");
+        assert!(of_others.contains("other clusters"), "{of_others}");
+    }
+
+    #[tokio::test]
+    async fn a_new_controller_has_no_latest_set() {
+        let cluster = TestCluster::new();
+        let latest = require_latest(&cluster.cx.site.places(), None, &NullSink).await;
+
+        let text = latest.expect_err("no set").to_line();
+        assert!(
+            text.contains("`latest` means nothing: this cluster has no usable backup set"),
+            "{text}"
+        );
+        assert!(text.contains("--store"), "{text}");
+    }
 }

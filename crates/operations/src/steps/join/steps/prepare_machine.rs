@@ -15,6 +15,7 @@ use crate::steps::credentials;
 use crate::steps::join::join_context::{JoinContext, NewNode};
 use crate::steps::provisioner::NodeProvisioner;
 use futures::FutureExt;
+use futures::future::join_all;
 use kopsrun_backup::progress::ProgressMeter;
 use kopsrun_cluster::{RemoteHost, quote};
 use kopsrun_journal::EventSink;
@@ -94,7 +95,8 @@ impl JoinContext {
             .new_nodes
             .iter()
             .map(|new_node| self.prepare_one(new_node));
-        futures::future::try_join_all(preparations).await.map(drop)
+        // A failure on one machine must not kill the package manager on another.
+        join_all(preparations).await.into_iter().collect()
     }
 
     async fn prepare_one(&self, new_node: &NewNode) -> Result<(), OperationError> {
