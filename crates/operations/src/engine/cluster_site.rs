@@ -370,3 +370,28 @@ pub struct BackupLocations {
 /// The directory that holds the scheduled jobs.
 #[derive(Debug, Clone)]
 pub struct JobDirectory(pub PathBuf);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn a_plan_from_a_report_gets_no_other_inventory() {
+        let cluster = TestCluster::new();
+        let mut site = ClusterSite::clone(&cluster.cx.site);
+        site.recording = Some(Arc::new(RecordedFacts {
+            at: jiff::Timestamp::UNIX_EPOCH,
+            facts: serde_json::Value::Null,
+            runs: tempfile::tempdir().expect("a directory"),
+        }));
+
+        let wider = site.with_inventory(Arc::clone(&site.inventory));
+
+        let why = wider.map(drop).expect_err("a refusal");
+        assert_eq!(
+            why.message,
+            "this plan needs more hosts than the report has"
+        );
+    }
+}

@@ -354,3 +354,17 @@ async fn rke_reports_a_failed_removal_as_done() {
         assert_eq!(ended.failure.expect("a failure").0, "c");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_step_without_an_effect_fails_by_its_title() {
+    let root = tempfile::tempdir().expect("a directory");
+    let world = Arc::default();
+
+    let ended = play(root.path(), &steps(&world, |_| InjectedFault::Lies)).await;
+
+    let why = ended.failure.expect("a failure").1.message;
+    assert!(
+        why.contains("'Step a' ran without an error, but the check afterwards shows"),
+        "{why}"
+    );
+}

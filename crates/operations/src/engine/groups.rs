@@ -142,4 +142,16 @@ mod tests {
         assert_eq!(advise(&all), "or: --limit 'all:!node2'");
         assert_eq!(advise(&all[..2]), "or: --limit node1");
     }
+
+    #[test]
+    fn an_inventory_without_etcd_hosts_is_refused() {
+        for inventory in ["[kube_node]\nnode4\n", "[etcd]\n[kube_node]\nnode4\n"] {
+            let cluster = TestCluster::with_inventory(inventory);
+            let why = require_etcd_hosts(&cluster.cx.site).expect_err(inventory);
+            assert_eq!(
+                why.message,
+                "the inventory has no group 'etcd' with hosts in it"
+            );
+        }
+    }
 }

@@ -259,3 +259,36 @@ impl RunContext {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn a_damaged_intent_is_not_taken_for_a_missing_one() {
+        let cluster = TestCluster::new();
+        let run = &cluster.cx.run;
+        let read = || read_intent::<Json>(&cluster.cx.site, run.id(), "node.json");
+        assert_eq!(read(), Ok(None));
+
+        run.write_file("node.json", b"{").expect("written");
+
+        let why = read().expect_err("half a file").message;
+        assert!(why.contains("set out to do can't be read"), "{why}");
+        assert!(why.contains("node.json"), "{why}");
+    }
+
+    #[test]
+    fn unreadable_runs_are_not_taken_for_a_first_try() {
+        let cluster = TestCluster::new();
+        let runs = &cluster.cx.site.runs;
+        std::fs::remove_dir_all(runs).expect("removed");
+        std::fs::write(runs, "not a directory").expect("written");
+
+        let tries = cluster.cx.list_tries(&NODE_JOINS, Timestamp::now());
+
+        let why = tries.map(drop).expect_err("a failure").message;
+        assert!(why.starts_with("earlier runs can't be read"), "{why}");
+    }
+}

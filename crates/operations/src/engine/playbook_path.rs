@@ -185,4 +185,37 @@ mod tests {
         assert_eq!(file.playbook, Path::new("/ops/mine.yml"));
         assert_eq!(file.roles, ["/ops/roles", "/run/roles"].map(PathBuf::from));
     }
+
+    #[test]
+    fn a_run_is_resumed_only_with_the_step_files_that_it_began_with() {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(dir.path().join("roles")).expect("created");
+        let files = StepFiles::new(Some(dir.path().to_owned()));
+        let mut meta = RunMeta::new("add-node", &[], Vec::new());
+
+        let why = files.for_resume(&meta).map(drop).expect_err("other files");
+        assert_eq!(
+            why.message,
+            format!("the run {} uses the built-in step files", meta.id)
+        );
+
+        meta.steps = Some(dir.path().to_owned());
+        assert_eq!(files.for_resume(&meta).map(drop), Ok(()));
+    }
+
+    #[test]
+    fn a_run_is_not_resumed_without_its_step_directory() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut meta = RunMeta::new("add-node", &[], Vec::new());
+
+        for (path, fault) in [
+            (dir.path().join("gone"), "does not exist"),
+            (dir.path().to_owned(), "has neither playbooks/ nor roles/"),
+        ] {
+            let expected = format!("the step directory {} {fault}", path.display());
+            meta.steps = Some(path);
+            let resumed = StepFiles::new(None).for_resume(&meta).map(drop);
+            assert_eq!(resumed.expect_err(fault).message, expected);
+        }
+    }
 }

@@ -75,7 +75,14 @@ mod tests {
         assert!(allows(std::slice::from_ref(&drain)));
         assert!(!allows(&[drain, step("Remove etcd member node4", "")]));
         assert!(!allows(&[]));
-        assert!(require_same_steps(runs.path(), "gone", &[]).is_err());
+
+        let refuse = |id: &str| {
+            require_same_steps(runs.path(), id, &[])
+                .expect_err(id)
+                .message
+        };
+        assert!(refuse(run.id()).starts_with("the plan has changed since it was shown"));
+        assert!(refuse("gone").starts_with("the plan that was shown can't be read"));
         assert!(require_same_steps(runs.path(), "last", &[step("Drain node4", "")]).is_err());
     }
 }

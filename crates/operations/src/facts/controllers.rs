@@ -3,7 +3,7 @@
 
 use crate::engine::{OperationError, WaitControl};
 use crate::facts::settings::items;
-use crate::hint::{OperatorHint, suggest_command};
+use crate::hint::{OperatorHint, quote_value, suggest_command};
 use futures::future::try_join_all;
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
@@ -206,6 +206,7 @@ pub(crate) fn advise_start(program: &str) -> OperatorHint {
 
 pub(crate) fn advise_log(program: &str) -> String {
     format!(
-        "if it is disabled or fails, look on the control-plane nodes: systemctl status {program} (for a static pod: crictl logs)"
+        "if it is disabled or fails, look on the control-plane nodes: systemctl status {} (for a static pod: crictl logs)",
+        quote_value(program)
     )
 }

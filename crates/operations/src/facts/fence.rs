@@ -229,3 +229,27 @@ pub(crate) fn describe_state(state: &PowerState) -> &str {
 pub(crate) async fn has_running_sshd(site: &ClusterSite, host: &str) -> bool {
     !matches!(site.host(host).await, Err(LinkFailure::Link(error)) if error.is_down())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn a_missing_or_wrong_fence_variable_is_refused() {
+        let cluster = TestCluster::with_inventory("[kube_node]\nnode4\nnode5 fence=redfish\n");
+        let refuse = |host: &str| {
+            let power = HostPower::require(&cluster.cx.site, host, None);
+            power.map(drop).expect_err(host).message
+        };
+
+        assert_eq!(
+            refuse("node4"),
+            "node4 has no variable `fence` in the inventory"
+        );
+        assert!(
+            refuse("node5")
+                .starts_with("node5: the variable `fence` is wrong: it must be a mapping")
+        );
+    }
+}

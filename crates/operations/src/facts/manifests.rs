@@ -112,3 +112,28 @@ fn find_pod_ranges(object: &YamlNode) -> Vec<(NetworkAddOn, String)> {
         _ => Vec::new(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_manifest_must_be_a_file_with_a_kubernetes_object() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("network.yml");
+        let assert_refusal = |why: &str| {
+            let text = read_manifests([&path]).err().expect("a refusal").message;
+            let expected = format!("the manifest {} {why}", path.display());
+            assert!(text.starts_with(&expected), "{text}");
+        };
+
+        assert_refusal("can't be read");
+        std::fs::write(&path, "kind: [").expect("written");
+        assert_refusal("is not valid YAML");
+        std::fs::write(&path, "replicas: 2").expect("written");
+        assert_refusal("has no Kubernetes object");
+
+        std::fs::write(&path, "kind: DaemonSet").expect("written");
+        assert!(read_manifests([&path]).is_ok());
+    }
+}

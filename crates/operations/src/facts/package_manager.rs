@@ -321,18 +321,25 @@ async fn ask(
     script: &str,
 ) -> Result<String, OperationError> {
     let environment = proxy::for_packages(site, &remote.name)?;
-    remote.script_with(&environment, script).await.map_err(|why| {
-        let output = why.program_output();
-        let line = output.lines().find(|line| line.contains("Failed to fetch") || line.contains("Curl error"));
-        let line = line.or(output.lines().next_back()).unwrap_or_default().trim_start_matches("E: ").trim();
-        let line = line.split(' ').map(hide_login).collect::<Vec<_>>().join(" ");
-        let hint = if environment.is_empty() {
-            "behind a proxy, set `http_proxy` and `https_proxy`; without a network, set `kube_bundle`"
-        } else {
-            "check `http_proxy`, `https_proxy` and `no_proxy`"
-        };
-        OperationError::new(format!("{}: it can't read {what}: {line:.300}", remote.name)).hint(hint)
-    })
+    let has_proxy = !environment.is_empty();
+    let answer = remote.script_with(&environment, script).await;
+    answer.map_err(|why| explain_failure(&remote.name, what, why.program_output(), has_proxy))
+}
+
+/// Picks the line with the cause from the `output` of apt or dnf, and hides the logins in its URLs.
+fn explain_failure(host: &str, what: &str, output: &str, has_proxy: bool) -> OperationError {
+    let is_cause = |line: &&str| line.contains("Failed to fetch") || line.contains("Curl error");
+    let line = output.lines().find(is_cause).or(output.lines().next_back());
+    let line = line.unwrap_or_default().trim_start_matches("E: ").trim();
+    let words: Vec<_> = line.split(' ').map(hide_login).collect();
+    let line = words.join(" ");
+
+    let hint = if has_proxy {
+        "check `http_proxy`, `https_proxy` and `no_proxy`"
+    } else {
+        "behind a proxy, set `http_proxy` and `https_proxy`; without a network, set `kube_bundle`"
+    };
+    OperationError::new(format!("{host}: it can't read {what}: {line:.300}")).hint(hint)
 }
 
 #[cfg(test)]
@@ -350,5 +357,19 @@ mod tests {
         assert_eq!(require("1.35.1"), Ok(()));
         let refusal = require("1.35.2").expect_err("a refusal");
         assert!(refusal.to_line().ends_with("1.35.1, 1.35.0"), "{refusal:?}");
+    }
+
+    #[test]
+    fn a_failed_download_is_named_without_its_password() {
+        let output =
+            "E: Failed to fetch https://ops:hunter2@mirror/Release 401\nE: Download Failed";
+        let explain = |has_proxy| explain_failure("node1", "its sources", output, has_proxy);
+
+        assert_eq!(
+            explain(false).message,
+            "node1: it can't read its sources: Failed to fetch https://***@mirror/Release 401"
+        );
+        assert!(explain(false).to_line().contains("set `kube_bundle`"));
+        assert!(explain(true).to_line().contains("`no_proxy`"));
     }
 }

@@ -215,4 +215,17 @@ mod tests {
             assert!(line.contains("`http_proxy`") && !line.contains("secret"));
         }
     }
+
+    #[test]
+    fn exceptions_with_only_spaces_between_them_are_refused() {
+        let variables = json!({ "http_proxy": "http://proxy:3128", "no_proxy": "a.corp b.corp" });
+
+        let why = build(&variables).expect_err("a refusal").message;
+
+        assert!(why.starts_with("w1: `no_proxy` is "), "{why}");
+        assert!(
+            why.ends_with("must be names and ranges with commas between them"),
+            "{why}"
+        );
+    }
 }

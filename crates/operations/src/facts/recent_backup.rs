@@ -125,7 +125,12 @@ mod tests {
         assert!(check_set("2026-12-01T09:59:59Z", true, DEFAULT_MAX_AGE * 2).is_ok());
 
         let unverified = check_set("2026-12-02T09:00:00Z", false, DEFAULT_MAX_AGE);
-        let hints = unverified.expect_err("not verified").hints;
+        let why = unverified.expect_err("not verified");
+        assert_eq!(
+            why.message,
+            "there is no verified backup of this cluster on the controller"
+        );
+        let hints = why.hints;
         assert!(hints[0].ends_with("backup drill etcd-1"), "{hints:?}");
     }
 }

@@ -237,4 +237,13 @@ mod tests {
         assert_eq!(paths.join(" "), expected);
         assert!(compare_documents(&own, &own).is_empty());
     }
+
+    #[test]
+    fn a_document_must_be_a_mapping() {
+        assert!(require_document(b"maxPods: 1", "config.yaml").is_ok());
+        for text in ["", "- maxPods", "maxPods: ["] {
+            let why = require_document(text.as_bytes(), "config.yaml").expect_err("a refusal");
+            assert_eq!(why.message, "config.yaml is not a YAML mapping");
+        }
+    }
 }

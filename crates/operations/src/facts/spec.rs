@@ -351,7 +351,8 @@ mod tests {
 
         let bare = ClusterSpec::from_variables(&json!({})).expect("a spec");
         assert_eq!(bare.endpoint.host_and_port(), "127.0.0.1:6443");
-        assert!(bare.require_version().is_err());
+        let refusal = bare.require_version().expect_err("no version");
+        assert_eq!(refusal.message, "the inventory has no `kube_version`");
     }
 
     #[test]
@@ -383,5 +384,39 @@ mod tests {
             let refusal = ClusterSpec::from_variables(&json!({ name: value })).expect_err(name);
             assert!(refusal.message.contains(name.trim_start_matches("cp2.")));
         }
+    }
+
+    #[test]
+    fn an_inventory_needs_control_plane_hosts() {
+        let cluster = TestCluster::with_inventory("[kube_node]\nnode4\n");
+        let refusal = ClusterSpec::read(&cluster.cx.site).expect_err("only a worker");
+        assert_eq!(
+            refusal.message,
+            "the inventory group 'kube_control_plane' is missing or empty"
+        );
+    }
+
+    #[test]
+    fn the_control_plane_hosts_must_agree_on_a_variable() {
+        let all = json!({ "dns_domain": "one.local", "cp2.dns_domain": "other.local" });
+        let refusal = ClusterSpec::from_variables(&all).expect_err("two domains");
+        assert_eq!(
+            refusal.message,
+            "`dns_domain` differs between cp1 and cp2, but a cluster has only one"
+        );
+    }
+
+    #[test]
+    fn flags_in_the_older_form_of_kubeadm_are_refused() {
+        let read = |flags: Json| {
+            let overrides = json!({ "etcd": { "local": { "extraArgs": flags } } });
+            ClusterSpec::from_variables(&json!({ "kubeadm_cluster_configuration": overrides }))
+        };
+
+        assert!(read(json!([{ "name": "v", "value": 2 }])).is_ok());
+        let why = read(json!({ "v": 2 })).expect_err("a mapping").message;
+        let expected =
+            r#".etcd.local.extraArgs` in the inventory is {"v":2}, but must be a list such as"#;
+        assert!(why.contains(expected), "{why}");
     }
 }

@@ -323,6 +323,7 @@ impl AddOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::PlantedState;
     use crate::test_cluster::{TestCluster, assert_plan};
 
     fn add(hosts: &[&str]) -> AddOptions {
@@ -360,6 +361,20 @@ mod tests {
         assert_plan(
             "add-control-plane",
             &cluster.draw_plan(&add(&["node3"]), &facts),
+        );
+    }
+
+    #[test]
+    fn a_member_is_not_added_together_with_other_hosts() {
+        let cluster = TestCluster::new();
+        let options = add(&["node4", "node3"]);
+
+        let text = PlantedState::new(&cluster.cx)
+            .refusal(|state| options.decide(&cluster.cx, state).map(drop));
+
+        assert!(
+            text.contains("node3 will be an etcd member, and members must be added one at a time"),
+            "{text}"
         );
     }
 }

@@ -202,6 +202,12 @@ mod tests {
     fn change_of_members_is_never_resumed() {
         let request = MemberChange::Remove("etcd3".to_owned()).into();
         let meta = record_of(&request, RunMode::default());
-        assert!(OperationRequest::from_record(&meta).is_err());
+        let why = OperationRequest::from_record(&meta)
+            .expect_err("a refusal")
+            .message;
+        assert!(
+            why.contains("run the command again, it skips completed steps"),
+            "{why}"
+        );
     }
 }

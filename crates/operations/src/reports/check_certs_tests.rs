@@ -76,3 +76,15 @@ fn differences_are_described_in_words() {
         ]
     );
 }
+
+#[tokio::test]
+async fn a_comparison_without_hosts_is_refused() {
+    let cluster = crate::test_cluster::TestCluster::new();
+
+    let compared = diff(&cluster.cx.site, &[], None).await;
+
+    assert_eq!(
+        compared.expect_err("a refusal").message,
+        "no host is selected"
+    );
+}

@@ -283,6 +283,8 @@ fn choose_bundle<'a>(
 mod tests {
     use super::BundleVersion::{Preferred, Required};
     use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
     use crate::tools::bundle::archive::tests::write_bundle;
 
     #[test]
@@ -311,5 +313,21 @@ mod tests {
         assert_eq!(choose(debian, Preferred("1.37.0")), Some("1.36.2"));
         assert_eq!(choose("debian 13 x86_64 apt", Preferred("1.35.1")), None);
         assert_eq!(choose("debian 12 aarch64 apt", Preferred("1.35.1")), None);
+    }
+
+    #[test]
+    fn a_host_without_apt_or_dnf_gets_no_bundle() {
+        let cluster = TestCluster::with_inventory("[kube_node]\nnode4 kube_bundle=/bundles\n");
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant(&["bundles", "/bundles"], Vec::<BundleArchive>::new());
+        state.plant_json(&["hosts", "node4", "platform"], serde_json::Value::Null);
+
+        let host = "node4".to_owned();
+        let text = state
+            .refusal(|state| find_bundle(&cluster.cx, &host, Required("1.35.1"), state).map(drop));
+        assert!(
+            text.contains("node4: bundles need a distribution with apt or dnf"),
+            "{text}"
+        );
     }
 }

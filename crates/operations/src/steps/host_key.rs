@@ -224,3 +224,33 @@ async fn confirm(cx: &RunContext, host: &str, consent: &KeyConsent) -> Result<()
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn a_run_refuses_a_key_that_nobody_has_confirmed() {
+        let cluster = TestCluster::new();
+        let key = UntrustedKey {
+            fingerprint: "SHA256:new".to_owned(),
+            algorithm: "ssh-ed25519".to_owned(),
+            known: vec!["SHA256:old ssh-ed25519".to_owned()],
+            is_revoked: false,
+        };
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant(&["hosts", "node4", "untrusted_key"], Some(key));
+
+        let text = state.refusal(|state| decide(&cluster.cx, "node4", state));
+
+        for part in [
+            "node4: its host key is not confirmed",
+            "SHA256:old",
+            "SHA256:new",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+    }
+}

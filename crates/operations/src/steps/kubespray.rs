@@ -195,6 +195,7 @@ fn find_file(dir: &Path, names: &[&str]) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::PlantedState;
 
     #[test]
     fn a_playbook_that_cannot_run_is_found_without_a_host() {
@@ -231,5 +232,24 @@ mod tests {
             let newest = checkout.read_versions().and_then(|all| all.last().copied());
             assert_eq!(newest, ReleaseVersion::parse("1.31.10"));
         }
+    }
+
+    #[test]
+    fn a_directory_without_the_playbooks_is_no_checkout() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().display();
+        let inventory = format!("[kube_node]\nnode4 kubespray_dir={path}\n");
+        let cluster = crate::test_cluster::TestCluster::with_inventory(&inventory);
+        let find =
+            |state: &ClusterState| KubesprayCheckout::for_host(&cluster.cx.site, "node4", state);
+
+        let text = PlantedState::new(&cluster.cx).refusal(find);
+        assert!(
+            text.contains(&format!("'{path}' is not a kubespray checkout")),
+            "{text}"
+        );
+
+        std::fs::write(dir.path().join("scale.yml"), "[]").expect("written");
+        assert_eq!(PlantedState::new(&cluster.cx).result(find).0, dir.path());
     }
 }

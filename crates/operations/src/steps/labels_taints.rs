@@ -215,6 +215,7 @@ impl NodeMarks {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_cluster::TestCluster;
     use serde_json::json;
 
     #[test]
@@ -259,5 +260,20 @@ mod tests {
         let bare: Node =
             serde_json::from_value(json!({ "metadata": { "name": "b" } })).expect("a node");
         assert!(!role.are_on(&bare) && NodeMarks::default().are_on(&bare));
+    }
+
+    #[test]
+    fn a_label_that_kubernetes_would_reject_is_refused() {
+        let read = |value: &str| {
+            let inventory = format!("[kube_node]\nnode4 node_labels=\"{{'disk': '{value}'}}\"\n");
+            let cluster = TestCluster::with_inventory(&inventory);
+            NodeMarks::default().with_inventory(&cluster.cx.site, "node4")
+        };
+
+        assert_eq!(read("ssd").expect("valid").labels["disk"], "ssd");
+        assert_eq!(
+            read("ssd/fast").expect_err("a refusal").message,
+            "node4: 'disk=ssd/fast' in `node_labels` or `node_taints` is not valid"
+        );
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::engine::{OperationError, WaitControl};
 use crate::facts::workloads::describe_unready_pod;
+use crate::hint::quote_value;
 use kopsrun_cluster::kube::{KubeClient, Pod, controller, is_ready, kubelet_version, pod_is_ready};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -113,7 +114,8 @@ pub(crate) async fn wait(
                     limit.as_secs()
                 ))
                 .hint(format!(
-                    "check journalctl -u kubelet on the node, and: kubectl describe node {name}"
+                    "check journalctl -u kubelet on the node, and: kubectl describe node {}",
+                    quote_value(name)
                 )));
             }
             Some(why) => {

@@ -309,3 +309,34 @@ async fn live_authorities(
     }
     Ok(live)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::certs::test_pki::make_authority_archive;
+    use crate::test_cluster::TestCluster;
+
+    #[tokio::test]
+    async fn a_ca_that_no_other_node_confirms_is_refused() {
+        let cluster = TestCluster::new();
+        let site = &cluster.cx.site;
+        let manifest = serde_json::json!({
+            "version": 1, "set": "20260101T000000Z", "taken": "2026-01-01T00:00:00Z",
+            "paths": [], "nodes": [make_authority_archive()],
+        });
+        let set = BackupSet {
+            dir: "set".into(),
+            manifest: serde_json::from_value(manifest).expect("a manifest"),
+            directory: site.backups.clone(),
+        };
+
+        let live = live_authorities(site, &set, "node1").await;
+
+        let text = live.expect_err("a refusal").to_line();
+        assert!(
+            text.contains("can't be compared with the cluster's CA"),
+            "{text}"
+        );
+        assert!(text.contains("--force-ca"), "{text}");
+    }
+}

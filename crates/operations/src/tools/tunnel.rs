@@ -130,6 +130,7 @@ pub async fn forward_connections(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::test_cluster::TestCluster;
 
     #[test]
     fn ends_are_named() {
@@ -139,6 +140,22 @@ mod tests {
         assert_eq!("[fd00::1]:80".parse(), address("fd00::1"));
         for wrong in ["node1", ":80", "node1:http", ""] {
             assert!(wrong.parse::<TunnelTarget>().is_err(), "{wrong}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_tunnel_needs_a_reachable_host() {
+        let cluster = TestCluster::with_unreachable_hosts();
+        for (end, expected) in [
+            (TunnelTarget::Api, "all control-plane hosts are unreachable"),
+            (
+                TunnelTarget::Etcd,
+                "all hosts in the group 'etcd' are unreachable",
+            ),
+        ] {
+            let dialer = open(&cluster.cx.site, &end).await;
+            let why = dialer.map(drop).expect_err("no host");
+            assert!(why.message.starts_with(expected), "{why}");
         }
     }
 }

@@ -107,6 +107,13 @@ pub(crate) fn list_kubeconfigs(machine: &MachineModel) -> Vec<String> {
         .collect()
 }
 
+/// Returns the IP addresses that [`READ`] has found in the holder's settings. The script also finds
+/// parts of passwords that look like an IPv6 address.
+fn parse_held_addresses(output: &str) -> BTreeSet<String> {
+    let held = output.lines().filter_map(|line| line.strip_prefix("held "));
+    held.filter(|text| is_ip(text)).map(str::to_owned).collect()
+}
+
 impl NodeRoute {
     pub(crate) async fn read(remote: &RemoteHost) -> Result<Self, OperationError> {
         let machine = read_machine(remote).await?;
@@ -144,11 +151,7 @@ impl NodeRoute {
                 "keepalived" => AddressHolder::Keepalived,
                 _ => AddressHolder::KubeVip,
             }),
-            // The script also finds parts of passwords that look like an IPv6 address.
-            held: all("held ")
-                .filter(|text| is_ip(text))
-                .map(str::to_owned)
-                .collect(),
+            held: parse_held_addresses(&text),
             kubeconfig: machine.kubelet_kubeconfig(),
             host: remote.name.clone(),
             kubelet,
@@ -427,4 +430,19 @@ pub(crate) async fn cluster_endpoint(kube: &KubeClient) -> Result<Option<String>
         .unwrap_or_default();
     let url = node::kubeconfig::value(&text, "server");
     Ok(url.filter(|url| host_and_port(url).is_some_and(|(host, _)| !is_loopback(&host))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bgp_password_is_not_taken_for_an_address() {
+        // The script prints the last two lines for kube-vip's peer `10.0.0.1:65000:c0ffee:false`.
+        let output = "holder kube-vip\nheld fd00::9\nheld 10.0.0.1\nheld 65000:c0ffee:fa\n";
+
+        let held: Vec<_> = parse_held_addresses(output).into_iter().collect();
+
+        assert_eq!(held, ["10.0.0.1", "fd00::9"]);
+    }
 }

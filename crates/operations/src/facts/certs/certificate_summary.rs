@@ -72,3 +72,20 @@ impl CertificateSummary {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::certs::test_pki::{TestCertificate, parse_block};
+
+    #[test]
+    fn a_recorded_summary_lacks_the_certificate() {
+        let block = parse_block(&TestCertificate::authority("ca", None).pem);
+        let live = CertificateSummary::from(block.certificate.expect("a certificate"));
+        assert!(live.require_whole().is_ok());
+
+        let recorded = CertificateSummary::deserialize(serde_json::json!(live)).expect("a summary");
+        let why = recorded.require_whole().expect_err("a failure");
+        assert_eq!(why.message, "a report has only a summary of 'CN=ca'");
+    }
+}

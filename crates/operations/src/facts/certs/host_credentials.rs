@@ -56,7 +56,7 @@ pub(crate) struct HostCredentials {
     /// The files of network add-ons and of users, and copies elsewhere. They are never written.
     pub(crate) foreign: CredentialFiles,
     /// Maps each path that a component's settings name to its path in `files`.
-    used: BTreeMap<String, String>,
+    pub(super) used: BTreeMap<String, String>,
 }
 
 impl HostCredentials {

@@ -199,3 +199,26 @@ pub(crate) fn is_older_pod(pod: &Pod, change: Timestamp) -> bool {
             .as_ref()
             .is_some_and(|created| created.0 <= change)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::certs::test_pki::make_authority_archive;
+
+    #[test]
+    fn an_archive_from_before_a_rotation_is_refused() {
+        let archive = make_authority_archive();
+        let check = |hash: Option<&str>| {
+            let files = [("/ca.crt".to_owned(), hash.map(str::to_owned))];
+            RotatedFiles(files.into()).check_archive(&archive)
+        };
+
+        assert!(check(Some("aa")).is_ok());
+        for hash in [Some("bb"), None] {
+            assert_eq!(
+                check(hash).expect_err("a refusal").message,
+                "a rotation has changed the CA /ca.crt since the backup of node1"
+            );
+        }
+    }
+}

@@ -273,6 +273,9 @@ impl DeclaredNodeFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::host_variables::HostVariables;
+    use crate::test_cluster::TestCluster;
+    use std::sync::Arc;
 
     fn explain<T>(result: Result<T, OperationError>) -> String {
         let why = result.err().expect("an error");
@@ -303,6 +306,11 @@ mod tests {
             ),
             (json!({ "targt": "etcd" }), "did you mean target"),
             (
+                json!({ "name": "etcd" }),
+                "unknown key 'name'; expected target, type, patch",
+            ),
+            (json!("etcd"), "expected the keys target, type, patch"),
+            (
                 json!({ "target": KUBELET_TARGET, "type": "json", "patch": [] }),
                 "expected a mapping",
             ),
@@ -324,13 +332,34 @@ mod tests {
                 "own keys",
             ),
             (json!({ "dest": "a", "content": "" }), "absolute"),
-            (json!({ "dest": "/a", "src": "a", "content": "" }), "either"),
-            (json!({ "dest": "/a", "src": "missing" }), "can't be read"),
+            (
+                json!({ "dest": "/a", "src": "a", "content": "" }),
+                "expected either `src` or `content`",
+            ),
+            (
+                json!({ "dest": "/a", "src": "missing" }),
+                "missing can't be read: No such file",
+            ),
         ] {
             let text = explain(parse_file(&entry, |src| {
                 Path::new("/nonexistent").join(src)
             }));
             assert!(text.contains(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn two_files_with_one_destination_are_refused() {
+        let mut cluster = TestCluster::new();
+        let site = &mut cluster.cx.site;
+        site.variables = HostVariables::new(Arc::new(|_, name| {
+            let files = ["/a", "/b", "/b/../a"].map(|dest| json!({ "dest": dest, "content": "" }));
+            Ok((name == FILES).then(|| json!(files)))
+        }));
+
+        assert_eq!(
+            explain(DeclaredNodeFiles::read(site, "node1", true, &Json::Null)),
+            "node1: item 3 of `kube_control_plane_files`: an earlier item has the same `dest`"
+        );
     }
 }

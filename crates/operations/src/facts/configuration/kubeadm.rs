@@ -204,4 +204,15 @@ mod tests {
         );
         assert_eq!(why.hints, ["did you mean anonymous?"]);
     }
+
+    #[test]
+    fn wrong_value_is_reported_under_its_variable() {
+        let why = explain_invalid(
+            r#"error unmarshaling configuration schema.GroupVersionKind{Group:"kubelet.config.k8s.io", Version:"v1beta1", Kind:"KubeletConfiguration"}: json: cannot unmarshal string"#,
+        );
+        assert_eq!(
+            why.message,
+            "kubeadm refuses `kubelet_configuration`: json: cannot unmarshal string"
+        );
+    }
 }

@@ -130,6 +130,10 @@ mod tests {
 
         assert_eq!(list_silent_voters(&view, &[3]), Ok(vec![3]));
         let refusal = list_silent_voters(&view, &[1]).expect_err("etcd3 is only down");
-        assert!(refusal.message.contains("etcd3 doesn't answer"));
+        assert!(
+            refusal
+                .message
+                .contains("etcd3 doesn't answer, so its data can't be compared")
+        );
     }
 }

@@ -4,6 +4,7 @@
 use crate::engine::OperationError;
 use crate::engine::tagged_playbook::vars;
 use crate::facts::machine::refuse_obstacles;
+use crate::hint::quote_value;
 use indexmap::IndexMap;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::RemoteHost;
@@ -228,7 +229,7 @@ impl EtcdService {
         }
         format!(
             "read the etcd log on the hosts: journalctl -u {}",
-            self.unit().trim_end_matches(".service")
+            quote_value(self.unit().trim_end_matches(".service"))
         )
     }
 

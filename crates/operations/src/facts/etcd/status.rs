@@ -297,3 +297,21 @@ pub(crate) async fn open_through_hosts(
     etcd.closed = unreachable.chain(unusable).collect();
     Ok(etcd)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_login_of_a_closed_host_is_not_recorded() {
+        let closed = ClosedEtcdHost {
+            host: "node1".to_owned(),
+            reason: Some("hunter2@node1: permission denied".to_owned()),
+            lacks_certificate: false,
+        };
+
+        let text = serde_json::to_string(&closed).expect("JSON");
+
+        assert!(!text.contains("hunter2"), "{text}");
+    }
+}

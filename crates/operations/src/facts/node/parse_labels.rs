@@ -52,11 +52,11 @@ pub(crate) fn is_valid(key: &str, value: &str) -> bool {
 pub fn taints(now: &[NodeTaint], words: &[String]) -> Result<Vec<NodeTaint>, OperationError> {
     let mut taints = now.to_vec();
     for word in words {
-        let (word, is_removal) = match word.strip_suffix('-') {
-            Some(word) => (word, true),
+        let (taint, is_removal) = match word.strip_suffix('-') {
+            Some(taint) => (taint, true),
             None => (word.as_str(), false),
         };
-        let (pair, effect) = word.split_once(':').unwrap_or((word, ""));
+        let (pair, effect) = taint.split_once(':').unwrap_or((taint, ""));
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
         let known = EFFECTS.contains(&effect) || is_removal && effect.is_empty();
         if key.is_empty() || !known {
@@ -116,7 +116,8 @@ mod tests {
             "a=1:NoSchedule"
         );
         for wrong in ["a", "a=1", "a:Never", ":NoSchedule", "-"] {
-            assert!(change("", wrong).is_err(), "{wrong}");
+            let why = change("", wrong).expect_err(wrong);
+            assert_eq!(why.message, format!("'{wrong}' is not a valid taint"));
         }
     }
 
@@ -146,5 +147,12 @@ mod tests {
         assert_eq!(found["empty"].as_deref(), Some(""));
         assert_eq!(found["disk"], None);
         assert!(labels(&words("zone")).is_err() && labels(&words("=a")).is_err());
+    }
+
+    #[test]
+    fn a_label_needs_a_value_or_a_minus() {
+        assert!(labels(&words("disk=ssd zone-")).is_ok());
+        let why = labels(&words("disk")).expect_err("a refusal");
+        assert_eq!(why.message, "'disk' is not a valid label");
     }
 }

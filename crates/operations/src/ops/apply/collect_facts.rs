@@ -278,3 +278,26 @@ impl<'a> LiveCluster<'a> {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::{TestCluster, view_of};
+    use serde_json::json;
+
+    #[test]
+    fn nothing_is_compared_without_a_quorum() {
+        let cluster = TestCluster::new();
+        let plant_etcd = |health: &str| {
+            let mut state = PlantedState::new(&cluster.cx);
+            let etcd = json!({ "view": view_of(health), "configured_on": {} });
+            state.plant_json(&["etcd"], etcd);
+            state
+        };
+
+        plant_etcd("++-").result(|state| require_quorum(state).map(drop));
+        let text = plant_etcd("+--").refusal(|state| require_quorum(state).map(drop));
+        assert!(text.contains("etcd has lost its quorum"), "{text}");
+    }
+}

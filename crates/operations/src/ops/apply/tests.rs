@@ -6,14 +6,19 @@ use super::facts::{
     ComparedNode, DeclaredHost, DriftFacts, MachineFinding, MemberStanding, NodeHolder, SurplusHost,
 };
 use super::leaving_hosts::check_way;
-use super::node_marks::MarkChanges;
+use super::node_marks::{MarkChanges, read_declared};
 use super::plan::plan;
+use crate::engine::host_variables::HostVariables;
 use crate::facts::node::applied_marks::AppliedMarks;
 use crate::facts::node::parse_labels;
+use crate::facts::spec::ClusterSpec;
+use crate::state::PlantedState;
 use crate::steps::labels_taints::NodeMarks;
+use crate::test_cluster::TestCluster;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::quorum::VoterCount;
 use serde_json::json;
+use std::sync::Arc;
 
 /// Returns a host that has not joined yet. A name that begins with `cp` is a control-plane and etcd
 /// host.
@@ -154,7 +159,8 @@ fn a_dead_member_leaves_before_one_joins() {
     facts.voters = facts.voters.map(|all| VoterCount { healthy: 2, ..all });
     facts.hosts[0].member = Some(MemberStanding::Dead);
     facts.hosts.push(new_host("cp4"));
-    assert_refused(&facts, &prune(1), "cp4 can't join etcd");
+    let why = "cp4 can't join etcd while a member is unhealthy or a learner";
+    assert_refused(&facts, &prune(1), why);
     facts.delete_from_inventory("cp1").is_down = true;
     assert_eq!(steps(&facts, &prune(1)), "Remove cp1 (2/0); Join cp4 (3/1)");
 }
@@ -171,7 +177,7 @@ fn an_incomplete_inventory_prunes_nothing() {
         is_limited: true,
         ..prune(9)
     };
-    assert_refused(&facts, &limited, "--limit");
+    assert_refused(&facts, &limited, "--prune can't be used with --limit");
     facts.delete_from_inventory("cp3");
     assert_refused(&facts, &prune(9), "etcd would have 2 voters");
 }
@@ -288,4 +294,60 @@ fn a_node_cant_lead_its_removal_to_other_machines() {
     ] {
         assert!(!is_usable("w2", address, false), "{address}");
     }
+}
+
+#[test]
+fn no_healthy_member_leaves_while_another_is_dead() {
+    let mut facts = cluster();
+    facts.hosts.push(DeclaredHost {
+        name: "cp4".to_owned(),
+        ..facts.hosts[0].clone()
+    });
+    facts.delete_from_inventory("cp4");
+    facts.voters = facts.voters.map(|all| VoterCount { total: 4, ..all });
+    facts.hosts[0].member = Some(MemberStanding::Dead);
+
+    let why = "cp4 can't be removed: another member is unhealthy";
+    assert_refused(&facts, &prune(1), why);
+}
+
+#[test]
+fn no_cluster_is_created_with_no_create_or_a_limit() {
+    let cluster = TestCluster::new();
+    let spec = ClusterSpec::read(&cluster.cx.site).expect("a spec");
+    for (no_create, why) in [
+        (true, "--no-create is given"),
+        (false, "a cluster can't be created with --limit"),
+    ] {
+        let options = ApplyOptions {
+            no_create,
+            is_limited: !no_create,
+            ..ApplyOptions::default()
+        };
+        let text = PlantedState::new(&cluster.cx)
+            .refusal(|state| options.decide_creation(&cluster.cx, &spec, state).map(drop));
+        let expected = format!("the hosts have no complete cluster, and {why}");
+        assert!(text.contains(&expected), "{text}");
+    }
+}
+
+#[test]
+fn labels_and_taints_of_the_wrong_shape_are_refused() {
+    let read = |all: serde_json::Value| {
+        let mut site = TestCluster::new().cx.site.clone();
+        site.variables = HostVariables::new(Arc::new(move |_, name| Ok(all.get(name).cloned())));
+        read_declared(&site, "node4").map(drop)
+    };
+
+    assert_eq!(read(json!({ "node_labels": { "disk": "ssd" } })), Ok(()));
+    let labels = read(json!({ "node_labels": ["disk=ssd"] })).expect_err("a list");
+    assert_eq!(
+        labels.message,
+        "node4: `node_labels` in the inventory must be a mapping such as {disk: ssd}"
+    );
+    let taints = read(json!({ "node_taints": "gpu=yes:NoSchedule" })).expect_err("a string");
+    assert_eq!(
+        taints.message,
+        "node4: `node_taints` in the inventory must be a list such as ['gpu=yes:NoSchedule']"
+    );
 }

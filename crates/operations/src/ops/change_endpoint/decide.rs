@@ -215,10 +215,53 @@ impl EndpointContext {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::facts::certs::test_pki::make_credentials;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+    use kopsrun_cluster::machine::layout::KUBELET_KUBECONFIG;
 
     #[test]
     fn endpoint_must_be_an_address_with_a_port() {
         assert!(require_endpoint("api.example.org:6443").is_ok());
         assert!(require_endpoint("https://api.example.org:6443").is_err());
+    }
+
+    #[test]
+    fn a_kubeconfig_in_json_is_refused() {
+        let check = |text: &str| {
+            require_server_line("node1", &make_credentials(&[(KUBELET_KUBECONFIG, text)]))
+        };
+        assert!(check("clusters:\n- cluster:\n    server: https://lb:6443\n").is_ok());
+
+        let json = r#"{"clusters": [{"cluster": {"server": "https://lb:6443"}}]}"#;
+        let text = check(json).expect_err("a refusal").message;
+        assert!(
+            text.contains("has no line that begins with `server:`"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_load_balancer_that_ends_tls_is_refused() {
+        let cluster = TestCluster::new();
+        let context = EndpointContext {
+            cx: cluster.cx.clone(),
+            spec: ClusterSpec::read(&cluster.cx.site).expect("a spec"),
+            new: ("lb".to_owned(), 6443),
+            former: Default::default(),
+            nodes: BTreeMap::new(),
+            control_plane_ports: BTreeMap::new(),
+            proof: OnceLock::new(),
+        };
+        let mut state = PlantedState::new(&cluster.cx);
+        let key = ["hosts", "node4", "server_certificates", "lb", "6443"];
+        state.plant(&key, Some(b"shown".to_vec()));
+
+        state.result(|state| context.check_route(state.host("node4"), &[b"shown"]));
+        let text = state.refusal(|state| context.check_route(state.host("node4"), &[b"other"]));
+        assert!(
+            text.contains("node4 finds another certificate at lb:6443"),
+            "{text}"
+        );
     }
 }

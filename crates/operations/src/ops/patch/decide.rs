@@ -409,6 +409,10 @@ fn check_swap(host: ClusterHost<'_>) -> PlanResult<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+    use crate::test_objects::make_node;
+    use serde_json::json;
 
     #[test]
     fn a_named_package_must_be_plain_and_installed_somewhere() {
@@ -420,8 +424,24 @@ mod tests {
         let systems = [&SystemState::default(), &with_openssl];
 
         assert_eq!(check_package_names(&names("libstdc++6")), Ok(()));
-        assert!(check_package_names(&names("--force")).is_err());
+        let refusal = check_package_names(&names("--force")).expect_err("an option");
+        assert_eq!(refusal.message, "'--force' is not a valid package name");
         assert_eq!(require_installed(&names("openssl"), &systems), Ok(()));
         assert!(require_installed(&names("nginx"), &systems).is_err());
+    }
+
+    #[test]
+    fn a_spare_host_is_not_patched() {
+        let cluster = TestCluster::new();
+        let site = &cluster.cx.site;
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant_json(&["nodes"], json!([make_node("node4", json!({}))]));
+        let selected = ["node7", "node4"].map(str::to_owned);
+
+        let hosts = state.result(|state| select_hosts(site, &selected, state));
+        assert_eq!(hosts, ["node4"]);
+        let text = state.refusal(|state| select_hosts(site, &selected[..1], state));
+        let expected = "none of the selected hosts belongs to the cluster";
+        assert!(text.contains(expected), "{text}");
     }
 }

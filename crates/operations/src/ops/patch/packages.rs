@@ -116,3 +116,31 @@ impl HostPackages {
             .await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::host_variables::HostVariables;
+    use crate::test_cluster::TestCluster;
+    use std::sync::Arc;
+
+    #[test]
+    fn services_to_restart_must_be_a_list_of_plain_names() {
+        let read = |services: serde_json::Value| {
+            let all = json!({ "kopsrun_restart_services": services });
+            let mut site = TestCluster::new().cx.site.clone();
+            site.variables =
+                HostVariables::new(Arc::new(move |_, name| Ok(all.get(name).cloned())));
+            restartable_services(&site, "node4")
+        };
+
+        let patterns = read(json!(["nginx", "myapp@*"])).expect("patterns");
+        assert!(patterns.ends_with(" nginx myapp@*"), "{patterns}");
+        for wrong in [json!("nginx"), json!(["nginx; reboot"]), json!([""])] {
+            assert_eq!(
+                read(wrong).expect_err("a refusal").message,
+                "node4: kopsrun_restart_services is not a list of service names"
+            );
+        }
+    }
+}

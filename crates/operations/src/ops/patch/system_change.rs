@@ -333,3 +333,26 @@ impl NodeChange for SystemChange {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn a_change_that_cant_be_recorded_is_a_failure() {
+        let cluster = TestCluster::new();
+        let change = SystemChange {
+            options: PatchOptions::default(),
+            hosts: BTreeMap::new(),
+            report: Mutex::default(),
+            is_report_saved: false.into(),
+        };
+        let record = || change.record(&cluster.cx.run, "node4", |done| done.rebooted = true);
+
+        assert_eq!(record(), Ok(()));
+        std::fs::remove_dir_all(cluster.cx.run.dir()).expect("removed");
+        let why = record().expect_err("no directory").message;
+        assert!(why.starts_with("the report can't be written: "), "{why}");
+    }
+}

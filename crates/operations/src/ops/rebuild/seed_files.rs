@@ -305,6 +305,14 @@ pub(super) fn describe_omissions(
 mod tests {
     use super::super::configuration::tests::recorded_cluster;
     use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+    use crate::test_objects::make_backup_set;
+    use crate::tools::backup::unpacked_set::UnpackedSet;
+    use kopsrun_backup::{BackupSet, PlainFile};
+    use serde_json::json;
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
 
     #[test]
     fn keys_and_mounted_files_are_shared_and_nothing_else() {
@@ -337,5 +345,86 @@ mod tests {
                 "/srv/enc/keys.yaml".to_owned()
             )]
         );
+    }
+
+    /// Returns a set in which node1 and node2 have the same CAs and keys. The first file is `ca.crt`.
+    fn make_set_with_keys() -> BackupSet {
+        let paths: Vec<_> = KEYS
+            .split(' ')
+            .map(|name| format!("{KUBEADM_PKI}/{name}"))
+            .collect();
+        let paths: Vec<_> = paths.iter().map(String::as_str).collect();
+        make_backup_set(&["node1", "node2"], &paths)
+    }
+
+    #[test]
+    fn the_nodes_must_agree_on_the_keys() {
+        let check = |set: &BackupSet| {
+            let archives = set.manifest.control_planes(&[]);
+            require_same_keys(archives[0], &archives)
+        };
+        let mut set = make_set_with_keys();
+        assert!(check(&set).is_ok());
+
+        set.manifest.nodes[1].files[0].sha256 = "bb".to_owned();
+        assert_eq!(
+            check(&set).expect_err("two CAs").message,
+            "the control-plane nodes node1 and node2 have different keys in /etc/kubernetes/pki/ca.crt"
+        );
+    }
+
+    #[test]
+    fn no_cluster_is_rebuilt_with_an_expired_ca() {
+        let ca = json!({ "subject": "CN=ca", "issuer": "CN=ca", "not_after": "2027-01-01T00:00:00Z", "spki_sha256": "aa" });
+        let mut set = make_set_with_keys();
+        set.manifest.nodes[0].files[0].certificate =
+            Some(serde_json::from_value(ca).expect("a CA"));
+        let node = set.manifest.control_planes(&[])[0];
+        let check = |now: &str| require_keys(node, now.parse().expect("a time"));
+
+        assert!(check("2026-12-31T00:00:00Z").is_ok());
+        assert_eq!(
+            check("2027-01-02T00:00:00Z").expect_err("expired").message,
+            "the CA /etc/kubernetes/pki/ca.crt in the backup set has expired"
+        );
+    }
+
+    #[test]
+    fn a_file_that_the_set_lacks_must_be_on_every_new_machine() {
+        let cluster = TestCluster::new();
+        let set = make_set_with_keys();
+        let unpacked = UnpackedSet {
+            snapshot: PlainFile::create(&cluster.cx.site.backups)
+                .expect("a file")
+                .0,
+            files: BTreeMap::new(),
+            command: recorded_cluster().command,
+            documents: [None, None, None],
+            software: BTreeMap::new(),
+            images: BTreeMap::new(),
+            damaged_archives: Vec::new(),
+        };
+        let contents = SetContents {
+            snapshot_manifest: set.manifest.snapshot.clone().expect("a snapshot"),
+            set,
+            source_node: "node1".to_owned(),
+            unpacked: Arc::new(unpacked),
+            cluster: recorded_cluster(),
+            notes: Vec::new(),
+        };
+
+        let paths = vec!["/srv/enc/keys.yaml".to_owned()];
+        let key = format!("{paths:?}");
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant(
+            &["hosts", "cp1", "missing_paths", &key],
+            Vec::<String>::new(),
+        );
+        state.plant(&["hosts", "cp2", "missing_paths", &key], paths);
+
+        let spec = ClusterSpec::from_variables(&json!({})).expect("a spec");
+        let text = state.refusal(|state| require_named_files(&spec, &contents, state));
+        let expected = "needs /srv/enc/keys.yaml for --encryption-provider-config, but neither the backup set nor cp2 has it";
+        assert!(text.contains(expected), "{text}");
     }
 }

@@ -166,3 +166,55 @@ fn read_static_pod(files: &ArchivedFiles, name: &str) -> Result<StaticPod, Opera
     };
     parse_mapping(file.content.expose(), &format!("the manifest of {name}")).map(StaticPod)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_objects::make_backup_set;
+    use crate::tools::backup::unpacked_set::ArchivedFile;
+    use kopsrun_safe_types::secret::Secret;
+
+    #[test]
+    fn a_set_with_only_a_snapshot_rebuilds_nothing() {
+        assert!(require_snapshot(&make_backup_set(&["node1"], &[])).is_ok());
+
+        let why = require_snapshot(&make_backup_set(&[], &[])).expect_err("no keys");
+        assert!(
+            why.message
+                .contains("the nodes' keys, but cluster-1 has only one of them"),
+            "{why}"
+        );
+    }
+
+    #[test]
+    fn the_api_server_must_have_been_a_static_pod() {
+        let pod = make_backup_set(
+            &["node1"],
+            &["/etc/kubernetes/manifests/kube-apiserver.yaml"],
+        );
+        assert!(choose_source(&pod, &[]).is_ok());
+
+        let unit = make_backup_set(&["node1"], &["/etc/systemd/system/kube-apiserver.service"]);
+        let why = choose_source(&unit, &[]).expect_err("a unit");
+        let expected = "needs a kubeadm cluster with stacked etcd, and cluster-1 is not from one: no control-plane node";
+        assert!(why.message.contains(expected), "{why}");
+    }
+
+    #[test]
+    fn a_broken_manifest_in_the_set_is_refused() {
+        let read = |text: &str| {
+            let file = ArchivedFile {
+                content: Secret::new(text.as_bytes().to_vec()),
+                mode: 0o600,
+            };
+            let files = ArchivedFiles::from([(format!("{MANIFESTS}/kube-scheduler.yaml"), file)]);
+            read_static_pod(&files, "kube-scheduler").map(drop)
+        };
+
+        assert!(read("kind: Pod").is_ok());
+        assert_eq!(
+            read("kin").expect_err("truncated").message,
+            "the manifest of kube-scheduler in the backup set is not a YAML mapping"
+        );
+    }
+}

@@ -251,3 +251,20 @@ impl RecoverEtcdStep {
         back_up_survivor::start_again(&self.cx, &self.survivor).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn a_record_without_its_rescued_set_names_no_set() {
+        let cluster = TestCluster::new();
+        let why = read_set_name(&cluster.cx, cluster.cx.run.id()).expect_err("no set");
+        assert!(
+            why.message
+                .contains("doesn't have the name of the new backup set"),
+            "{why}"
+        );
+    }
+}

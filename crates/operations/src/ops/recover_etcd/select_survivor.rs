@@ -469,6 +469,8 @@ fn members(listed: &[ObservedMember], hosts: &[RestoreHost]) -> Vec<MemberThen> 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
 
     fn log(host: &str, cluster: u64, term: u64, index: u64) -> MemberLog<'_> {
         MemberLog {
@@ -492,10 +494,18 @@ mod tests {
         assert_eq!(furthest(&all, Some("c")).expect("a log").host, "c");
 
         let none = furthest(&[], None).expect_err("nobody");
+        assert_eq!(none.message, "no host has readable etcd data");
         assert!(none.hints[0].contains("kopsrun recover"));
+        let empty = furthest(&all, Some("d")).expect_err("no data");
+        assert_eq!(empty.message, "d has no readable etcd data");
+
         let two = [log("a", 1, 3, 900), log("b", 2, 4, 100)];
         let why = furthest(&two, None).expect_err("two clusters");
-        assert!(why.message.contains("of etcd cluster 2") && why.hints[0].contains("--from b"));
+        assert_eq!(
+            why.message,
+            "b has data of etcd cluster 2, but a has data of cluster 1"
+        );
+        assert!(why.hints[0].contains("--from b"));
     }
 
     #[test]
@@ -535,5 +545,70 @@ mod tests {
         let no_voter = choose(&all[..2], None).expect_err("no voter");
         assert!(no_voter.message.starts_with("b is a learner"), "{no_voter}");
         assert!(choose(&all, Some("b")).is_err());
+    }
+
+    #[test]
+    fn a_dead_member_must_be_fenced_and_a_quorum_is_left_alone() {
+        let cluster = PlantedState::load_cluster("units-two-dead");
+        let refuse = |fenced: Vec<String>| {
+            let options = RecoverEtcdOptions {
+                fenced,
+                ..RecoverEtcdOptions::default()
+            };
+            PlantedState::new(&cluster.cx)
+                .refusal(|state| select_survivor(&cluster.cx.site, &options, state).map(drop))
+        };
+
+        let text = refuse(Vec::new());
+        assert!(
+            text.contains("node3 is unreachable, and its etcd may still be running"),
+            "{text}"
+        );
+        assert!(text.contains("--fenced node3"), "{text}");
+
+        let text = refuse(vec!["node3".to_owned()]);
+        assert!(
+            text.contains("2 of 3 voters are healthy, so there is nothing to recover"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn disks_that_can_form_a_quorum_are_not_given_up() {
+        let logs = [log("a", 1, 1, 30), log("b", 1, 1, 20)];
+        assert!(require_too_few_disks(&KnownMembers::Count(5), &logs, "a").is_ok());
+
+        let why = require_too_few_disks(&KnownMembers::Count(3), &logs, "a").expect_err("2 of 3");
+        let text = why.to_line();
+        assert!(
+            text.contains("enough members for quorum still have their data (a, b)"),
+            "{text}"
+        );
+        assert!(text.contains("--from a"), "{text}");
+    }
+
+    #[test]
+    fn a_member_outside_the_group_must_be_fenced() {
+        let cluster = TestCluster::new();
+        let group = ["node1".to_owned()];
+        let members = [1, 7].map(|number| MemberThen {
+            name: format!("etcd{number}"),
+            id: String::new(),
+            peer_urls: vec![format!("https://10.0.0.{number}:2380")],
+            learner: false,
+            version: None,
+            raft_index: None,
+        });
+        let check = |fenced: &[String]| {
+            require_hosts_for_members(&cluster.cx.site, &group, &members, &[], fenced)
+        };
+
+        assert!(check(&["etcd7".to_owned()]).is_ok());
+        let text = check(&[]).expect_err("not fenced").to_line();
+        assert!(
+            text.contains("etcd member etcd7 is on no host of the inventory group"),
+            "{text}"
+        );
+        assert!(text.contains("add node7 to the group"), "{text}");
     }
 }

@@ -6,6 +6,8 @@ mod carry_out;
 mod certificates;
 mod fence_hosts;
 mod nodes;
+#[cfg(test)]
+mod tests;
 mod with_quorum;
 mod without_quorum;
 

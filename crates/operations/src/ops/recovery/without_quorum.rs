@@ -98,7 +98,7 @@ impl DisasterFacts<'_> {
     /// Returns the backup set with the highest revision if that is above `on_disk`, the revision of
     /// the best disk. Refuses if it is not certain that this set has the best data, so that the
     /// operator decides.
-    fn newer_backup(
+    pub(super) fn newer_backup(
         &self,
         on_disk: Option<i64>,
         notes: &mut Vec<String>,

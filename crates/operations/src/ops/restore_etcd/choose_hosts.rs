@@ -326,3 +326,29 @@ impl RestoreHost {
         self.machine.can_bump_revision = *can_bump_revision;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::PlantedState;
+    use crate::test_objects::make_backup_set;
+
+    #[test]
+    fn a_host_with_data_needs_etcd_settings_from_somewhere() {
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let site = &cluster.cx.site;
+        let set = make_backup_set(&["node1"], &[]);
+        let mut state = PlantedState::new(&cluster.cx);
+        let paths = r#"["/var/lib/etcd/member"]"#;
+        state.plant(
+            &["hosts", "node4", "missing_paths", paths],
+            Vec::<String>::new(),
+        );
+
+        let text = state.refusal(|state| choose_host(site, Some(&set), "node4", state).map(drop));
+        assert!(
+            text.contains("node4 has no etcd settings, and cluster-1 has none for it"),
+            "{text}"
+        );
+    }
+}

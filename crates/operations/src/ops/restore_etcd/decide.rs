@@ -428,3 +428,55 @@ pub(super) fn replaces_live_cluster(
     });
     Ok(!is_own_cluster)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+    use crate::test_objects::make_backup_set;
+
+    #[test]
+    fn a_set_with_only_certificates_is_not_restored() {
+        let cluster = TestCluster::new();
+        let mut set = make_backup_set(&["node1"], &[]);
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant(&["controller_set", "cluster-1"], Some(set.clone()));
+        set.manifest.snapshot = None;
+        state.plant(&["controller_set", "certs-1"], Some(set));
+
+        state.result(|state| require_set("cluster-1", state).map(drop));
+        let text = state.refusal(|state| require_set("certs-1", state).map(drop));
+        assert!(
+            text.contains("backup set certs-1 has no etcd snapshot"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_resumed_run_restores_only_what_was_confirmed() {
+        let begun = RestoreIntent {
+            set: "cluster-1".to_owned(),
+            token: "kopsrun-1".to_owned(),
+            members: Vec::new(),
+            bump: None,
+            revision: 1_000,
+        };
+        let cluster = TestCluster::new();
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant(&["restore_intent", "run", "1"], Some(begun.clone()));
+        state.result(|state| check_resumed_run("1", &begun, state));
+
+        // The restored cluster has served since, so a new restore needs a higher revision.
+        let later = RestoreIntent {
+            revision: 2_000,
+            ..begun
+        };
+        let text = state.refusal(|state| check_resumed_run("1", &later, state));
+        assert!(
+            text.contains("can't be resumed: etcd has had a quorum since"),
+            "{text}"
+        );
+        assert!(text.contains("restore etcd cluster-1 --plan"), "{text}");
+    }
+}

@@ -123,7 +123,11 @@ fn with_a_quorum_nothing_is_restored() {
     refused(
         &facts,
         &all,
-        &["has quorum: 2 of 3", "etcd3", "kopsrun replace-node"],
+        &[
+            "has quorum: 2 of 3 voters are healthy. A restore would lose everything written since the backup",
+            "etcd3",
+            "kopsrun replace-node",
+        ],
     );
 
     // The first member of kubeadm starts a new cluster if its data directory is empty.
@@ -162,9 +166,8 @@ fn single_member_that_came_back_empty_is_not_taken_for_healthy() {
         &facts,
         &RestoreOverrides::default(),
         &[
-            "restarted empty or from older data",
-            "3 keys at revision 5",
-            "40 keys at revision 100",
+            "the running etcd has restarted empty or from older data: it has 3 keys at revision 5",
+            "but cluster-1 has 40 keys at revision 100",
             "systemctl stop etcd",
         ],
     );
@@ -259,8 +262,7 @@ fn what_would_do_harm_is_refused() {
         &unreachable,
         &overrides,
         &[
-            "c is unreachable",
-            "may still be running: no route",
+            "c is unreachable, and its etcd may still be running: no route",
             "--fenced c",
         ],
     );
@@ -275,7 +277,10 @@ fn what_would_do_harm_is_refused() {
     refused(
         &with(|f| f.strangers.push("etcd9".to_owned())),
         &overrides,
-        &["etcd9", "no host of the inventory"],
+        &[
+            "etcd9 of the backed-up cluster is on no host of the inventory",
+            "--fenced etcd9",
+        ],
     );
     refused(
         &with(|f| f.machines.clear()),
@@ -290,7 +295,10 @@ fn what_would_do_harm_is_refused() {
     refused(
         &with(|f| f.machines[2].version = None),
         &overrides,
-        &["c has no etcd", "--programs"],
+        &[
+            "c has no etcd with etcdutl (or etcdctl before 3.6), and no other host can provide them",
+            "--programs",
+        ],
     );
     refused(
         &with(|f| f.machines[1].version = ReleaseVersion::parse("3.4.9")),
@@ -300,7 +308,7 @@ fn what_would_do_harm_is_refused() {
     refused(
         &with(|f| f.machines[1].free = Some(1 << 20)),
         &overrides,
-        &["b has 1 MiB free", "needs 66"],
+        &["b has 1 MiB free for the etcd data directory, but needs 66 MiB"],
     );
 }
 
@@ -313,6 +321,10 @@ fn rke_and_kubekey_remove_data_before_they_look_at_the_snapshot() {
     refused(
         &facts,
         &RestoreOverrides::default(),
-        &["is not verified", "backup drill cluster-1", "--unverified"],
+        &[
+            "is not verified: etcd may fail to start from it",
+            "backup drill cluster-1",
+            "--unverified",
+        ],
     );
 }

@@ -9,7 +9,7 @@ use crate::facts::api_resources::{ServedResource, encode_segment};
 use crate::facts::cluster_identity;
 use crate::facts::live_objects::{ObjectLocation, describe_deletion};
 use crate::facts::settings::to_text;
-use crate::hint::{suggest_command, suggest_options};
+use crate::hint::{quote_value, suggest_command, suggest_options};
 use crate::state::{ClusterState, PlanChecks, PlanResult, collect_all};
 use crate::tools::backup::drill::DrillPrograms;
 use crate::tools::backup::stored_objects::select::{DEFINITIONS, NAMESPACES};
@@ -143,7 +143,8 @@ fn check_namespace(
     ))
     .hint(suggest_options("if a restore or an administrator has made it, add", "--trust-namespace"))
     .hint(format!(
-        "otherwise find out whose it is, and delete it: kubectl get rolebindings,pods -o wide -n {namespace}"
+        "otherwise find out whose it is, and delete it: kubectl get rolebindings,pods -o wide -n {}",
+        quote_value(namespace)
     ))
     .into())
 }
@@ -355,4 +356,69 @@ fn describe_stale_token(
     Ok((!pods.is_empty()).then(|| {
         format!("the old tokens of {key} stay invalid; restart these pods afterwards: {pods}")
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ops::restore_objects::tests::make_object;
+    use crate::test_cluster::TestCluster;
+    use serde_json::json;
+
+    fn make_secret() -> SnapshotObject {
+        make_object("Secret", "db", json!({}), None).0
+    }
+
+    #[test]
+    fn an_unreadable_object_must_be_skipped_by_a_pattern_that_fits() {
+        let selected = SelectedObjects {
+            unreadable: vec![(make_secret().key, "no key decrypts it".to_owned())],
+            ..SelectedObjects::default()
+        };
+        assert!(check_readable(&selected, &["secrets".to_owned()]).is_ok());
+
+        let text = check_readable(&selected, &[])
+            .expect_err("not skipped")
+            .to_line();
+        assert!(
+            text.contains("secrets/db -n shop can't be read from the backup set: no key"),
+            "{text}"
+        );
+        assert!(text.ends_with("--skip secrets"), "{text}");
+
+        let why = check_readable(&selected, &["secrets/bd".to_owned()]).expect_err("a typo");
+        assert_eq!(
+            why.message,
+            "--skip secrets/bd matches none of the selected objects"
+        );
+    }
+
+    #[test]
+    fn an_object_is_not_restored_while_a_finalizer_holds_it() {
+        let cluster = TestCluster::new();
+        let secret = make_secret();
+        let mut live = json!({ "metadata": { "finalizers": ["example.org/keep"] } });
+        assert!(refuse_deletion(&cluster.cx, &secret, Some(&live)).is_ok());
+
+        live["metadata"]["deletionTimestamp"] = json!("2026-12-01T10:00:00Z");
+        let why = refuse_deletion(&cluster.cx, &secret, Some(&live)).expect_err("being deleted");
+        assert_eq!(
+            why.message,
+            "secrets/db -n shop is still being deleted: finalizer example.org/keep"
+        );
+    }
+
+    #[test]
+    fn the_cluster_must_serve_the_stored_api_version() {
+        let mut secret = make_secret();
+        let served = [secret.resource.clone()];
+        assert!(require_served(&secret, &served).is_ok());
+
+        secret.resource.api_version = "v1beta1".to_owned();
+        let why = require_served(&secret, &served).expect_err("a removed version");
+        assert_eq!(
+            why.message,
+            "the cluster doesn't serve v1beta1 Secret, which secrets/db -n shop needs"
+        );
+    }
 }

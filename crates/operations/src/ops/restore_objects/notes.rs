@@ -2,6 +2,7 @@
 
 use super::decide::{ObjectAction, ObjectDecisions};
 use crate::facts::settings::items;
+use crate::hint::quote_value;
 use crate::tools::backup::stored_objects::manifest::CreationStage;
 use crate::tools::backup::stored_objects::{ObjectRole, RECREATED, SelectedObjects};
 use crate::wording::{count_of, format_duration, list_some};
@@ -186,7 +187,7 @@ pub(super) fn advise_pods(decisions: &ObjectDecisions) -> Option<String> {
     let place = if namespaces.len() > 1 {
         "-A".to_owned()
     } else {
-        format!("-n {}", namespaces.first()?)
+        format!("-n {}", quote_value(namespaces.first()?))
     };
     Some(format!(
         "check that the pods start: kubectl get pods {place}"

@@ -9,7 +9,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, SharedStep};
 use crate::facts::live_objects::{self, ObjectUids, ObjectWrite};
 use crate::facts::settings::{items, to_text};
-use crate::hint::{suggest_command, suggest_options};
+use crate::hint::{quote_value, suggest_command, suggest_options};
 use crate::tools::backup::stored_objects::manifest::CreationStage;
 use crate::tools::backup::stored_objects::select::NAMESPACES;
 use crate::wording::{count_of, list_some};
@@ -445,8 +445,10 @@ async fn verify_objects(restore: &ObjectRestore) -> Result<String, OperationErro
             Ok((phase == "Bound").then_some(()).ok_or(phase))
         };
         let on_timeout = |phase| {
+            let object = quote_value(&format!("{}/{}", key.resource, key.name));
+            let namespace = quote_value(key.namespace.as_deref().unwrap_or_default());
             OperationError::new(format!("{key} is {phase}, and not bound to its volume"))
-                .hint(format!("see why: kubectl describe {key}"))
+                .hint(format!("see why: kubectl describe {object} -n {namespace}"))
         };
         restore
             .cx

@@ -15,7 +15,12 @@ type StoredAndLive = (SnapshotObject, Option<Json>);
 
 /// Returns a stored object and its live version. `live` holds the fields in which the live object
 /// differs, or is `None` if there is no live object.
-fn make_object(kind: &str, name: &str, mut body: Json, live: Option<Json>) -> StoredAndLive {
+pub(super) fn make_object(
+    kind: &str,
+    name: &str,
+    mut body: Json,
+    live: Option<Json>,
+) -> StoredAndLive {
     let plural = format!("{}s", kind.to_lowercase());
     let is_namespaced = kind != "PersistentVolume";
     merge_over(

@@ -152,3 +152,7 @@ fn map_hosts_by_name(
     }
     hosts
 }
+
+#[cfg(test)]
+#[path = "decide_tests.rs"]
+mod tests;

@@ -75,3 +75,34 @@ pub(super) fn find_keys(
     keys.retain(|key| key.purposes.iter().any(|purpose| is_wanted(*purpose)));
     Ok(keys)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::certs::host_keys::AuthorityExpiry;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn an_expired_ca_is_refused_unless_it_is_the_front_proxy_ca() {
+        let cluster = TestCluster::new();
+        let site = &cluster.cx.site;
+        let mut state = PlantedState::new(&cluster.cx);
+        for (host, purpose) in [
+            ("node1", KeyPurpose::FrontProxy),
+            ("node2", KeyPurpose::Etcd),
+        ] {
+            let expiry = AuthorityExpiry {
+                purpose,
+                name: purpose.describe().to_owned(),
+                not_after: jiff::Timestamp::UNIX_EPOCH,
+            };
+            state.plant(&["hosts", host, "authority_expiries"], vec![expiry]);
+        }
+
+        let hosts = ["node1", "node2"].map(str::to_owned);
+        state.result(|state| refuse_expired_authority(site, &hosts[..1], state));
+        let text = state.refusal(|state| refuse_expired_authority(site, &hosts, state));
+        assert!(text.contains("the etcd CA expired on 1970-01-01"), "{text}");
+    }
+}

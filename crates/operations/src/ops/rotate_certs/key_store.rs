@@ -224,3 +224,31 @@ pub(super) async fn generate_keys(
     };
     wanted.iter().map(read).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::certs::test_pki::{TestCertificate, make_credentials, parse_block};
+    use crate::test_cluster::TestCluster;
+    use futures::executor::block_on;
+
+    #[test]
+    fn nothing_is_issued_without_the_private_key_of_the_ca() {
+        let cluster = TestCluster::new();
+        let ca = TestCertificate::authority("ca", None);
+        let store = KeyStore::from_live_files([&make_credentials(&[("/ca.crt", &ca.pem)])]);
+        let authority = parse_block(&ca.pem);
+        let leaf = parse_block(&TestCertificate::leaf("node1", &ca).pem);
+        let template = leaf.as_leaf().expect("a leaf");
+
+        let site = &cluster.cx.site;
+        let key = &leaf.public_key;
+        let issued = store.issue_certificate(site, &authority, template, key, template.not_after);
+
+        let text = block_on(issued).expect_err("a refusal").message;
+        assert!(
+            text.contains("of the CA that has to sign 'CN=node1'"),
+            "{text}"
+        );
+    }
+}

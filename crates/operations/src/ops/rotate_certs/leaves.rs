@@ -19,7 +19,7 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::IssuedCertificate;
 use kopsrun_safe_types::foreign::JoinName;
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The directory that holds the new keys of a host until they are installed.
 pub(super) const PENDING_KEYS: &str = concat!(DIRECTORY, "/pending");
@@ -34,6 +34,18 @@ impl PendingLeaf<'_> {
     /// Returns the path of the new key. Certificates that shared a key also share the new one.
     fn key_path(&self) -> String {
         format!("{PENDING_KEYS}/{:.16}", self.old.block.key_hash())
+    }
+
+    /// Reads the certificate from the external CA. Refuses one that can't replace this one.
+    fn read_answer(&self, path: &Path, key: &NewKey) -> Result<PemBlock, OperationError> {
+        let refusal =
+            |fault: &str| OperationError::new(format!("{} can't be used: {fault}", path.display()));
+        let first = read_pem_file(path)?.into_iter().next();
+        let certificate = first.ok_or_else(|| refusal("it has no PEM text"))?;
+        match self.find_fault(&certificate, key) {
+            Some(fault) => Err(refusal(fault)),
+            None => Ok(certificate),
+        }
     }
 
     /// Returns why a certificate from the external CA can't replace this one, or `None` if it can.
@@ -205,17 +217,7 @@ async fn exchange_request(
 ) -> Result<Option<PemBlock>, OperationError> {
     let answer = request.with_extension("crt");
     if answer.exists() {
-        let certificate = read_pem_file(&answer)?.into_iter().next();
-        return match certificate
-            .as_ref()
-            .map_or(Some("it has no PEM text"), |new| leaf.find_fault(new, key))
-        {
-            Some(fault) => Err(OperationError::new(format!(
-                "{} can't be used: {fault}",
-                answer.display()
-            ))),
-            None => Ok(certificate),
-        };
+        return leaf.read_answer(&answer, key).map(Some);
     }
 
     let unsigned = leaf
@@ -232,4 +234,50 @@ async fn exchange_request(
         OperationError::new(format!("{} can't be written: {error}", request.display()))
     })?;
     Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::certs::test_pki::{TestCertificate, describe_rotation, parse_block};
+
+    #[test]
+    fn an_answer_must_be_from_the_new_ca_and_for_the_requested_key() {
+        let [old, new] = ["old", "new"].map(|name| TestCertificate::authority(name, None));
+        let [installed, right, other] =
+            [&old, &new, &new].map(|ca| TestCertificate::leaf("node1", ca));
+        let key = NewKey::from_pair(rcgen::KeyPair::from_pem(&right.key).expect("a key"));
+        let rotation = describe_rotation(&old, &new);
+        let block = parse_block(&installed.pem);
+        let leaf = PendingLeaf {
+            change: KeySuccession {
+                key: &rotation,
+                is_back: false,
+            },
+            template: block.certificate.clone().expect("a certificate"),
+            old: OutdatedLeaf {
+                path: "/node1.crt".to_owned(),
+                block,
+                key: Ok(parse_block(&installed.key)),
+            },
+        };
+
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        let answer = |pem: &str| {
+            std::fs::write(file.path(), pem).expect("written");
+            leaf.read_answer(file.path(), &key)
+        };
+        assert!(answer(&right.pem).is_ok());
+        for (pem, expected) in [
+            (String::new(), "can't be used: it has no PEM text"),
+            (installed.pem, "can't be used: another CA has signed it"),
+            (
+                other.pem,
+                "can't be used: it has another key than the request",
+            ),
+        ] {
+            let text = answer(&pem).expect_err("a refusal").message;
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 }

@@ -330,3 +330,37 @@ pub(super) fn extend_authority(
         ..key.clone()
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::facts::certs::test_pki::TestCertificate;
+
+    #[test]
+    fn a_supplied_file_must_have_a_valid_ca() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("ca.crt");
+        let explain = || {
+            SuppliedAuthority::read(&path, None)
+                .err()
+                .expect("a refusal")
+                .message
+        };
+        assert!(explain().contains("ca.crt can't be read: No such file"));
+
+        let authority = TestCertificate::authority("ca", None);
+        let leaf = TestCertificate::leaf("node1", &authority);
+        let expired = TestCertificate::expired_authority("ca");
+        for (pem, expected) in [
+            (leaf.pem, "ca.crt must begin with the certificate of a CA"),
+            (expired.pem, "ca.crt is valid only from 1975"),
+        ] {
+            std::fs::write(&path, pem).expect("written");
+            let text = explain();
+            assert!(text.contains(expected), "{text}");
+        }
+
+        std::fs::write(&path, authority.pem).expect("written");
+        assert!(SuppliedAuthority::read(&path, None).is_ok());
+    }
+}

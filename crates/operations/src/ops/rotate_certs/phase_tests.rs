@@ -1,32 +1,9 @@
 use super::*;
 use crate::facts::certs::credential_file::{format_sections, parse_sections};
 use crate::facts::certs::host_credentials::CredentialFile;
-use crate::facts::certs::test_pki::{TestCertificate, host_files};
+use crate::facts::certs::test_pki::{TestCertificate, describe_rotation, parse_block, parse_files};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-
-fn parse_block(pem: &str) -> PemBlock {
-    PemBlock::parse_all(pem.as_bytes()).remove(0)
-}
-
-fn parse_files(files: &[(&str, &str)]) -> CredentialFiles {
-    host_files(files)
-        .into_iter()
-        .map(|(path, file)| (path, CredentialFile::parse(file)))
-        .collect()
-}
-
-fn describe_rotation(old: &TestCertificate, new: &TestCertificate) -> RotatedKey {
-    RotatedKey {
-        purposes: [KeyPurpose::Kubernetes].into(),
-        old: parse_block(&old.pem),
-        new: parse_block(&new.pem),
-        cross: None,
-        ancestors: Vec::new(),
-        trust_paths: ["/ca.crt".to_owned()].into(),
-        client_name: String::new(),
-    }
-}
 
 fn list_names(file: &CredentialFile) -> String {
     file.blocks()

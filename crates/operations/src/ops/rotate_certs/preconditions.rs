@@ -10,7 +10,7 @@ use crate::engine::{OperationError, groups};
 use crate::facts::certs::credential_file::PemBlock;
 use crate::facts::certs::host_credentials::{HostCredentials, find_private_key};
 use crate::facts::certs::host_keys::{SIGNING_KEY_FLAG, list_etcd_instances};
-use crate::facts::certs::rotation::{KeyPurpose, advise_finishing};
+use crate::facts::certs::rotation::{KeyPurpose, RotatedKey, advise_finishing};
 use crate::facts::etcd::{events, host_members};
 use crate::facts::machine::refuse_obstacles;
 use crate::facts::node;
@@ -65,6 +65,36 @@ impl RotateContext {
         self.state().store.find_key(change.successor()).is_some()
     }
 
+    /// Refuses a CA from `--ca-cert` that can't replace the selected keys.
+    fn check_supplied(&self, keys: &[RotatedKey]) -> Result<(), OperationError> {
+        let Some(supplied) = &self.supplied else {
+            return Ok(());
+        };
+        let [key] = keys else {
+            return Err(OperationError::new(
+                "--ca-cert replaces one CA, but several keys are selected",
+            )
+            .hint("name one CA with --only"));
+        };
+
+        let name = key.describe();
+        if key.old.certificate.is_none() {
+            let why = format!("--ca-cert can't replace {name}, which is no CA");
+            return Err(OperationError::new(why));
+        }
+        if supplied.certificate.has_same_key(&key.old) {
+            let why = format!("--ca-cert must be another CA than {name}");
+            return Err(OperationError::new(why));
+        }
+        if !self.is_first_run() && !supplied.certificate.has_same_key(&key.new) {
+            return Err(OperationError::new(
+                "a rotation to another CA than --ca-cert is under way",
+            )
+            .hint(advise_finishing()));
+        }
+        Ok(())
+    }
+
     /// Refuses options that don't fit the keys. Returns notes for the plan.
     pub(super) fn check_keys(
         &self,
@@ -83,26 +113,7 @@ impl RotateContext {
                 "kopsrun certs rotate --commit",
             )));
         }
-        if let Some(supplied) = &self.supplied {
-            let [key] = &state.record.keys[..] else {
-                return Err(OperationError::new(
-                    "--ca-cert replaces one CA, but several keys are selected",
-                )
-                .hint("name one CA with --only"));
-            };
-            if key.old.certificate.is_none() || supplied.certificate.has_same_key(&key.old) {
-                return Err(OperationError::new(format!(
-                    "--ca-cert must be another CA than {}",
-                    key.describe()
-                )));
-            }
-            if !self.is_first_run() && !supplied.certificate.has_same_key(&key.new) {
-                return Err(OperationError::new(
-                    "a rotation to another CA than --ca-cert is under way",
-                )
-                .hint(advise_finishing()));
-            }
-        }
+        self.check_supplied(&state.record.keys)?;
         if options.restart_pods && state.record.find_key(KeyPurpose::Kubernetes).is_none() {
             return Err(OperationError::new(
                 "--restart-pods is only for a rotation of the Kubernetes CA",
@@ -282,7 +293,7 @@ impl RotateContext {
     }
 
     /// Refuses a host whose files or components the steps could not change.
-    fn check_host(&self, host: &HostCredentials, has_openssl: bool) -> Result<(), OperationError> {
+    fn check_host(&self, host: &HostCredentials) -> Result<(), OperationError> {
         let name = &host.name;
         let state = self.state();
         let refusal = |why| OperationError::new(format!("{name}: {why}"));
@@ -297,7 +308,7 @@ impl RotateContext {
                 "{path} has a certificate or key that is not base64 on one line"
             )));
         }
-        if !has_openssl {
+        if !host.machine.has_openssl {
             return Err(
                 refusal("openssl is missing, and makes the new keys".to_owned())
                     .hint("install openssl on that host"),
@@ -358,9 +369,8 @@ impl RotateContext {
         state: &ClusterState,
     ) -> PlanResult<Vec<String>> {
         let dependents = collect_all(self.list_hosts().map(|name| {
-            let has_openssl = state.host(name).has_openssl();
             let host = state.host(name).credentials()?;
-            self.check_host(host, has_openssl?)?;
+            self.check_host(host)?;
             if is_commit_due {
                 self.require_new_keys(host, state)?;
             }

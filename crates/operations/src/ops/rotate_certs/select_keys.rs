@@ -83,7 +83,7 @@ pub(super) fn select_keys<'a>(
 pub(super) fn check_site(site: &ClusterSite) -> Result<(), OperationError> {
     if site.kubeconfig.is_some() {
         return Err(OperationError::new(
-            "--kubeconfig can't be used here: its credentials would end on the way",
+            "--kubeconfig can't be used here: its credentials may stop working during the run",
         ));
     }
     groups::require_etcd_hosts(site)?;

@@ -197,8 +197,8 @@ mod tests {
     use kopsrun_cluster::machine::ComponentConfig;
     use kopsrun_safe_types::secret::Secret;
 
-    fn find_refusal(providers: &str, flags: &[(&str, &str)]) -> Option<String> {
-        let text = format!("resources: [{{resources: [secrets], providers: [{providers}]}}]");
+    fn find_refusal(resource: &str, providers: &str, flags: &[(&str, &str)]) -> Option<String> {
+        let text = format!("resources: [{{resources: [{resource}], providers: [{providers}]}}]");
         let file = InstalledKeys {
             path: "/keys".to_owned(),
             found: HostFile {
@@ -229,11 +229,25 @@ mod tests {
     #[test]
     fn keys_in_a_kms_and_values_under_another_prefix_are_refused() {
         let own = "{aescbc: {keys: [{name: a, secret: b}]}}";
-        assert_eq!(find_refusal(own, &[("etcd-prefix", "/registry")]), None);
+        assert_eq!(
+            find_refusal("secrets", own, &[("etcd-prefix", "/registry")]),
+            None
+        );
 
-        let prefix = find_refusal(own, &[("etcd-prefix", "/other")]);
+        let prefix = find_refusal("secrets", own, &[("etcd-prefix", "/other")]);
         assert!(prefix.expect("a refusal").contains("--etcd-prefix"));
-        let kms = find_refusal("{kms: {name: vault}}", &[]);
-        assert!(kms.expect("a refusal").contains("KMS plugin"));
+        let kms = find_refusal("secrets", "{kms: {name: vault}}", &[]);
+        assert!(
+            kms.expect("a refusal")
+                .contains("so its keys are rotated in the KMS")
+        );
+    }
+
+    #[test]
+    fn a_file_that_only_exempts_resources_is_refused() {
+        assert_eq!(find_refusal("secrets", "{identity: {}}", &[]), None);
+
+        let text = find_refusal("configmaps", "{identity: {}}", &[]).expect("a refusal");
+        assert_eq!(text, "node1: /keys names no resource to encrypt");
     }
 }

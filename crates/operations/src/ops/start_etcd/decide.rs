@@ -217,6 +217,10 @@ mod tests {
             "a removed member"
         );
         let few = check_majority(&KnownMembers::Count(4), disks([1, 2])).expect_err("2 of 4");
-        assert!(few.message.contains("3 are needed") && few.hints[0].contains("recover"));
+        assert_eq!(
+            few.message,
+            "only 2 of 4 voters are reachable and have their data; 3 are needed for quorum"
+        );
+        assert!(few.hints[0].contains("recover"));
     }
 }

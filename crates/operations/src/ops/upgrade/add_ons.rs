@@ -115,7 +115,11 @@ mod tests {
             decide(&edited, "1.34.3", false).map(|phases| phases.len()),
             Ok(1)
         );
-        assert!(decide(&edited, "1.31.9", false).is_err());
+        let refusal = decide(&edited, "1.31.9", false).expect_err("no phases");
+        assert_eq!(
+            refusal.message,
+            "kube-proxy was edited by kubectl-edit, and kubeadm v1.31.9 would undo that"
+        );
         assert_eq!(decide(&edited, "1.31.9", true), Ok(Vec::new()));
     }
 }

@@ -114,8 +114,9 @@ pub(super) fn find_targets(
     let hosts: Vec<_> = nodes.iter().map(|node| node.host.as_str()).collect();
     options.check_hosts(site, &hosts, |host| {
         let reachable = state.host(host).require_reachable();
-        reachable.map_refusals(|why| {
-            OperationError::new(format!("{host} is unreachable: {}", why.message))
+        reachable.map_refusals(|why| OperationError {
+            message: format!("{host} is unreachable: {}", why.message),
+            hints: why.hints,
         })
     })?;
 

@@ -334,3 +334,36 @@ impl ClusterUpgrade<'_> {
         trial::plan_trial(self.cx, &hosts, &id, &version, change, self.state)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ops::upgrade::refusal_tests::{make_kubespray, make_targets};
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn etcd_is_not_upgraded_beside_kubespray() {
+        let cluster = TestCluster::new();
+        let targets = make_targets(make_kubespray());
+        let options = UpgradeOptions {
+            etcd_programs: vec!["/etcd-3.6.5".into()],
+            ..UpgradeOptions::default()
+        };
+
+        let text = PlantedState::new(&cluster.cx).refusal(|state| {
+            let upgrade = ClusterUpgrade {
+                cx: &cluster.cx,
+                state,
+                options: options.clone(),
+                facts: UpgradeFacts::default(),
+                plan: UpgradePlan::default(),
+                targets: targets.clone(),
+                to: ReleaseVersion::default(),
+            };
+            Ok(upgrade.check_etcd_of_kubespray()?)
+        });
+        let expected = "kubespray upgrades etcd itself and could downgrade it again";
+        assert!(text.contains(expected), "{text}");
+    }
+}

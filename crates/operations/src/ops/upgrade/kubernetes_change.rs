@@ -5,7 +5,7 @@ use super::provisioner::PackageChoices;
 use super::provisioner::{SoftwareTarget, UpgradePart, kubespray_rollback_refusal};
 use super::{follow_step, package_sources, programs, route};
 use crate::engine::groups;
-use crate::engine::{OperationError, RunContext, SharedStep};
+use crate::engine::{RunContext, SharedStep};
 use crate::facts::node::api;
 use crate::facts::urls::hide_login;
 use crate::hint::{OperatorHint, suggest_command};
@@ -283,9 +283,7 @@ impl NodeChange for KubernetesChange {
             let planned = self
                 .targets()
                 .find(|planned| planned.node.host == target.host);
-            let planned = planned.ok_or_else(|| {
-                OperationError::new(format!("{} is not in the plan", target.host))
-            })?;
+            let planned = planned.expect("the steps are made from these targets");
             let provisioner = &planned.provisioner;
 
             let mut first = false;

@@ -100,7 +100,12 @@ fn the_way_back_goes_one_step() {
     let far = [seen("a", Some(37), 37, false), seen("w", None, 36, true)];
     assert!(check_skew(version(34), &far, true).is_ok());
     assert!(check_skew(version(33), &far, true).is_err());
-    assert!(check_skew(version(22), &nodes(20), true).is_err());
+
+    let why = check_skew(version(22), &nodes(20), true).expect_err("an upgrade");
+    assert_eq!(
+        why.message,
+        "the API server on a runs v1.21.2: --back needs an older version, but v1.22.2 is newer"
+    );
     let why = check_skew(version(20), &nodes(20), false).expect_err("a downgrade");
     assert!(why.hints.iter().any(|hint| hint.contains("--back")));
 }
@@ -118,6 +123,10 @@ fn etcd_version_is_checked_and_its_upgrade_path_named() {
     assert!(check_etcd(22, 4, 23).is_ok_and(|note| note.is_some_and(|n| n.contains("3.5"))));
     assert_eq!(check_etcd(33, 5, 11), Ok(None));
     let why = check_etcd(33, 4, 30).expect_err("too old");
+    assert_eq!(
+        why.message,
+        "Kubernetes v1.33.2 needs etcd 3.5.11 or newer, but the cluster runs 3.4.30"
+    );
     assert!(
         why.hints[0].ends_with("upgrade etcd to 3.5.11 or newer"),
         "{why:?}"

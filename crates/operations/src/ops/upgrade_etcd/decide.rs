@@ -314,12 +314,120 @@ fn choose_route(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::test_cluster::view_of;
+    use crate::ops::upgrade_etcd::whole_plan_tests::{make_member, version};
+    use crate::state::PlantedState;
+    use crate::test_cluster::{TestCluster, view_of};
+    use serde_json::json;
+
+    /// Returns an upgrade of three members with etcd 3.5.21, for which 3.5.32 and 3.6.5 are given.
+    fn make_upgrade(cluster: &TestCluster) -> EtcdUpgrade {
+        let releases = ["3.5.32", "3.6.5"].map(|text| (version(text), EtcdRelease::default()));
+        EtcdUpgrade {
+            cx: cluster.cx.clone(),
+            members: [1, 2, 3].map(make_member).into(),
+            releases: releases.into(),
+            limit: std::time::Duration::ZERO,
+            events: None,
+        }
+    }
 
     #[test]
     fn at_most_one_member_may_be_down() {
         assert!(check_health(&view_of("++++-")).is_ok());
         let refusal = check_health(&view_of("+++--")).expect_err("two are down");
         assert!(refusal.message.contains("members that are down"));
+    }
+
+    #[test]
+    fn a_directory_without_the_programs_is_refused() {
+        let cluster = TestCluster::new();
+        let dir = tempfile::tempdir().expect("a directory");
+        let options = EtcdUpgradeOptions {
+            programs: vec![dir.path().to_owned()],
+            ..EtcdUpgradeOptions::default()
+        };
+
+        let text = PlantedState::new(&cluster.cx)
+            .refusal(|state| list_releases(&options, state).map(drop));
+        let expected = "must contain etcd, etcdctl and etcdutl binaries for Linux";
+        assert!(text.contains(expected), "{text}");
+    }
+
+    #[test]
+    fn an_image_is_no_release_for_systemd_services() {
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let options = EtcdUpgradeOptions {
+            images: vec!["registry.k8s.io/etcd:3.5.32-0".to_owned()],
+            ..EtcdUpgradeOptions::default()
+        };
+
+        let text = PlantedState::new(&cluster.cx)
+            .refusal(|state| decide_newest(&cluster.cx, &options, None, state).map(drop));
+        let expected = "none of the given etcd releases can be installed on all members";
+        assert!(text.contains(expected), "{text}");
+    }
+
+    #[test]
+    fn a_program_that_belongs_to_a_package_is_not_replaced() {
+        const PROGRAM: &str = "/usr/local/bin/etcd";
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let options = EtcdUpgradeOptions {
+            to: Some("3.5.32".to_owned()),
+            programs: vec!["/release".into()],
+            ..EtcdUpgradeOptions::default()
+        };
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant(&["etcd_release_in", "/release"], Some(version("3.5.32")));
+        for host in ["node1", "node2", "node3"] {
+            let settings = ["hosts", host, "etcd_settings_text", "/etc/etcd.env"];
+            state.plant(&settings, String::new());
+            state.plant(&["hosts", host, "is_etcd_binary", PROGRAM], true);
+            let owners = ["hosts", host, "owning_packages", PROGRAM];
+            state.plant_json(&owners, json!(["etcd-server"]));
+        }
+
+        let text = state.refusal(|state| decide(&cluster.cx, &options, state).map(drop));
+        assert!(
+            text.contains("etcd 3.5.32 can't be installed yet"),
+            "{text}"
+        );
+        let expected = format!("node3: {PROGRAM} belongs to a package");
+        assert!(text.contains(&expected), "{text}");
+    }
+
+    #[test]
+    fn a_member_that_is_newer_than_the_goal_is_refused() {
+        let cluster = TestCluster::new();
+        let mut upgrade = make_upgrade(&cluster);
+        upgrade.members[1].running = Some(version("3.6.5"));
+
+        assert!(choose_route(&upgrade, "3.6", "--").is_ok());
+        let refusal = choose_route(&upgrade, "3.5.32", "--").expect_err("a downgrade");
+        assert_eq!(refusal.message, "node2 already runs the newer etcd 3.6.5");
+    }
+
+    #[test]
+    fn a_member_may_be_down_only_with_the_next_release_installed() {
+        let cluster = TestCluster::new();
+        let mut upgrade = make_upgrade(&cluster);
+        upgrade.members[0].running = None;
+
+        let refusal = choose_route(&upgrade, "3.6", "--").expect_err("a member is down");
+        assert_eq!(refusal.message, "the etcd member on node1 is down");
+        upgrade.members[0].host.version = Some(version("3.5.32"));
+        assert!(choose_route(&upgrade, "3.6", "--").is_ok());
+    }
+
+    #[test]
+    fn the_etcd_for_events_gets_no_release_older_than_the_main_one() {
+        let cluster = TestCluster::new();
+        let upgrade = make_upgrade(&cluster);
+
+        let text = PlantedState::new(&cluster.cx).refusal(|state| {
+            check_events(&upgrade, "3.6", "--", version("3.6.5"), state).map(drop)
+        });
+        let expected =
+            "it needs 3.5.32 next, and that would replace the program of the main members";
+        assert!(text.contains(expected), "{text}");
     }
 }

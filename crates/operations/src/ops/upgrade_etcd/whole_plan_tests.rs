@@ -5,12 +5,12 @@ use crate::test_cluster::{TestCluster, assert_plan};
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, ComponentSupervisor, MachineModel};
 
-fn version(text: &str) -> ReleaseVersion {
+pub(super) fn version(text: &str) -> ReleaseVersion {
     ReleaseVersion::parse(text).expect("a version")
 }
 
 /// Returns a member on the host `node<id>`, with etcd 3.5.21.
-fn make_member(id: u64) -> UpgradedMember {
+pub(super) fn make_member(id: u64) -> UpgradedMember {
     let mut machine = MachineModel::default();
     machine.components.push(ComponentState {
         kind: ComponentKind::Etcd,

@@ -537,3 +537,50 @@ impl NodeChange for SettingsChange {
             .contains(host)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+    use kopsrun_cluster::machine::MachineModel;
+
+    fn restart_kubelet() -> ComponentUpdate {
+        ComponentUpdate {
+            kind: ComponentKind::Kubelet,
+            files: Vec::new(),
+            restarts: true,
+            changes: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_missing_component_is_refused() {
+        let cluster = TestCluster::new();
+        let mut state = PlantedState::new(&cluster.cx);
+        let machine = serde_json::json!(MachineModel::default());
+        state.plant_json(&["hosts", "node4", "machine"], machine);
+
+        let text =
+            state.refusal(|state| check_components(state.host("node4"), &[restart_kubelet()]));
+        assert!(text.contains("node4 has no kubelet"), "{text}");
+    }
+
+    #[test]
+    fn a_kubelet_with_another_configuration_file_is_refused() {
+        let check = |path: &str| {
+            let config = ComponentConfig {
+                flags: vec![("config".to_owned(), path.to_owned())],
+                ..ComponentConfig::default()
+            };
+            check_kubelet_flags("node4", &config, &restart_kubelet())
+        };
+
+        assert!(check(KUBEADM_KUBELET_CONFIG).is_ok());
+        let text = check("/etc/kubelet.yaml").expect_err("a refusal").message;
+        assert!(
+            text.starts_with("node4: the kubelet doesn't read /var/lib"),
+            "{text}"
+        );
+    }
+}

@@ -316,3 +316,34 @@ where
 {
     join_all(futures).await.into_iter().collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+
+    fn refuse_node(variables: &str) -> String {
+        let inventory = format!("[kube_control_plane]\nnode1 {variables}\n");
+        let cluster = TestCluster::with_inventory(&inventory);
+        let site = &cluster.cx.site;
+        let spec = ClusterSpec::read(site).expect("a spec");
+        PlantedState::new(&cluster.cx)
+            .refusal(|state| PlannedNode::new(site, &spec, "node1", state).map(drop))
+    }
+
+    #[test]
+    fn a_dns_name_is_no_address_for_a_node() {
+        let text = refuse_node("ansible_host=node1.corp");
+        assert!(
+            text.contains("the IP address of node1 is unknown"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn ignored_preflight_errors_must_be_a_list() {
+        let text = refuse_node("ip=10.0.0.1 kubeadm_ignore_preflight_errors=NumCPU");
+        assert!(text.contains("must be a list such as [NumCPU]"), "{text}");
+    }
+}

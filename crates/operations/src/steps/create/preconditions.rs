@@ -74,9 +74,11 @@ fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), OperationE
             "`kubelet_cgroup_driver` must be systemd or cgroupfs",
         ));
     }
-    let endpoint = spec.endpoint.host_and_port();
-    if !is_plain(&endpoint) || endpoint.contains('/') {
-        return Err(OperationError::new(format!("the API endpoint '{endpoint}' is not a DNS name or an IP address"))
+    if let ApiEndpoint::External { host, .. } = &spec.endpoint
+        && host.parse::<IpAddr>().is_err()
+        && (!is_plain(host) || host.contains(['/', ':']))
+    {
+        return Err(OperationError::new(format!("the API endpoint '{host}' is not a DNS name or an IP address"))
             .hint("write it without https:// and without a port; the port goes into `loadbalancer_apiserver`"));
     }
 
@@ -363,6 +365,8 @@ fn describe_resolver(resolver: &PodResolver) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
     use serde_json::json;
 
     #[test]
@@ -374,10 +378,15 @@ mod tests {
         };
         assert!(refusal(&spec, &spec.control_plane_hosts).contains("1, 3 or 5"));
         spec.control_plane_hosts.push("cp3".to_owned());
-        assert!(refusal(&spec, &spec.control_plane_hosts[..1]).contains("'etcd'"));
+        assert!(
+            refusal(&spec, &spec.control_plane_hosts[..1])
+                .contains("but etcd runs on the control-plane nodes")
+        );
         assert_eq!(check_layout(&spec, &spec.control_plane_hosts), Ok(()));
         spec.workers.push("w_2".to_owned());
-        assert!(refusal(&spec, &spec.control_plane_hosts).contains("w_2"));
+        assert!(
+            refusal(&spec, &spec.control_plane_hosts).contains("'w_2' can't be the name of a node")
+        );
     }
 
     #[test]
@@ -410,5 +419,75 @@ mod tests {
         assert!(check_origin(&half(Some("a")), None).is_err());
         assert!(check_origin(&half(None), Some(&seed)).is_err());
         assert!(check_origin(&half(Some("b")), Some(&seed)).is_err());
+    }
+
+    fn check_variable(name: &str, value: &str) -> Result<(), OperationError> {
+        let mut variables = json!({ "kube_version": "1.35.1" });
+        variables[name] = json!(value);
+        let mut spec = ClusterSpec::from_variables(&variables).expect("a spec");
+        spec.control_plane_hosts.push("cp3".to_owned());
+        check_layout(&spec, &spec.control_plane_hosts)
+    }
+
+    #[test]
+    fn an_old_version_and_an_unknown_cgroup_driver_are_refused() {
+        let why = check_variable("kube_version", "1.20.4")
+            .expect_err("too old")
+            .message;
+        assert!(
+            why.starts_with("the version is 1.20.4, but a new cluster needs"),
+            "{why}"
+        );
+
+        let why = check_variable("kubelet_cgroup_driver", "cgroup")
+            .expect_err("unknown")
+            .message;
+        assert_eq!(why, "`kubelet_cgroup_driver` must be systemd or cgroupfs");
+    }
+
+    #[test]
+    fn the_endpoint_is_a_name_or_an_address_alone() {
+        let check = |host: &str| check_variable("apiserver_loadbalancer_domain_name", host);
+        for host in ["api.corp", "10.0.0.10", "fd00::10"] {
+            assert_eq!(check(host), Ok(()));
+        }
+
+        for host in [
+            "https://api.corp",
+            "api.corp:6443",
+            "10.0.0.10:6443",
+            "api corp",
+        ] {
+            let expected = format!("the API endpoint '{host}' is not a DNS name or an IP address");
+            assert_eq!(check(host).expect_err(host).message, expected);
+        }
+    }
+
+    #[test]
+    fn a_new_cluster_needs_a_network_manifest() {
+        let cluster = TestCluster::new();
+        let spec = ClusterSpec::from_variables(&json!({})).expect("a spec");
+
+        let text = PlantedState::new(&cluster.cx).refusal(|state| check_manifests(&spec, state));
+
+        assert!(
+            text.contains("no node becomes Ready without a network add-on"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn machines_with_a_cluster_get_no_new_one() {
+        let presence = ClusterPresence::Exists {
+            evidence: "cp1 has ca.crt".to_owned(),
+        };
+
+        let why = check_origin(&presence, None).expect_err("a refusal");
+
+        assert_eq!(
+            why.message,
+            "the machines already hold a cluster: cp1 has ca.crt"
+        );
+        assert_eq!(check_origin(&ClusterPresence::Absent, None), Ok(()));
     }
 }

@@ -30,7 +30,30 @@ pub(super) fn decide(
     }
 
     let version = ReleaseVersion::parse(version).ok_or_else(|| {
-        OperationError::new(format!("'{version}' is not a valid kubelet version"))
+        OperationError::new(format!(
+            "the template node reports the invalid kubelet version '{version}'"
+        ))
     })?;
     create::prepare_machines(cx, &ClusterSpec::read(&cx.site)?, &hosts, version, state).map(Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn packages_need_the_version_of_the_template_node() {
+        let cluster = TestCluster::new();
+        let hosts = ["node7".to_owned()];
+
+        let text = PlantedState::new(&cluster.cx)
+            .refusal(|state| decide(&cluster.cx, &hosts, "devel", state).map(drop));
+
+        assert!(
+            text.contains("the template node reports the invalid kubelet version 'devel'"),
+            "{text}"
+        );
+    }
 }

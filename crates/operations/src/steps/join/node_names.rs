@@ -7,6 +7,7 @@ use crate::facts::node;
 use crate::facts::node::rewrite_settings::NodeNames;
 use crate::facts::node::rewrite_settings::is_of_other_family;
 use crate::facts::template::template_node::TemplateNode;
+use crate::hint::quote_value;
 use crate::state::{ClusterHost, ClusterState, PlanResult};
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::kube::Node;
@@ -117,7 +118,10 @@ pub(super) fn check_hostname(
         Err(OperationError::new(format!(
             "its kubelet would register under the hostname {own:?} instead of {name}"
         ))
-        .hint(format!("on the machine: hostnamectl set-hostname {name}"))
+        .hint(format!(
+            "on the machine: hostnamectl set-hostname {}",
+            quote_value(name)
+        ))
         .into())
     } else {
         Ok(())
@@ -152,6 +156,8 @@ fn name_by_hostname(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
 
     #[test]
     fn a_public_address_is_not_taken_for_that_in_the_cluster() {
@@ -164,5 +170,27 @@ mod tests {
         assert_eq!(peer.address, "10.0.0.4");
         assert!(check_network(&peer, Some("10.0.0.4".to_owned())).is_ok());
         assert!(check_network(&peer, Some("1.1.1.4".to_owned())).is_err());
+    }
+
+    #[test]
+    fn a_new_machine_needs_an_ip_address() {
+        let cluster = TestCluster::with_inventory("[kube_node]\nnode4 ansible_host=node4.corp\n");
+        let site = &cluster.cx.site;
+        let peer = TemplateNode::default();
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant_json(&["nodes"], serde_json::json!([]));
+
+        let text = state.refusal(|state| {
+            of_new_machine(
+                site,
+                state.host("node4"),
+                &peer,
+                &NodeProvisioner::Kubeadm,
+                state,
+            )
+            .map(drop)
+        });
+
+        assert!(text.contains("its IP address is unknown"), "{text}");
     }
 }

@@ -196,4 +196,18 @@ mod tests {
         assert_eq!(joins(std::slice::from_ref(&a), Some(&cp)), Some(true));
         assert_eq!(joins(&[a, cp.clone()], None), None);
     }
+
+    #[test]
+    fn a_control_plane_node_is_added_alone() {
+        let hosts = ["cp1", "w1", "w2"].map(str::to_owned);
+        let check = |new: &[String]| joins_control_plane(new, None, &hosts[..1]);
+
+        assert_eq!(check(&hosts[..1]), Ok(true));
+        assert_eq!(check(&hosts[1..]), Ok(false));
+        let why = check(&hosts[..2]).expect_err("a refusal").message;
+        assert!(
+            why.ends_with("one at a time, and not together with worker nodes"),
+            "{why}"
+        );
+    }
 }

@@ -238,7 +238,7 @@ fn move_leader(view: &ClusterView, name: &str) -> Result<Vec<String>, OperationE
             seen.member.label()
         ))),
         seen if !seen.healthy() => Err(OperationError::new(format!(
-            "{} is unhealthy",
+            "{} is unhealthy, so the leadership can't move to it",
             seen.member.label()
         ))),
         seen => Ok(vec![format!(

@@ -169,6 +169,17 @@ fn learners_come_one_at_a_time_and_level() {
 }
 
 #[test]
+fn leadership_moves_only_to_a_healthy_voter() {
+    let change = MemberChange::MoveLeader("etcd3".into());
+    assert!(check_rules(&cluster(3, 3), &change).is_ok());
+    refused(
+        &cluster(3, 2),
+        &change,
+        "etcd3 is unhealthy, so the leadership can't move to it",
+    );
+}
+
+#[test]
 fn databases_are_rewritten_when_it_pays_the_leader_last() {
     let all = MemberChange::Defragment {
         member: None,

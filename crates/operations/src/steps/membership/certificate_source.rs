@@ -168,6 +168,11 @@ fn describe_missing(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::facts::certs::etcd_member_certs::LiveAuthorities;
+    use crate::facts::node::rewrite_settings::HostSubstitution;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+    use serde_json::json;
 
     #[test]
     fn the_refusal_gives_the_reason_for_each_source() {
@@ -188,5 +193,37 @@ mod tests {
         ] {
             assert!(text.contains(reason), "{text}");
         }
+    }
+
+    #[test]
+    fn a_backup_set_with_an_expired_certificate_is_no_source() {
+        let cluster = TestCluster::new();
+        let order = CertificateOrder {
+            template_host: "node1".to_owned(),
+            template_settings: Default::default(),
+            target_host: "node3".to_owned(),
+            target_settings: Default::default(),
+            names: HostSubstitution {
+                from: Default::default(),
+                to: Default::default(),
+            },
+        };
+        let paths = LiveAuthorities::describe_paths(&order.template_settings);
+        let newest = json!({ "set_name": "monday", "is_of_member": true });
+        let verdicts = json!([{ "path": "peer.crt", "sans": [], "wrong": ["expired"] }]);
+
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant(
+            &["hosts", "node1", "etcd_authorities", &paths],
+            LiveAuthorities::default(),
+        );
+        state.plant_json(&["hosts", "node3", "newest_archive"], newest);
+        state.plant_json(&["archived_certificates", &order.to_key()], verdicts);
+
+        let text = state.refusal(|state| find_in_backup(&order, state));
+        assert!(
+            text.contains("in backup set monday, peer.crt: expired"),
+            "{text}"
+        );
     }
 }

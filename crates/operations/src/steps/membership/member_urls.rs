@@ -179,4 +179,21 @@ mod tests {
             "https://10.0.0.3:7001"
         );
     }
+
+    #[test]
+    fn a_host_without_an_address_gets_no_urls_among_members_with_addresses() {
+        let mut settings = EtcdSettings::default();
+        for name in ["INITIAL_ADVERTISE_PEER_URLS", "ADVERTISE_CLIENT_URLS"] {
+            settings
+                .values
+                .insert(name.to_owned(), "https://10.0.0.1:2380".to_owned());
+        }
+        let peers = [("n1", vec![Some("10.0.0.1".to_owned())], &settings)];
+        let addresses = vec![None];
+
+        let chosen = choose_urls("n3", &addresses, None, &[], &peers);
+
+        let why = chosen.map(drop).expect_err("a refusal");
+        assert_eq!(why.message, "the etcd address of n3 is unknown");
+    }
 }

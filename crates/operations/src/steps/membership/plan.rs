@@ -7,7 +7,7 @@ use super::facts::{
 use super::steps::{self, MembershipStep, PlanInput, StepForecast};
 use crate::engine::OperationError;
 use crate::facts::etcd::inspect_member_machine::{DataDirState, MachineState};
-use crate::hint::{suggest_command, suggest_options};
+use crate::hint::{quote_value, suggest_command, suggest_options};
 use crate::wording::count_of;
 use kopsrun_cluster::etcd::quorum::{VoterCount, may_replace};
 use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, ObservedMember};
@@ -442,7 +442,7 @@ fn machine_gates(
             ))
             .hint(match &facts.unit {
                 None => suggest_command("check why the kubelet doesn't run etcd", "kopsrun exec").value(&host).words("-b -m command -a").value("journalctl -u kubelet -n 50"),
-                Some(unit) => suggest_command("try a restart first", "kopsrun exec").value(&host).words("-b -m command -a").value(&format!("systemctl restart {}", unit.trim_end_matches(".service"))),
+                Some(unit) => suggest_command("try a restart first", "kopsrun exec").value(&host).words("-b -m command -a").value(&format!("systemctl restart {}", quote_value(unit.trim_end_matches(".service")))),
             })
             .hint(suggest_options("if the data is damaged, move it aside and replace the member", "--discard-data")))
         }

@@ -68,3 +68,43 @@ pub(super) fn removal(
             ))
         })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::view_of;
+    use kopsrun_cluster::etcd::wal::WalIdentity;
+
+    #[test]
+    fn a_healthy_member_is_not_stopped_as_an_old_one() {
+        let data = DataDirState::Of(WalIdentity {
+            member: 3,
+            cluster: 1,
+        });
+        let check = |health: &str| check_old_etcd("node3", true, data, &view_of(health), None);
+
+        let why = "node3 runs a healthy etcd member (3), which kopsrun will not stop";
+        assert_eq!(check("+++"), StepCheck::Blocked(OperationError::new(why)));
+        assert_eq!(check("++-"), StepCheck::Needed);
+    }
+
+    #[test]
+    fn a_healthy_member_stays_if_another_has_failed_since_the_plan() {
+        let remove = |health: &str| {
+            let view = view_of(health);
+            removal(
+                "node1",
+                MembershipOrder::LearnerFirst,
+                &view,
+                &view.members[0],
+            )
+        };
+
+        assert_eq!(remove("++++"), Ok(()));
+        let why = remove("+++-").expect_err("a refusal");
+        assert_eq!(
+            why.message,
+            "etcd1 can't be removed now: another member is unhealthy"
+        );
+    }
+}

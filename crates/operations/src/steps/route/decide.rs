@@ -262,3 +262,31 @@ fn find_cut_off_node(
         ))
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::PlantedState;
+    use crate::test_cluster::TestCluster;
+
+    #[test]
+    fn an_unknown_address_may_be_that_of_the_leaving_node() {
+        let cluster =
+            TestCluster::with_inventory("[kube_control_plane]\nnode1\n[kube_node]\nnode4\n");
+        let route = serde_json::json!({
+            "host": "node4", "kubeconfig": "kubelet.conf", "kubelet": ["10.0.0.1", 6443],
+            "targets": ["10.0.0.1"], "has_balancer": false, "servers": ["10.0.0.1"],
+            "restart_due": false, "held": [],
+        });
+        let routes: [NodeRoute; 1] = [serde_json::from_value(route).expect("a route")];
+        let leaving = LeavingControlPlane::with_all_addresses("node1");
+
+        let found = PlantedState::new(&cluster.cx)
+            .result(|state| find_cut_off_node(&cluster.cx.site, leaving, &routes, false, state));
+
+        assert_eq!(
+            found.expect("a refusal").message,
+            "nodes may depend on node1, but its IP address is not in the inventory"
+        );
+    }
+}

@@ -12,6 +12,7 @@ use crate::tools::backup::{backup_locations, snapshot};
 use crate::wording::count_of;
 use jiff::Timestamp;
 use kopsrun_backup::manifest::{SetGap, SnapshotManifest};
+use kopsrun_backup::snapshot::SnapshotSummary;
 use kopsrun_backup::{ApiServerReads, BackupSet, DrillVerification};
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::temporary_etcd::{TemporaryEtcdError, TemporaryEtcdHost, TrialResult};
@@ -251,20 +252,7 @@ async fn compare(
 ) -> Result<bool, OperationError> {
     let asked = |error: TemporaryEtcdError| OperationError::new(error.to_string());
     let (revision, keys) = etcd.count().await.map_err(asked)?;
-    // An etcd without any key is at revision 1, although no entry in the snapshot says so.
-    if (revision, keys)
-        != (
-            snapshot_manifest.summary.revision.max(1),
-            snapshot_manifest.summary.keys,
-        )
-    {
-        return Err(OperationError::new(format!(
-            "the restored etcd has {} at revision {revision}, but the backup set has {} at revision {}",
-            count_of(keys, "key"),
-            snapshot_manifest.summary.keys,
-            snapshot_manifest.summary.revision
-        )));
-    }
+    check_counts(revision, keys, &snapshot_manifest.summary)?;
 
     let same_minor = ReleaseVersion::parse(&snapshot_manifest.etcd_version)
         .is_some_and(|v| v.minor == version.minor);
@@ -294,10 +282,48 @@ async fn compare(
     }
 }
 
+/// Fails if the revision or the number of keys of the restored etcd is not that of the snapshot.
+fn check_counts(revision: i64, keys: u64, summary: &SnapshotSummary) -> Result<(), OperationError> {
+    // An etcd without any key is at revision 1, although no entry in the snapshot says so.
+    if revision == summary.revision.max(1) && keys == summary.keys {
+        return Ok(());
+    }
+    Err(OperationError::new(format!(
+        "the restored etcd has {} at revision {revision}, but the backup set has {} at revision {}",
+        count_of(keys, "key"),
+        summary.keys,
+        summary.revision
+    )))
+}
+
 pub(super) fn note(sink: &dyn EventSink, level: MessageLevel, text: String) {
     sink.emit(RunEvent::Note {
         level,
         text,
         host: None,
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_restored_etcd_must_have_every_key_and_revision() {
+        assert!(check_counts(1, 0, &SnapshotSummary::default()).is_ok());
+
+        let summary = SnapshotSummary {
+            revision: 100,
+            keys: 40,
+            ..SnapshotSummary::default()
+        };
+        assert!(check_counts(100, 40, &summary).is_ok());
+        assert!(check_counts(99, 40, &summary).is_err());
+        assert_eq!(
+            check_counts(100, 39, &summary)
+                .expect_err("a lost key")
+                .message,
+            "the restored etcd has 39 keys at revision 100, but the backup set has 40 at revision 100"
+        );
+    }
 }

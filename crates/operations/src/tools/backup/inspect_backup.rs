@@ -83,3 +83,19 @@ pub(super) fn require_snapshot(set: &BackupSet) -> Result<&SnapshotManifest, Ope
 pub(super) fn open(set: &BackupSet, keys: &DecryptionKeys) -> Result<PlainFile, OperationError> {
     Ok(snapshot::open(set, require_snapshot(set)?, keys)?)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_objects::make_backup_set;
+
+    #[test]
+    fn a_set_with_only_certificates_has_no_keys_to_show() {
+        let mut set = make_backup_set(&["node1"], &[]);
+        set.manifest.snapshot = None;
+
+        let entry = cat(&set, "pods/default/web", &DecryptionKeys::default());
+        let why = entry.map(drop).expect_err("no snapshot");
+        assert_eq!(why.message, "cluster-1 has no etcd snapshot");
+    }
+}

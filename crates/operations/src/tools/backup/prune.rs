@@ -186,3 +186,26 @@ pub async fn remove(
     }
     Ok(result)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+
+    #[tokio::test]
+    async fn nothing_is_pruned_for_a_cluster_that_cannot_be_identified() {
+        let cluster = TestCluster::with_unreachable_hosts();
+        let policy = RetentionPolicy {
+            last: 3,
+            ..RetentionPolicy::default()
+        };
+
+        let plans = plan_prune(&cluster.cx.site, &policy).await;
+        let why = plans.map(drop).expect_err("an unknown cluster");
+        assert!(
+            why.message
+                .starts_with("can't tell which backup sets belong to this cluster"),
+            "{why}"
+        );
+    }
+}

@@ -192,7 +192,42 @@ mod tests {
         assert_eq!(choose("1.3"), ReleaseVersion::parse("1.3.1"));
         assert_eq!(choose("1.35.2"), None);
         for text in ["1", "1.35.", "1.35.1-1", "latest"] {
-            assert!(parse_version(text).is_err(), "{text}");
+            assert_eq!(
+                parse_version(text).expect_err(text).message,
+                format!("'{text}' is not a version like v1.35 or v1.35.1")
+            );
         }
+    }
+
+    #[test]
+    fn a_version_that_is_not_offered_is_refused_with_the_newest_one() {
+        let wanted = WantedContent {
+            version: vec![1, 35, 7],
+            repository: String::new(),
+            mirrors: Json::Null,
+            has_images: false,
+            images: ContainerImages::default(),
+            packages: Vec::new(),
+            spec: ClusterSpec::from_variables(&json!({})).expect("a spec"),
+        };
+        let offered = [ReleaseVersion::parse("1.35.2").expect("a version")];
+
+        assert_eq!(
+            wanted
+                .choose_version(&offered)
+                .expect_err("not offered")
+                .to_line(),
+            "no package source offers kubeadm 1.35.7; the newest release of v1.35 is v1.35.2"
+        );
+    }
+
+    #[test]
+    fn a_missing_manifest_is_refused_by_its_path() {
+        let variables = json!({ "kube_network_manifest": "/nowhere/network.yml" });
+        let spec = ClusterSpec::from_variables(&variables).expect("a spec");
+
+        let why = list_own_images(&spec, &[]).map(drop).expect_err("no file");
+        let expected = "the manifest /nowhere/network.yml can't be read: ";
+        assert!(why.message.starts_with(expected), "{why}");
     }
 }

@@ -49,6 +49,31 @@ async fn has_data(remote: &RemoteHost) -> Result<bool, OperationError> {
     Ok(database.is_some_and(|file| file.size > 0))
 }
 
+/// Refuses if the disk is too small for the restore. `table` is the output of `df -Pk`.
+fn check_free_space(host: &str, table: &str, snapshot_size: u64) -> Result<(), OperationError> {
+    let free = table
+        .lines()
+        .nth(1)
+        .and_then(|row| row.split_whitespace().nth(3)?.parse::<u64>().ok());
+    let free = free.ok_or_else(|| {
+        OperationError::new(format!(
+            "{host}: the free space in {ETCD_DATA} can't be read"
+        ))
+    })?;
+
+    let needed = snapshot_size
+        .saturating_mul(SNAPSHOT_SIZE_FACTOR)
+        .saturating_add(LOG_RESERVE);
+    if free < needed >> 10 {
+        return Err(OperationError::new(format!(
+            "{host} has {} MiB free in {ETCD_DATA}, but the restore needs {} MiB",
+            free >> 10,
+            needed >> 20
+        )));
+    }
+    Ok(())
+}
+
 async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     let host = &rebuild_context.init_host;
     let snapshot = &rebuild_context.contents.snapshot_manifest;
@@ -67,26 +92,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
         .make_directories(&[ETCD_DATA, &staging], "700")
         .await?;
     let table = remote.command(&["df", "-Pk", ETCD_DATA]).await?;
-    let free = table
-        .lines()
-        .nth(1)
-        .and_then(|row| row.split_whitespace().nth(3)?.parse::<u64>().ok());
-    let free = free.ok_or_else(|| {
-        OperationError::new(format!(
-            "{host}: the free space in {ETCD_DATA} can't be read"
-        ))
-    })?;
-    let needed = snapshot
-        .size
-        .saturating_mul(SNAPSHOT_SIZE_FACTOR)
-        .saturating_add(LOG_RESERVE);
-    if free < needed >> 10 {
-        return Err(OperationError::new(format!(
-            "{host} has {} MiB free in {ETCD_DATA}, but the restore needs {} MiB",
-            free >> 10,
-            needed >> 20
-        )));
-    }
+    check_free_space(host, &table, snapshot.size)?;
 
     let file = format!("{staging}/snapshot.db");
     remote
@@ -143,4 +149,29 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     .hint(format!(
         "set it in the inventory: kubeadm_cluster_configuration: {{etcd: {{local: {{imageTag: {version}-0}}}}}}"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_disk_must_hold_the_snapshot_twice_and_the_log() {
+        let check = |free: &str| {
+            let table = format!(
+                "Filesystem 1024-blocks Used Available Capacity Mounted on\n/dev/vda1 900000 1 {free} 1% /\n"
+            );
+            check_free_space("node1", &table, 100 << 20)
+        };
+
+        assert!(check("466944").is_ok());
+        assert_eq!(
+            check("466943").expect_err("1 KiB too little").message,
+            format!("node1 has 455 MiB free in {ETCD_DATA}, but the restore needs 456 MiB")
+        );
+        assert_eq!(
+            check("-").expect_err("no number").message,
+            format!("node1: the free space in {ETCD_DATA} can't be read")
+        );
+    }
 }

@@ -47,19 +47,7 @@ async fn stage_release(
         // The script that calls Docker takes the place of the binary, so that it is installed,
         // saved and rolled back like one.
         release_step.run_tag(host, "unpack", &version).await?;
-        let script = host
-            .service
-            .instance
-            .state
-            .file(&host.program)
-            .filter(|text| text.contains(old));
-        let script = script.ok_or_else(|| {
-            OperationError::new(format!(
-                "{}: {} doesn't name the image {old} in one piece",
-                remote.name, host.program
-            ))
-        })?;
-        let script = script.replace(old, new);
+        let script = replace_image(host, old, new)?;
         remote
             .write(
                 &format!("{dir}/etcd"),
@@ -80,4 +68,40 @@ async fn stage_release(
             .await?;
     }
     Ok(())
+}
+
+/// Returns the script that runs the member with Docker, with the image `new` in place of `old`.
+fn replace_image(host: &RestoreHost, old: &str, new: &str) -> Result<String, OperationError> {
+    match host.service.instance.state.file(&host.program) {
+        Some(script) if script.contains(old) => Ok(script.replace(old, new)),
+        _ => Err(OperationError::new(format!(
+            "{}: {} doesn't name the image {old} in one piece",
+            host.name, host.program
+        ))
+        .hint("write the whole image name into that script, without a variable")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ops::upgrade_etcd::whole_plan_tests::make_member;
+
+    #[test]
+    fn a_script_must_name_its_image_without_a_variable() {
+        let replace = |script: &str| {
+            let mut host = make_member(1).host;
+            host.program = "/usr/local/bin/etcd".to_owned();
+            host.service.instance.state.files = vec![(host.program.clone(), script.to_owned())];
+            replace_image(&host, "etcd:v3.5.21", "etcd:v3.5.32")
+        };
+
+        let script = replace("docker run etcd:v3.5.21").expect("a script");
+        assert_eq!(script, "docker run etcd:v3.5.32");
+        let refusal = replace("docker run etcd:$TAG").expect_err("a variable");
+        assert_eq!(
+            refusal.message,
+            "node1: /usr/local/bin/etcd doesn't name the image etcd:v3.5.21 in one piece"
+        );
+    }
 }

@@ -4,7 +4,7 @@
 use crate::engine::OperationError;
 use crate::facts::host::read_unit_log;
 use crate::facts::machine::read_machine;
-use crate::hint::{OperatorHint, suggest_command};
+use crate::hint::{OperatorHint, quote_value, suggest_command};
 use crate::steps::join::join_context::{JoinContext, NewNode};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::machine::{ComponentKind, ProcessSelector};
@@ -111,6 +111,6 @@ async fn add_log(
         suggest_command("check its log", "kopsrun exec")
             .value(&remote.name)
             .words("-b -m command -a")
-            .value(&format!("journalctl -u {unit} -n 50")),
+            .value(&format!("journalctl -u {} -n 50", quote_value(unit))),
     )
 }

@@ -397,3 +397,57 @@ impl NodeWave {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::steps::rolling::{ChangeResult, NodeChange};
+    use crate::test_cluster::TestCluster;
+
+    /// A change that is never run, and that can't roll itself back.
+    struct UnusedChange;
+
+    impl NodeChange for UnusedChange {
+        fn stage<'a>(&'a self, _: &'a RollingContext) -> ChangeResult<'a, ()> {
+            unreachable!("an undo stages nothing")
+        }
+
+        fn is_applied<'a>(
+            &'a self,
+            _: &'a RollingContext,
+            _: &'a RollingTarget,
+        ) -> ChangeResult<'a, bool> {
+            unreachable!("an undo checks nothing")
+        }
+
+        fn apply<'a>(
+            &'a self,
+            _: &'a RollingContext,
+            _: &'a RollingTarget,
+        ) -> ChangeResult<'a, ()> {
+            unreachable!("an undo applies nothing")
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_that_failed_during_its_change_is_not_returned_to_service() {
+        let cluster = TestCluster::new();
+        let progress = BTreeMap::from([
+            ("node4".to_owned(), NodeProgress::Done),
+            ("node5".to_owned(), NodeProgress::Changed(String::new())),
+        ]);
+        let wave = NodeWave {
+            id: String::new(),
+            rollout: cluster.rollout("patch", "", Arc::new(UnusedChange)),
+            targets: vec![cluster.target("node4"), cluster.target("node5")],
+            progress: Mutex::new(progress),
+        };
+
+        wave.note_result("node5", &Err(OperationError::new("the disk is full")));
+
+        assert_eq!(
+            undo(&wave).await.expect_err("a changed node").message,
+            "software may already have been changed on a node that then failed: node5: the disk is full"
+        );
+    }
+}

@@ -335,7 +335,10 @@ mod tests {
         let why = why.expect_err("another cluster");
         assert!(why.message.contains("/one/hosts.yml"), "{why}");
         let why = make_job("b", "/one", "hosts.yml").check_conflicts(&there);
-        assert!(why.expect_err("one file").message.contains("metrics"));
+        assert_eq!(
+            why.expect_err("one file").message,
+            "the job a already writes its metrics to that file"
+        );
         assert!(job().check_conflicts(&there).is_ok());
         let settings = ScheduledJob {
             directory: "/two".into(),

@@ -303,9 +303,9 @@ impl HistorySelector<'_> {
 mod tests {
     use super::*;
 
-    /// Selects `names` as with `--deleted`, and returns `name@revision` for each object. A lifetime
-    /// is a key and the revisions of its creation and deletion; 0 means that it was not deleted.
-    fn select_in(lifetimes: &[(&str, i64, i64)], names: &[&str]) -> String {
+    /// Builds a history. A lifetime is a key and the revisions of its creation and deletion; 0
+    /// means that it was not deleted.
+    fn make_history(lifetimes: &[(&str, i64, i64)]) -> ObjectHistory {
         let mut history = ObjectHistory::new();
         for &(key, created, deleted) in lifetimes {
             let key = ObjectKey::parse(format!("/registry/{key}").as_bytes()).expect("a key");
@@ -315,7 +315,12 @@ mod tests {
                 has_owner: None,
             });
         }
+        history
+    }
 
+    /// Selects `names` as with `--deleted`, and returns `name@revision` for each object.
+    fn select_in(lifetimes: &[(&str, i64, i64)], names: &[&str]) -> String {
+        let history = make_history(lifetimes);
         let selector = HistorySelector {
             history: &history,
             end: 99,
@@ -364,5 +369,46 @@ mod tests {
             ("secrets/default/db", 31, 40),
         ];
         assert_eq!(select_in(&lifetimes, &["secrets/db"]), "db@39");
+    }
+
+    #[test]
+    fn a_name_must_mean_one_object_that_the_set_still_has() {
+        let history = make_history(&[
+            ("secrets/default/db", 3, 21),
+            ("a.example/routes/default/web", 4, 0),
+            ("b.example/routes/default/web", 5, 0),
+        ]);
+        let selector = HistorySelector {
+            history: &history,
+            end: 99,
+        };
+        let resources = ["a.example", "b.example"].map(|group| ServedResource {
+            api_version: format!("{group}/v1"),
+            plural: "routes".to_owned(),
+            kind: "Route".to_owned(),
+            is_namespaced: true,
+            short_names: Vec::new(),
+        });
+        let select = |name: &str| {
+            let selection = ObjectSelection {
+                names: vec![name.to_owned()],
+                ..ObjectSelection::default()
+            };
+            selector.select_roots(&selection, &resources)
+        };
+
+        assert!(select("route.a.example/web").is_ok());
+        let text = select("route/web").expect_err("two groups").message;
+        assert!(
+            text.starts_with("route/web has several meanings: routes.a.example/web"),
+            "{text}"
+        );
+
+        let text = select("secrets/db").expect_err("deleted").to_line();
+        assert!(
+            text.contains("was deleted shortly before this backup set was taken"),
+            "{text}"
+        );
+        assert!(text.ends_with("--deleted"), "{text}");
     }
 }

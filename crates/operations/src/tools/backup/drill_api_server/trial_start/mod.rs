@@ -499,3 +499,60 @@ impl HostAccess for TrialAccess {
         Box::pin(async { connect.await.map_err(io::Error::other) })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_cluster::TestCluster;
+    use kopsrun_cluster::machine::{ComponentState, ComponentSupervisor};
+
+    /// Returns a machine on which systemd runs the control plane.
+    fn make_machine() -> MachineModel {
+        let units = ComponentKind::CONTROL_PLANE.map(|kind| ComponentState {
+            kind,
+            supervisor: ComponentSupervisor::Unit(format!("{}.service", kind.program())),
+            config: ComponentConfig::default(),
+            process: None,
+            is_enabled: true,
+            is_active: true,
+            user: "root".to_owned(),
+            files: Vec::new(),
+            script: None,
+            config_file: None,
+            copies: Vec::new(),
+            unresolved: None,
+        });
+        let mut machine = MachineModel::default();
+        machine.components.extend(units);
+        machine
+    }
+
+    #[test]
+    fn a_host_says_why_it_cannot_try_a_version() {
+        let cluster = TestCluster::new();
+        let refuse = |machine: &MachineModel, uses_kms: bool| {
+            let change = TrialChange {
+                version: ReleaseVersion::parse("1.35.1"),
+                ..TrialChange::default()
+            };
+            let trial = TrialStart::new(&cluster.cx.site, "node1", machine, uses_kms, change);
+            trial.map(drop).expect_err("refused").message
+        };
+
+        let mut machine = make_machine();
+        assert_eq!(
+            refuse(&machine, true),
+            "the API server needs its KMS plugin, which a trial start never calls"
+        );
+        assert_eq!(
+            refuse(&machine, false),
+            "`kubernetes_programs` has no kube-apiserver for node1"
+        );
+
+        machine.components[0].unresolved = Some("ExecStart=/bin/sh -c $(cat flags)".to_owned());
+        assert_eq!(
+            refuse(&machine, false),
+            "the flags of kube-apiserver on node1 are unknown"
+        );
+    }
+}
