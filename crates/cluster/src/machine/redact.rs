@@ -4,6 +4,7 @@
 //! sound secret. Units, scripts, environment files and manifests lose their whole text.
 
 use super::{ComponentConfig, ComponentState, MachineModel, config};
+use crate::etcd::etcd_flags::{classify_flag, flag_of_setting};
 use crate::kube::Redact;
 use host::modules::inspect::{HostInspection, InspectedProcess};
 use serde_json::Value as Json;
@@ -44,10 +45,11 @@ fn redact_value(name: &str, value: &str) -> String {
     }
 }
 
-/// Keeps only the values of etcd's own variables. Other programs get credentials that way.
+/// Keeps only the values of the variables that etcd knows. Any other may hold credentials.
 fn redact_environment(environment: &mut BTreeMap<String, String>) {
     for (name, value) in environment {
-        *value = if name.starts_with("ETCD_") {
+        let flag = name.strip_prefix("ETCD_").map(flag_of_setting);
+        *value = if flag.is_some_and(|flag| classify_flag(&flag).is_some()) {
             redact_value(name, value)
         } else {
             HIDDEN.to_owned()
@@ -188,6 +190,18 @@ mod tests {
 
         assert_eq!(process.argv, [HIDDEN]);
         assert_eq!(config.flags[0].0, HIDDEN);
+    }
+
+    #[test]
+    fn a_variable_that_only_looks_like_one_of_etcd_is_hidden() {
+        let variables = [("ETCD_NAME", "etcd1"), ("ETCD_BACKUP_LOGIN", "hunter2")];
+        let owned = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let mut environment = BTreeMap::from(owned);
+
+        redact_environment(&mut environment);
+
+        assert_eq!(environment["ETCD_NAME"], "etcd1");
+        assert_eq!(environment["ETCD_BACKUP_LOGIN"], HIDDEN);
     }
 
     #[test]
