@@ -276,7 +276,7 @@ impl OperationArgs {
             runs: run_record::root(&self.records, context),
             locks: context.state().join("locks"),
             backups: self.backups(context),
-            schedules: context.schedules(),
+            schedules: context.schedules().0,
             stores,
             kubeconfig: self.kubeconfig.as_deref().map(|file| context.path(file)),
             backup_keys: self.backup_keys(context)?,

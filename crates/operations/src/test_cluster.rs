@@ -1,12 +1,10 @@
 //! A cluster that consists only of an inventory, for the tests of whole plans. Its connections lead
 //! nowhere, because a plan never uses them.
 
-use crate::engine::cluster_site::{ClusterSite, JobDirectory, NoConfirmation};
+use crate::engine::cluster_site::{ClusterSite, NoConfirmation};
 use crate::engine::host_variables::HostVariables;
 use crate::engine::playbook_path::StepFiles;
-use crate::engine::{OperationPlan, RunContext, RunMode, groups};
-use crate::ops::Operation;
-use crate::steps::rolling::{NodeChange, RollingContext, RollingTarget};
+use crate::engine::{OperationPlan, RunContext, RunMode};
 use kopsrun_backup::SetDirectory;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::{ClusterView, EtcdMember, MemberHealth, MemberStatus, ObservedMember};
@@ -14,7 +12,6 @@ use kopsrun_connection::{ConnectionPool, ConnectionSettings, ConnectionTarget};
 use kopsrun_journal::{RecordedRun, RunMeta};
 use kopsrun_language::inventory::Inventory;
 use kopsrun_runner::{PlaySource, PlaybookRequest, SshTransport};
-use serde_json::json;
 use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
@@ -51,7 +48,7 @@ fn make_site(dir: &Path, inventory: &str) -> ClusterSite {
             return Ok(find_default(host, name).map(Into::into));
         }
         let variables = declared.vars(host).unwrap_or_default();
-        Ok(variables.get(name).map(|found| json!(found.value)))
+        Ok(variables.get(name).map(|found| found.value.to_json()))
     };
     let settings = pool.settings().clone();
 
@@ -66,7 +63,7 @@ fn make_site(dir: &Path, inventory: &str) -> ClusterSite {
         runs: dir.join("runs"),
         locks: dir.join("locks"),
         backups: SetDirectory::in_state(dir),
-        schedules: JobDirectory(dir.join("schedules")),
+        schedules: dir.join("schedules"),
         stores: Vec::new(),
         kubeconfig: None,
         backup_keys: Default::default(),
@@ -113,39 +110,6 @@ impl TestCluster {
             Err(crate::engine::OperationError::new(text))
         });
         cluster
-    }
-
-    pub(crate) fn target(&self, host: &str) -> RollingTarget {
-        RollingTarget {
-            name: host.to_owned(),
-            host: host.to_owned(),
-            is_node: true,
-            is_control_plane: groups::is_member(&self.cx.site, host),
-            ready: Default::default(),
-        }
-    }
-
-    pub(crate) fn rollout(
-        &self,
-        command: &'static str,
-        step_suffix: &str,
-        change: Arc<dyn NodeChange>,
-    ) -> Arc<RollingContext> {
-        Arc::new(RollingContext {
-            command,
-            step_suffix: step_suffix.to_owned(),
-            cx: self.cx.clone(),
-            options: Default::default(),
-            change,
-            progress: Arc::default(),
-        })
-    }
-
-    pub(crate) fn draw_plan<O: Operation>(&self, operation: &O, facts: &O::Facts) -> String {
-        match operation.plan(&self.cx, facts) {
-            Ok(plan) => draw_plan(&plan),
-            Err(stop) => panic!("{:?}", stop.into_report()),
-        }
     }
 }
 

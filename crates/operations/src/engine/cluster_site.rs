@@ -65,7 +65,7 @@ pub struct ClusterSite {
     pub runs: PathBuf,
     pub locks: PathBuf,
     pub backups: SetDirectory,
-    pub schedules: crate::engine::cluster_site::JobDirectory,
+    pub schedules: PathBuf,
     /// The stores that keep copies of backup sets.
     pub stores: Vec<Arc<dyn BackupStore>>,
     /// A kubeconfig on the controller. If set, the API server is reached with it, and not through
@@ -366,10 +366,6 @@ pub struct BackupLocations {
     pub here: SetDirectory,
     pub stores: Vec<Arc<dyn BackupStore>>,
 }
-
-/// The directory that holds the scheduled jobs.
-#[derive(Debug, Clone)]
-pub struct JobDirectory(pub PathBuf);
 
 #[cfg(test)]
 mod tests {

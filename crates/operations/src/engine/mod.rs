@@ -38,6 +38,7 @@ pub use wait::{WaitControl, until_stopped};
 
 use crate::hint::{HintCompleter, OperatorHint, list_texts, suggest_command};
 use futures::future::LocalBoxFuture;
+use kopsrun_backup::BackupError;
 use kopsrun_journal::{EventSink, PlannedStep, RunEnd, RunEvent, StepOutcome};
 use std::io;
 use std::sync::Arc;
@@ -123,6 +124,25 @@ impl From<kopsrun_cluster::EtcdError> for OperationError {
                 failure.hint(suggest_command("clear the NOSPACE alarm first", "kopsrun recover"))
             }
             _ => failure,
+        }
+    }
+}
+
+impl From<BackupError> for OperationError {
+    fn from(error: BackupError) -> Self {
+        match error {
+            BackupError::Refused { message, hints } => Self::new(message).hints(hints),
+            BackupError::RemoteHost(error) => error.into(),
+            BackupError::NoSet { ref sets, .. } => {
+                let hint = if sets.is_empty() { suggest_command("take one while the nodes are healthy", "kopsrun backup certs") } else { format!("available sets: {}", sets.join(", ")).into() };
+                Self::new(error.to_string()).hint(hint)
+            }
+            BackupError::Damaged { .. } => Self::new(error.to_string())
+                .hint(suggest_command("choose another set with --set NAME; to list them", "kopsrun backup list")),
+            BackupError::Store { denied: true, .. } => Self::new(error.to_string()).hint(
+                "S3 credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials (?profile=NAME)",
+            ),
+            other => Self::new(other.to_string()),
         }
     }
 }

@@ -13,6 +13,12 @@ impl AsRef<str> for OperationError {
     }
 }
 
+impl From<KubeError> for OperationError {
+    fn from(error: KubeError) -> Self {
+        Self::from_kube(error, &[])
+    }
+}
+
 impl OperationError {
     /// Adds hints that explain why `hosts` can't be used, and what to do about it.
     #[must_use]

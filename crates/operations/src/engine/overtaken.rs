@@ -16,7 +16,9 @@ const CLOSED: &str = "closed-by";
 const NODE_CHANGES: [&str; 3] = [NODE_JOINS[0], NODE_JOINS[1], "remove-node"];
 /// Resuming one of these commands after another run has finished its work would begin a new
 /// rotation.
-const ROTATIONS: [&str; 2] = ["certs rotate", "secrets rotate"];
+const ROTATIONS: [&str; 2] = [ROTATE_CERTS, ROTATE_SECRETS];
+pub const ROTATE_CERTS: &str = "certs rotate";
+pub const ROTATE_SECRETS: &str = "secrets rotate";
 
 /// Returns true if `run` is done or closed, so that none of its work is left to finish.
 pub(crate) fn is_over(site: &ClusterSite, run: &RunSummary) -> bool {
@@ -166,9 +168,7 @@ mod tests {
 
     #[test]
     fn a_rotation_is_overtaken_by_the_next_run_of_its_kind() {
-        use crate::ops::{rotate_certs, rotate_secrets};
-        let [certs, secrets] = [rotate_certs::COMMAND, rotate_secrets::COMMAND]
-            .map(|command| RunMeta::new(command, &[], Vec::new()));
+        let [certs, secrets] = ROTATIONS.map(|command| RunMeta::new(command, &[], Vec::new()));
         assert!(has_overtaken(&certs, &certs) && has_overtaken(&secrets, &secrets));
         assert!(!has_overtaken(&certs, &secrets));
 

@@ -128,7 +128,7 @@ macro_rules! define_variables {
     ($(#[$doc:meta])* $list:ident { $($constant:ident: $kind:ty = $name:literal;)* }) => {
         define_variables! { $($constant: $kind = $name;)* }
         $(#[$doc])*
-        pub(crate) const $list: &[&str] = &[$($name),*];
+        pub const $list: &[&str] = &[$($name),*];
     };
 }
 

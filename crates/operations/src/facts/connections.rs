@@ -11,66 +11,78 @@ use kopsrun_cluster::{ClusterView, EtcdCluster};
 use std::sync::Arc;
 use std::time::Duration;
 
-impl RunClients {
-    pub(crate) async fn open_kube(
-        &self,
-        site: &ClusterSite,
-    ) -> Result<&KubeClient, node::KubeOpenFailure> {
-        let open = || Box::pin(node::try_open(site));
-        self.kube.get_or_try_init(open).await
-    }
-
-    fn add_more_etcd_hosts(&self, mut hosts: Vec<String>) -> Vec<String> {
-        for host in self.more_etcd_hosts.get().into_iter().flatten() {
-            if !hosts.contains(host) {
-                hosts.push(host.clone());
-            }
-        }
-        hosts
-    }
-
-    /// Reads the members of etcd, and opens its client if necessary.
-    pub(crate) async fn read_etcd_view(
-        &self,
-        site: &ClusterSite,
-    ) -> Result<ClusterView, OperationError> {
-        if let Some(etcd) = self.etcd.get() {
-            return status::after_election(etcd).await;
-        }
-        let (early, etcd) = tokio::join!(status::EarlyView::read(site), self.open_etcd(site));
-        status::read_view(etcd?, early).await
-    }
-
-    pub(crate) async fn open_etcd(
-        &self,
-        site: &ClusterSite,
-    ) -> Result<&Arc<EtcdCluster>, OperationError> {
-        let open = || async {
-            let hosts = self.add_more_etcd_hosts(groups::require_etcd_hosts(site)?);
-            let etcd = Box::pin(status::open_through_hosts(site, hosts, Duration::MAX)).await?;
-            Ok::<_, OperationError>(Arc::new(etcd))
-        };
-        self.etcd.get_or_try_init(open).await
-    }
-
-    pub(crate) async fn open_events_etcd(
-        &self,
-        site: &ClusterSite,
-    ) -> Result<Option<&Arc<EtcdCluster>>, OperationError> {
-        let open = || async {
-            let hosts = self.add_more_etcd_hosts(groups::etcd_hosts(site));
-            let (remotes, _) = connect_hosts(site, hosts).await;
-            let etcd = Box::pin(events::open_through(&remotes)).await?;
-            Ok::<_, OperationError>(etcd.map(Arc::new))
-        };
-        Ok(self.events_etcd.get_or_try_init(open).await?.as_ref())
-    }
+pub(crate) async fn open_kube<'a>(
+    clients: &'a RunClients,
+    site: &ClusterSite,
+) -> Result<&'a KubeClient, node::KubeOpenFailure> {
+    let open = || Box::pin(node::try_open(site));
+    clients.kube.get_or_try_init(open).await
 }
 
-impl RunContext {
+fn add_more_etcd_hosts(clients: &RunClients, mut hosts: Vec<String>) -> Vec<String> {
+    for host in clients.more_etcd_hosts.get().into_iter().flatten() {
+        if !hosts.contains(host) {
+            hosts.push(host.clone());
+        }
+    }
+    hosts
+}
+
+/// Reads the members of etcd, and opens its client if necessary.
+pub(crate) async fn read_etcd_view(
+    clients: &RunClients,
+    site: &ClusterSite,
+) -> Result<ClusterView, OperationError> {
+    if let Some(etcd) = clients.etcd.get() {
+        return status::after_election(etcd).await;
+    }
+    let (early, etcd) = tokio::join!(status::EarlyView::read(site), open_etcd(clients, site));
+    status::read_view(etcd?, early).await
+}
+
+pub(crate) async fn open_etcd<'a>(
+    clients: &'a RunClients,
+    site: &ClusterSite,
+) -> Result<&'a Arc<EtcdCluster>, OperationError> {
+    let open = || async {
+        let hosts = add_more_etcd_hosts(clients, groups::require_etcd_hosts(site)?);
+        let etcd = Box::pin(status::open_through_hosts(site, hosts, Duration::MAX)).await?;
+        Ok::<_, OperationError>(Arc::new(etcd))
+    };
+    clients.etcd.get_or_try_init(open).await
+}
+
+pub(crate) async fn open_events_etcd<'a>(
+    clients: &'a RunClients,
+    site: &ClusterSite,
+) -> Result<Option<&'a Arc<EtcdCluster>>, OperationError> {
+    let open = || async {
+        let hosts = add_more_etcd_hosts(clients, groups::etcd_hosts(site));
+        let (remotes, _) = connect_hosts(site, hosts).await;
+        let etcd = Box::pin(events::open_through(&remotes)).await?;
+        Ok::<_, OperationError>(etcd.map(Arc::new))
+    };
+    Ok(clients.events_etcd.get_or_try_init(open).await?.as_ref())
+}
+
+/// Gives a run its clients. It is a trait because the engine can't open them.
+#[allow(async_fn_in_trait, reason = "callers know the only implementation")]
+pub trait RunConnections {
     /// Returns the same run with the etcd for events in place of the main etcd. It shares the
     /// client of that etcd, if one is open.
-    pub(crate) fn select_events(&self) -> Self {
+    #[must_use]
+    fn select_events(&self) -> Self;
+
+    async fn kube(&self) -> Result<&KubeClient, OperationError>;
+
+    async fn etcd(&self) -> Result<&Arc<EtcdCluster>, OperationError>;
+
+    /// Returns `None` if the cluster has no etcd for events.
+    async fn events_etcd(&self) -> Result<Option<&Arc<EtcdCluster>>, OperationError>;
+}
+
+impl RunConnections for RunContext {
+    fn select_events(&self) -> Self {
         let client = self.clients.events_etcd.get().cloned().flatten();
         let mut cx = self.with_site(events::select_site(&self.site));
         cx.clients = Arc::new(RunClients {
@@ -80,17 +92,16 @@ impl RunContext {
         cx
     }
 
-    pub(crate) async fn kube(&self) -> Result<&KubeClient, OperationError> {
-        let opened = self.clients.open_kube(&self.site).await;
+    async fn kube(&self) -> Result<&KubeClient, OperationError> {
+        let opened = open_kube(&self.clients, &self.site).await;
         opened.map_err(|failure| failure.why)
     }
 
-    pub(crate) async fn etcd(&self) -> Result<&Arc<EtcdCluster>, OperationError> {
-        self.clients.open_etcd(&self.site).await
+    async fn etcd(&self) -> Result<&Arc<EtcdCluster>, OperationError> {
+        open_etcd(&self.clients, &self.site).await
     }
 
-    /// Returns `None` if the cluster has no etcd for events.
-    pub(crate) async fn events_etcd(&self) -> Result<Option<&Arc<EtcdCluster>>, OperationError> {
-        self.clients.open_events_etcd(&self.site).await
+    async fn events_etcd(&self) -> Result<Option<&Arc<EtcdCluster>>, OperationError> {
+        open_events_etcd(&self.clients, &self.site).await
     }
 }

@@ -16,7 +16,7 @@ pub(crate) mod classify_pods;
 pub mod cluster_identity;
 pub mod concurrent_maintenance;
 pub(crate) mod configuration;
-mod connections;
+pub mod connections;
 pub(crate) mod control_plane;
 pub mod controllers;
 pub(crate) mod copy_binary;

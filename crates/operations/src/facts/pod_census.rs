@@ -63,7 +63,7 @@ impl PodCensus {
         Ok(census)
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "test-support"))]
     pub(crate) fn from_pods(pods: &[Pod]) -> Self {
         let mut census = Self::default();
         for pod in pods {

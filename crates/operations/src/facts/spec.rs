@@ -284,7 +284,7 @@ impl ClusterVariables<'_> {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 impl ClusterSpec {
     /// Builds a spec with the control-plane hosts cp1 and cp2, and the workers cp2 and w1. The key
     /// `cp2.NAME` sets a variable for that host alone.

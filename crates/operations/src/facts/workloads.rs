@@ -105,7 +105,7 @@ impl WorkloadSet {
         Ok(set)
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "test-support"))]
     pub(crate) fn count_pods(
         pods: &[Pod],
         desired: &BTreeMap<String, u64>,

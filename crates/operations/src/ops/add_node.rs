@@ -5,6 +5,7 @@ use crate::engine::groups::{self, is_member};
 use crate::engine::hooks::{self, HookFiles, HookMoment};
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::facts::connections::RunConnections;
 use crate::facts::node;
 use crate::hint::suggest_command;
 use crate::ops::Operation;
@@ -323,6 +324,7 @@ impl AddOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::operation::draw_operation;
     use crate::state::PlantedState;
     use crate::test_cluster::{TestCluster, assert_plan};
 
@@ -342,7 +344,10 @@ mod tests {
             nodes: Some(NewNodes::Join(Some(joining), RouteFindings::default())),
             member: None,
         };
-        assert_plan("add-workers", &cluster.draw_plan(&add(&hosts), &facts));
+        assert_plan(
+            "add-workers",
+            &draw_operation(&cluster, &add(&hosts), &facts),
+        );
     }
 
     #[test]
@@ -360,7 +365,7 @@ mod tests {
         };
         assert_plan(
             "add-control-plane",
-            &cluster.draw_plan(&add(&["node3"]), &facts),
+            &draw_operation(&cluster, &add(&["node3"]), &facts),
         );
     }
 

@@ -3,6 +3,7 @@
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::status::{self, EtcdAccess};
 use crate::hint::suggest_command;
 use crate::ops::Operation;

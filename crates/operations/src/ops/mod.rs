@@ -83,7 +83,7 @@ macro_rules! define_requests {
             }
 
             /// Asks `state` for every fact that the plan needs.
-            pub(crate) fn try_plan(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<()> {
+            pub fn try_plan(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<()> {
                 match self {
                     $(Self::$variant(options) => options.try_plan(cx, state),)*
                 }

@@ -83,3 +83,16 @@ pub(crate) trait Operation {
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop>;
 }
+
+/// Renders the plan that `operation` makes from `facts`.
+#[cfg(test)]
+pub(crate) fn draw_operation<O: Operation>(
+    cluster: &crate::test_cluster::TestCluster,
+    operation: &O,
+    facts: &O::Facts,
+) -> String {
+    match operation.plan(&cluster.cx, facts) {
+        Ok(plan) => crate::test_cluster::draw_plan(&plan),
+        Err(stop) => panic!("{:?}", stop.into_report()),
+    }
+}

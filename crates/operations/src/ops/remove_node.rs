@@ -3,6 +3,7 @@
 use crate::engine::OperationError;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, RunContext, StepsEnd};
+use crate::facts::connections::RunConnections;
 use crate::hint::suggest_command;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
@@ -95,6 +96,7 @@ async fn report_drained(cx: &RunContext, kube: &KubeClient, node: &str) -> Opera
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::operation::draw_operation;
     use crate::steps::remove::RemoveFacts;
     use crate::test_cluster::{TestCluster, assert_plan};
 
@@ -104,7 +106,8 @@ mod tests {
             goal,
             ..RemoveOptions::default()
         };
-        cluster.draw_plan(
+        draw_operation(
+            &cluster,
             &options,
             &RemoveFindings::for_test(&cluster, facts, options.clone()),
         )

@@ -7,6 +7,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{
     OperationError, OperationPlan, PlanPart, RunContext, StepCheck, StepsEnd, groups,
 };
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::host_members;
 use crate::facts::fence::{HostPower, has_device, is_out_of_service};
 use crate::facts::node;

@@ -2,6 +2,7 @@
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::facts::connections::RunConnections;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanOutcome, PlanResult};
 use crate::steps::update_apiservers::UpdateApiServers;

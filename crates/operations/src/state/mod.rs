@@ -48,7 +48,7 @@ mod open_work;
 mod own_machine;
 mod packages;
 mod plan_result;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 mod planted_state;
 mod ports;
 mod reader;
@@ -65,7 +65,7 @@ mod unpacked_sets;
 pub(crate) use archived_certificates::UnpackedHostArchive;
 pub(crate) use host::ClusterHost;
 pub(crate) use plan_result::{PlanChecks, PlanOutcome, PlanResult, PlanStop, collect_all};
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 pub use planted_state::PlantedState;
 pub(crate) use reader::StateReader;
 pub use recording::StateRecording;

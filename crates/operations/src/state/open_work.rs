@@ -6,6 +6,7 @@ use crate::engine::run_identity::RunIdentity;
 use crate::facts::cluster_identity;
 use crate::facts::open_runs::{OpenRun, list_open_runs};
 use crate::facts::unrecorded::NOT_RECORDED;
+use crate::tools::backup::schedule::JobDirectory;
 use crate::tools::backup::schedule::JobOverview;
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -32,7 +33,7 @@ impl ClusterState {
     pub(crate) fn scheduled_jobs(&self) -> PlanResult<&[JobOverview]> {
         let jobs = self.observe(&["scheduled_jobs"], async |reader| {
             let site = &reader.site;
-            let jobs = site.schedules.list_for_cluster(&site.cluster);
+            let jobs = JobDirectory(site.schedules.clone()).list_for_cluster(&site.cluster);
             jobs.map(ObservedJobs)
                 .map_err(|why| OperationError::new(why.to_string()))
         })?;

@@ -8,6 +8,7 @@ use crate::engine::cluster_site::{ClusterSite, RecordedFacts};
 use crate::engine::fan_out::join_hosts;
 use crate::engine::run_context::RunClients;
 use crate::engine::{OperationError, RunContext};
+use crate::facts::connections;
 use crate::facts::node::KubeOpenFailure;
 use futures::future::{join, join_all};
 use kopsrun_cluster::EtcdCluster;
@@ -147,7 +148,11 @@ impl StateReader {
 /// The sources from which facts are read.
 impl StateReader {
     async fn open_kube_once(&self) -> &Result<KubeClient, KubeOpenFailure> {
-        let open = || async { self.clients.open_kube(&self.site).await.cloned() };
+        let open = || async {
+            connections::open_kube(&self.clients, &self.site)
+                .await
+                .cloned()
+        };
         self.kube_attempt.get_or_init(open).await
     }
 
@@ -166,7 +171,7 @@ impl StateReader {
     }
 
     pub(super) async fn etcd(&self) -> Result<&Arc<EtcdCluster>, OperationError> {
-        let open = || self.clients.open_etcd(&self.site);
+        let open = || connections::open_etcd(&self.clients, &self.site);
         let attempt = || async { open().await.map(drop) };
         self.etcd_attempt.get_or_init(attempt).await.clone()?;
         open().await
@@ -178,12 +183,12 @@ impl StateReader {
         if self.state.is_for_report() {
             return Box::pin(self.view_etcd_once()).await.cloned();
         }
-        Box::pin(self.clients.read_etcd_view(&self.site)).await
+        Box::pin(connections::read_etcd_view(&self.clients, &self.site)).await
     }
 
     /// Returns `None` if the cluster has no etcd for events.
     pub(super) async fn events_etcd(&self) -> Result<Option<&Arc<EtcdCluster>>, OperationError> {
-        self.clients.open_events_etcd(&self.site).await
+        connections::open_events_etcd(&self.clients, &self.site).await
     }
 
     /// Shows what a slow read is doing, if there is a run. An empty text ends that.

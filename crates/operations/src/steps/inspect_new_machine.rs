@@ -15,79 +15,83 @@ const MIN_FREE_MIB: u64 = 1024;
 /// in a separate package, which must match the running kernel.
 pub(crate) const INSTALL_MODULES: &str = "install the modules of the running kernel: dnf install kernel-modules-extra-$(uname -r), or apt-get install linux-modules-extra-$(uname -r)";
 
-impl NewMachineInspection {
-    /// Describes the machine as it will be with these versions of the kubelet and containerd.
-    pub(crate) fn for_rules(
-        &self,
-        host: &str,
-        kubelet: ReleaseVersion,
-        containerd: Option<ReleaseVersion>,
-        allows_cgroup_v1: bool,
-    ) -> KubeletMachine {
-        KubeletMachine {
-            host: host.to_owned(),
-            kubelet,
-            kernel: self.kernel,
-            containerd,
-            refuses_cgroups: self.has_cgroup_v1 && !allows_cgroup_v1,
-            ..KubeletMachine::default()
-        }
+/// Describes the machine as it will be with these versions of the kubelet and containerd.
+pub(crate) fn describe_for_rules(
+    inspection: &NewMachineInspection,
+    host: &str,
+    kubelet: ReleaseVersion,
+    containerd: Option<ReleaseVersion>,
+    allows_cgroup_v1: bool,
+) -> KubeletMachine {
+    KubeletMachine {
+        host: host.to_owned(),
+        kubelet,
+        kernel: inspection.kernel,
+        containerd,
+        refuses_cgroups: inspection.has_cgroup_v1 && !allows_cgroup_v1,
+        ..KubeletMachine::default()
+    }
+}
+
+/// Returns true if the machine belongs to a cluster other than that of this kubeconfig.
+pub(crate) fn is_of_another_cluster(inspection: &NewMachineInspection, kubeconfig: &str) -> bool {
+    kubeconfig.contains("certificate-authority-data:")
+        && !inspection.authority.is_empty()
+        && !kubeconfig.contains(&inspection.authority)
+}
+
+/// Returns the reasons why the machine can't become a node, each with its remedy. `peer_swaps`
+/// is true if the other nodes run with swap.
+pub(crate) fn list_machine_problems(
+    inspection: &NewMachineInspection,
+    node: &str,
+    all: &[Node],
+    peer_swaps: bool,
+) -> Vec<String> {
+    let mut problems = Vec::new();
+    let twin = all.iter().find(|other| {
+        machine_id(other).use_to_refuse_or_wait() == Some(&inspection.id)
+            && node::name(other) != node
+    });
+    if let Some(twin) = twin {
+        problems.push(format!(
+            "it has the same machine ID as {} (a cloned disk?); to fix it: rm /etc/machine-id; systemd-machine-id-setup; reboot",
+            node::name(twin)
+        ));
     }
 
-    /// Returns true if the machine belongs to a cluster other than that of this kubeconfig.
-    pub(crate) fn is_of_another(&self, kubeconfig: &str) -> bool {
-        kubeconfig.contains("certificate-authority-data:")
-            && !self.authority.is_empty()
-            && !kubeconfig.contains(&self.authority)
+    if !inspection.systemd {
+        problems.push("systemd is not running, but the kubelet needs it".to_owned());
+    }
+    if !inspection.missing_modules.is_empty() {
+        problems.push(format!(
+            "its kernel lacks {}; {INSTALL_MODULES}",
+            inspection.missing_modules.join(" and ")
+        ));
+    }
+    problems.extend(inspection.noexec_directories.iter().map(|directory| {
+        format!("programs must run in {directory}, but its file system is mounted noexec: remount it with exec, and change /etc/fstab")
+    }));
+
+    if inspection.skew > clock::LIMIT.as_secs() {
+        problems.push(format!(
+            "its clock differs from the controller's by {} s: turn on time synchronisation",
+            inspection.skew
+        ));
+    }
+    if inspection.free < MIN_FREE_MIB {
+        problems.push(format!(
+            "/var has only {} MiB free; images need more than {MIN_FREE_MIB} MiB",
+            inspection.free
+        ));
     }
 
-    /// Returns the reasons why the machine can't become a node, each with its remedy. `peer_swaps`
-    /// is true if the other nodes run with swap.
-    pub(crate) fn problems(&self, node: &str, all: &[Node], peer_swaps: bool) -> Vec<String> {
-        let mut problems = Vec::new();
-        let twin = all.iter().find(|other| {
-            machine_id(other).use_to_refuse_or_wait() == Some(&self.id) && node::name(other) != node
-        });
-        if let Some(twin) = twin {
-            problems.push(format!(
-                "it has the same machine ID as {} (a cloned disk?); to fix it: rm /etc/machine-id; systemd-machine-id-setup; reboot",
-                node::name(twin)
-            ));
-        }
-
-        if !self.systemd {
-            problems.push("systemd is not running, but the kubelet needs it".to_owned());
-        }
-        if !self.missing_modules.is_empty() {
-            problems.push(format!(
-                "its kernel lacks {}; {INSTALL_MODULES}",
-                self.missing_modules.join(" and ")
-            ));
-        }
-        problems.extend(self.noexec_directories.iter().map(|directory| {
-            format!("programs must run in {directory}, but its file system is mounted noexec: remount it with exec, and change /etc/fstab")
-        }));
-
-        if self.skew > clock::LIMIT.as_secs() {
-            problems.push(format!(
-                "its clock differs from the controller's by {} s: turn on time synchronisation",
-                self.skew
-            ));
-        }
-        if self.free < MIN_FREE_MIB {
-            problems.push(format!(
-                "/var has only {} MiB free; images need more than {MIN_FREE_MIB} MiB",
-                self.free
-            ));
-        }
-
-        if self.swap && !peer_swaps {
-            problems.push("swap is on, so the kubelet won't start: run swapoff -a and remove swap from /etc/fstab".to_owned());
-        } else if self.swaps_at_boot && !peer_swaps {
-            problems.push("swap would be on after a reboot, and the kubelet would not start: remove it from /etc/fstab, or run systemctl mask swap.target".to_owned());
-        }
-        problems
+    if inspection.swap && !peer_swaps {
+        problems.push("swap is on, so the kubelet won't start: run swapoff -a and remove swap from /etc/fstab".to_owned());
+    } else if inspection.swaps_at_boot && !peer_swaps {
+        problems.push("swap would be on after a reboot, and the kubelet would not start: remove it from /etc/fstab, or run systemctl mask swap.target".to_owned());
     }
+    problems
 }
 
 /// Returns why the machine can't connect to the API server, as its kubelet will have to. Returns
@@ -114,7 +118,7 @@ mod tests {
     fn rules_of_a_version_hold_for_a_new_machine() {
         let text = "systemd\ncgroup-v1\nkernel 6.12.0-55.el10.x86_64\nlacks br_netfilter\nlacks $(reboot)\n";
         let inspection = NewMachineInspection::read(text, [Timestamp::now(); 2]);
-        let problems = inspection.problems("node7", &[], false).join("\n");
+        let problems = list_machine_problems(&inspection, "node7", &[], false).join("\n");
         assert!(
             problems.contains("lacks br_netfilter; install"),
             "{problems}"
@@ -122,7 +126,8 @@ mod tests {
 
         let version = ReleaseVersion::parse("1.37.2").expect("a version");
         let apply = |allows_cgroup_v1| {
-            let machine = inspection.for_rules(
+            let machine = describe_for_rules(
+                &inspection,
                 "node7",
                 version,
                 ReleaseVersion::parse("1.6.20~ds1"),
@@ -151,9 +156,13 @@ mod tests {
             } },
         }))
         .expect("a node");
-        let messages = inspection.problems("node7", std::slice::from_ref(&twin), false);
+        let messages =
+            list_machine_problems(&inspection, "node7", std::slice::from_ref(&twin), false);
         assert_eq!(messages.len(), 4, "{messages:?}");
         assert!(messages[0].contains("same machine ID as node4"));
-        assert_eq!(inspection.problems("node4", &[twin], true).len(), 2);
+        assert_eq!(
+            list_machine_problems(&inspection, "node4", &[twin], true).len(),
+            2
+        );
     }
 }

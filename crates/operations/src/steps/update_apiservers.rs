@@ -7,6 +7,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, RunContext, SharedStep, StepCheck};
 use crate::engine::{groups, host_files};
 use crate::facts::configuration::update::FileUpdate;
+use crate::facts::connections::RunConnections;
 use crate::facts::machine::read_machine;
 use crate::facts::node::api;
 use crate::facts::restart_mark::RestartMark;

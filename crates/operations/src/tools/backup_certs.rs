@@ -10,31 +10,12 @@ use crate::hint::{list_texts, suggest_command, suggest_options};
 use crate::wording::count_of;
 use futures::future::join_all;
 use kopsrun_backup::certificate::CertificateInfo;
-use kopsrun_backup::{BackupError, BackupSet, PartialRestore, RestoreOptions, SetEncryption};
+use kopsrun_backup::{BackupSet, PartialRestore, RestoreOptions, SetEncryption};
 use kopsrun_cluster::RemoteHostError;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_journal::{EventSink, LockError, LockHolder, NullSink};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-
-impl From<BackupError> for OperationError {
-    fn from(error: BackupError) -> Self {
-        match error {
-            BackupError::Refused { message, hints } => Self::new(message).hints(hints),
-            BackupError::RemoteHost(error) => error.into(),
-            BackupError::NoSet { ref sets, .. } => {
-                let hint = if sets.is_empty() { suggest_command("take one while the nodes are healthy", "kopsrun backup certs") } else { format!("available sets: {}", sets.join(", ")).into() };
-                Self::new(error.to_string()).hint(hint)
-            }
-            BackupError::Damaged { .. } => Self::new(error.to_string())
-                .hint(suggest_command("choose another set with --set NAME; to list them", "kopsrun backup list")),
-            BackupError::Store { denied: true, .. } => Self::new(error.to_string()).hint(
-                "S3 credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or ~/.aws/credentials (?profile=NAME)",
-            ),
-            other => Self::new(other.to_string()),
-        }
-    }
-}
 
 /// Archives the certificates of `hosts`. If a host fails, the backup set names it and is partial.
 pub async fn take(

@@ -11,8 +11,8 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::connection::ConnectionMethod;
-use crate::operations::engine::cluster_site::JobDirectory;
 use crate::operations::hint::{suggest_command, suggest_options};
+use crate::operations::tools::backup::schedule::JobDirectory;
 use crate::operations::tools::backup::schedule::{
     self, CalendarTiming, JobAccount, PodOptions, ScheduledJob, SystemdUnit, UNITS, cronjob,
     crontab, unit_names,

@@ -14,5 +14,5 @@ pub(crate) mod leftover_keys;
 pub mod list_certs;
 pub(crate) mod pod_tokens;
 pub(crate) mod rotation;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 pub(crate) mod test_pki;

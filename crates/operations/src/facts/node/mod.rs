@@ -40,12 +40,6 @@ const KUBELET_TRACES: [&str; 3] = [
     "/var/lib/kubelet/pods",
 ];
 
-impl From<KubeError> for OperationError {
-    fn from(error: KubeError) -> Self {
-        Self::from_kube(error, &[])
-    }
-}
-
 /// Connects to the control-plane hosts. Returns the reachable ones, and the others with the reason.
 pub async fn accesses(
     site: &ClusterSite,

@@ -10,6 +10,7 @@ use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::configuration::CLUSTER;
+use crate::facts::connections::RunConnections;
 use crate::facts::controllers;
 use crate::facts::node;
 use crate::facts::spec::ClusterSpec;

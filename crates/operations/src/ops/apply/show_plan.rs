@@ -8,6 +8,7 @@ use super::facts::DriftFacts;
 use super::{collect_facts, leaving_hosts, plan};
 use crate::engine::OperationError;
 use crate::engine::report::{OperationReport, OperationStop};
+use crate::facts::connections::RunConnections;
 use crate::ops::upgrade::EDITS_IN_THE_WAY;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, StateReader, collect_all};
 use kopsrun_journal::RunEnd;

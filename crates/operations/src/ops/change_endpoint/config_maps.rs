@@ -4,6 +4,7 @@ use super::nodes::replace_servers;
 use super::{EndpointContext, format_address};
 use crate::engine::OperationError;
 use crate::facts::api_route::declared_endpoint::ENDPOINTS_IN_USE;
+use crate::facts::connections::RunConnections;
 use crate::facts::settings::{self, CLUSTER_CONFIGURATION, items, to_text};
 use crate::ops::configure::config_maps::{NAMESPACE, edit, edit_in};
 use http::Method;

@@ -13,6 +13,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd, groups};
 use crate::facts::api_route::declared_endpoint::ServerAddress;
 use crate::facts::api_route::names_of;
+use crate::facts::connections::RunConnections;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::facts::urls::url_host;
 use crate::ops::Operation;

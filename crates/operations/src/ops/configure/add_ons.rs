@@ -4,6 +4,7 @@ use super::{ConfigureContext, config_maps};
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{OperationError, PlanPart};
+use crate::facts::connections::RunConnections;
 use crate::facts::manifests::{ManifestText, read_manifests};
 use crate::steps::change_settings::STEP_FILE;
 use serde_json::json;

@@ -8,6 +8,7 @@ use crate::facts::configuration::documents::{
     APPLIED, AppliedSettings, DocumentKind, SettingDocuments,
 };
 use crate::facts::configuration::find_foreign_owner;
+use crate::facts::connections::RunConnections;
 use crate::facts::manifests::{ManifestText, read_manifests};
 use crate::facts::settings;
 use crate::facts::spec::ClusterSpec;

@@ -16,6 +16,7 @@ use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
 use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::documents::DocumentKind;
 use crate::facts::configuration::update::ComponentUpdate;
+use crate::facts::connections::RunConnections;
 use crate::facts::spec::ClusterSpec;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};

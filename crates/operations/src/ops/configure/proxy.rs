@@ -9,6 +9,7 @@ use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, SharedStep, WaitControl};
 use crate::facts::configuration::PREVIOUS_PROXY_CONFIGURATION as PREVIOUS;
 use crate::facts::configuration::documents::DocumentKind;
+use crate::facts::connections::RunConnections;
 use crate::facts::node;
 use crate::steps::probe_pod::PodProbe;
 use crate::wording::{count_of, describe_last_error};

@@ -1,6 +1,8 @@
 use super::*;
 use crate::facts::configuration::changes::SettingChange;
 use crate::facts::settings::SettingDifference;
+use crate::ops::operation::draw_operation;
+use crate::steps::rolling::findings_for_tests::make_target;
 use crate::test_cluster::{TestCluster, assert_plan};
 use serde_json::json;
 
@@ -58,16 +60,16 @@ fn draw_plan(kubelet_setting: &str) -> String {
 
     let in_service = |host| RollingTarget {
         is_node: false,
-        ..cluster.target(host)
+        ..make_target(&cluster, host)
     };
     let findings = ConfigureFindings {
         context: Arc::new(context),
         notes: Vec::new(),
         trial: PlanPart::default(),
         control_plane: vec![in_service("node2"), in_service("node1")],
-        kubelet_waves: vec![vec![cluster.target("node4")]],
+        kubelet_waves: vec![vec![make_target(&cluster, "node4")]],
     };
-    cluster.draw_plan(&ConfigureOptions::default(), &findings)
+    draw_operation(&cluster, &ConfigureOptions::default(), &findings)
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod system_change;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use crate::facts::connections::RunConnections;
 use crate::facts::system_packages::UpdateSelection;
 use crate::ops::Operation;
 use crate::state::{ClusterState, PlanResult};
@@ -150,6 +151,9 @@ impl Operation for PatchOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::operation::draw_operation;
+    use crate::steps::rolling::findings_for_tests::make_rollout;
+    use crate::steps::rolling::findings_for_tests::make_target;
     use crate::test_cluster::{TestCluster, assert_plan};
     use std::collections::BTreeMap;
 
@@ -165,14 +169,18 @@ mod tests {
         });
         let waves: [&[&str]; 3] = [&["node1"], &["node4"], &["node5", "node6"]];
         let facts = PatchFindings {
-            rollout: cluster.rollout(COMMAND, "", Arc::clone(&change) as _),
+            rollout: make_rollout(&cluster, COMMAND, "", Arc::clone(&change) as _),
             change,
             advisory: Vec::new(),
             notes: Vec::new(),
             waves: waves
-                .map(|wave| wave.iter().map(|host| cluster.target(host)).collect())
+                .map(|wave| {
+                    wave.iter()
+                        .map(|host| make_target(&cluster, host))
+                        .collect()
+                })
                 .into(),
         };
-        assert_plan("patch", &cluster.draw_plan(&options, &facts));
+        assert_plan("patch", &draw_operation(&cluster, &options, &facts));
     }
 }

@@ -60,61 +60,59 @@ pub(super) fn restartable_services(
     }
 }
 
-impl HostPackages {
-    /// Restarts services that use a replaced program or library. Returns those that were restarted,
-    /// and those that have to wait for the next boot.
-    pub(super) async fn restart_services(
-        &self,
-        cx: &RunContext,
-    ) -> Result<[Vec<String>; 2], OperationError> {
-        let processes = self
-            .remote
-            .select_processes(ProcessSelector::ReplacedCode, None)
-            .await?;
-        let units: BTreeSet<_> = processes
-            .iter()
-            .filter_map(|process| process.unit.as_deref().map(quote))
-            .collect();
-        let units = units.into_iter().collect::<Vec<_>>().join(" ");
-        let restartable = quote(&restartable_services(&cx.site, &self.remote.name)?);
-        let line = format!("restartable={restartable}; sort_services {units}");
-        let sorted = self.call(&line).await?;
+/// Restarts services that use a replaced program or library. Returns those that were restarted,
+/// and those that have to wait for the next boot.
+pub(super) async fn restart_services(
+    packages: &HostPackages,
+    cx: &RunContext,
+) -> Result<[Vec<String>; 2], OperationError> {
+    let processes = packages
+        .remote
+        .select_processes(ProcessSelector::ReplacedCode, None)
+        .await?;
+    let units: BTreeSet<_> = processes
+        .iter()
+        .filter_map(|process| process.unit.as_deref().map(quote))
+        .collect();
+    let units = units.into_iter().collect::<Vec<_>>().join(" ");
+    let restartable = quote(&restartable_services(&cx.site, &packages.remote.name)?);
+    let line = format!("restartable={restartable}; sort_services {units}");
+    let sorted = packages.call(&line).await?;
 
-        let [restarted, stale] = ["restart ", "stale "].map(|word| words_after(&sorted, word));
-        let services = vars([("patch_services", json!(restarted))]);
-        cx.step_file(STEP_FILE)
-            .run(&self.remote.name, "restart", services)
-            .await?;
-        Ok([restarted, stale])
-    }
+    let [restarted, stale] = ["restart ", "stale "].map(|word| words_after(&sorted, word));
+    let services = vars([("patch_services", json!(restarted))]);
+    cx.step_file(STEP_FILE)
+        .run(&packages.remote.name, "restart", services)
+        .await?;
+    Ok([restarted, stale])
+}
 
-    pub(super) async fn install(
-        &self,
-        cx: &RunContext,
-        updates: &[PackageUpdate],
-    ) -> Result<(), OperationError> {
-        let installed = self.run_tag(cx, "install", updates).await;
-        installed
-            .map_err(|why| why.hint("the full output is on the node in /var/lib/kopsrun/patch/log"))
-    }
+pub(super) async fn install_updates(
+    packages: &HostPackages,
+    cx: &RunContext,
+    updates: &[PackageUpdate],
+) -> Result<(), OperationError> {
+    let installed = run_tag(packages, cx, "install", updates).await;
+    installed
+        .map_err(|why| why.hint("the full output is on the node in /var/lib/kopsrun/patch/log"))
+}
 
-    pub(super) async fn run_tag(
-        &self,
-        cx: &RunContext,
-        tag: &str,
-        updates: &[PackageUpdate],
-    ) -> Result<(), OperationError> {
-        let names: Vec<_> = updates.iter().map(|update| &update.name).collect();
-        let variables = vars([
-            proxy::step_variable(&cx.site, [&*self.remote.name])?,
-            ("patch_manager", json!(self.manager)),
-            ("patch_packages", json!(names)),
-            ("patch_named_packages", json!(self.named)),
-        ]);
-        cx.step_file(STEP_FILE)
-            .run(&self.remote.name, tag, variables)
-            .await
-    }
+pub(super) async fn run_tag(
+    packages: &HostPackages,
+    cx: &RunContext,
+    tag: &str,
+    updates: &[PackageUpdate],
+) -> Result<(), OperationError> {
+    let names: Vec<_> = updates.iter().map(|update| &update.name).collect();
+    let variables = vars([
+        proxy::step_variable(&cx.site, [&*packages.remote.name])?,
+        ("patch_manager", json!(packages.manager)),
+        ("patch_packages", json!(names)),
+        ("patch_named_packages", json!(packages.named)),
+    ]);
+    cx.step_file(STEP_FILE)
+        .run(&packages.remote.name, tag, variables)
+        .await
 }
 
 #[cfg(test)]

@@ -2,11 +2,13 @@
 //! services.
 
 use super::advisory::{self, ScannerFinding};
+use super::packages::{install_updates, restart_services, run_tag};
 use super::report::{self, PatchedHost};
 use super::{PatchOptions, RebootPolicy};
 use crate::engine::fan_out::join_hosts;
 use crate::engine::groups::FEW_WORKERS;
 use crate::engine::{OperationError, RunContext};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::host_members;
 use crate::facts::etcd::status;
 use crate::facts::system_packages::{HostPackages, SystemState};
@@ -120,13 +122,13 @@ impl SystemChange {
             done.updates.retain(|update| !updates.contains(update));
             done.updates.extend(updates.clone());
         })?;
-        packages.install(&rollout.cx, &updates).await?;
+        install_updates(packages, &rollout.cx, &updates).await?;
 
         let now = packages.state("true").await?;
         if self.must_reboot(host, &now) {
             reboot(rollout, packages, &now.boot_id).await?;
         } else {
-            let [restarted, stale] = packages.restart_services(&rollout.cx).await?;
+            let [restarted, stale] = restart_services(packages, &rollout.cx).await?;
             self.record(&rollout.cx.run, host, |done| {
                 done.restarted.extend(restarted);
                 done.stale = stale;
@@ -233,7 +235,7 @@ async fn reboot(
 ) -> Result<(), OperationError> {
     let remote = &packages.remote;
     rollout.cx.progress(format!("rebooting {}", remote.name));
-    packages.run_tag(&rollout.cx, "reboot", &[]).await?;
+    run_tag(packages, &rollout.cx, "reboot", &[]).await?;
     wait(rollout, &remote.name, async || {
         let now = tokio::time::timeout(ANSWER_LIMIT, remote.read_kernel())
             .await
@@ -283,9 +285,7 @@ impl NodeChange for SystemChange {
             let outdated = hosts.filter(|(_, state)| !state.updates.is_empty());
             let downloads = outdated.map(async |(host, state)| {
                 let packages = self.open_packages(&rollout.cx, host).await?;
-                packages
-                    .run_tag(&rollout.cx, "download", &state.updates)
-                    .await
+                run_tag(&packages, &rollout.cx, "download", &state.updates).await
             });
             join_hosts(downloads.collect()).await.into_iter().collect()
         })

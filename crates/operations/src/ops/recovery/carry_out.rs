@@ -5,6 +5,7 @@ use crate::OperationRequest;
 use crate::engine::intents::read_intent;
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationError, RunContext, WaitControl, groups};
+use crate::facts::connections::RunConnections;
 use crate::facts::workloads::WorkloadSet;
 use crate::facts::{addresses, controllers, node};
 use crate::hint::{OperatorHint, suggest_command};

@@ -5,6 +5,7 @@ use super::facts::RenewTarget;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::report::OperationStop;
 use crate::engine::{OperationError, RunContext};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::{detect_quorum, status};
 use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanOutcome, PlanResult};

@@ -141,6 +141,7 @@ impl Operation for RenewOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::operation::draw_operation;
     use crate::test_cluster::{TestCluster, assert_plan};
     use jiff::Timestamp;
     use std::collections::BTreeSet;
@@ -173,6 +174,9 @@ mod tests {
             is_incomplete: false,
         };
 
-        assert_plan("renew-certificates", &cluster.draw_plan(&options, &facts));
+        assert_plan(
+            "renew-certificates",
+            &draw_operation(&cluster, &options, &facts),
+        );
     }
 }

@@ -7,6 +7,7 @@
 use crate::engine::shown_plan::WAIT_FOR_KUBELET;
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, PlanEffects, PlanPart, RunContext, StepCheck};
+use crate::facts::connections::RunConnections;
 use kopsrun_cluster::kube::is_unreachable;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
 use super::*;
+use crate::ops::operation::draw_operation;
 use crate::steps::remove::{RemoveFacts, RemoveFindings, RemoveGoal, RemoveOptions};
 use crate::test_cluster::{TestCluster, assert_plan};
 
@@ -58,7 +59,7 @@ fn draw_replacement(
         member: health.map(|health| MemberFindings::for_test(&cluster, &request, health)),
         new_key: None,
     };
-    cluster.draw_plan(&options, &facts)
+    draw_operation(&cluster, &options, &facts)
 }
 
 #[test]

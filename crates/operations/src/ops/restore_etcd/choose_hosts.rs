@@ -252,7 +252,7 @@ fn add_binaries(
         return Ok(());
     };
     for host in hosts.iter_mut().filter(|host| lacks(host)) {
-        host.take(programs, data_version);
+        plan_uploads(host, programs, data_version);
     }
     Ok(())
 }
@@ -288,43 +288,41 @@ fn find_on_hosts<'a>(
     Ok(None)
 }
 
-impl RestoreHost {
-    /// Plans to upload the restore tool from the controller, and etcd too unless the host's own
-    /// version fits. A container needs no etcd binary, because its image has one.
-    fn take(
-        &mut self,
-        EtcdPrograms {
-            programs,
-            client,
-            can_bump_revision,
-        }: &EtcdPrograms,
-        data_version: Option<ReleaseVersion>,
-    ) {
-        let name = programs.restorer.file_name().unwrap_or_default();
-        self.restorer = format!("{}/{}", self.tools_dir, name.to_string_lossy());
-        self.bring = vec![(programs.restorer.clone(), self.restorer.clone())];
+/// Plans to upload the restore tool from the controller, and etcd too unless the host's own
+/// version fits. A container needs no etcd binary, because its image has one.
+fn plan_uploads(
+    host: &mut RestoreHost,
+    EtcdPrograms {
+        programs,
+        client,
+        can_bump_revision,
+    }: &EtcdPrograms,
+    data_version: Option<ReleaseVersion>,
+) {
+    let name = programs.restorer.file_name().unwrap_or_default();
+    host.restorer = format!("{}/{}", host.tools_dir, name.to_string_lossy());
+    host.bring = vec![(programs.restorer.clone(), host.restorer.clone())];
 
-        let keeps_own = self.service.image().is_some()
-            || self.version.is_some_and(|own| {
-                own.can_start_from(programs.version)
-                    && data_version.is_none_or(|data| own.can_start_from(data))
-            });
-        if !keeps_own {
-            // Upload etcdctl too: without it, no later restore drill can run on this host.
-            if let Some(client) = client {
-                self.bring
-                    .push((client.clone(), format!("{}/etcdctl", self.tools_dir)));
-            }
-            self.bring
-                .push((programs.etcd.clone(), self.program.clone()));
+    let keeps_own = host.service.image().is_some()
+        || host.version.is_some_and(|own| {
+            own.can_start_from(programs.version)
+                && data_version.is_none_or(|data| own.can_start_from(data))
+        });
+    if !keeps_own {
+        // Upload etcdctl too: without it, no later restore drill can run on this host.
+        if let Some(client) = client {
+            host.bring
+                .push((client.clone(), format!("{}/etcdctl", host.tools_dir)));
         }
-
-        self.machine.version = match self.version {
-            Some(own) if keeps_own => Some(own),
-            _ => Some(programs.version),
-        };
-        self.machine.can_bump_revision = *can_bump_revision;
+        host.bring
+            .push((programs.etcd.clone(), host.program.clone()));
     }
+
+    host.machine.version = match host.version {
+        Some(own) if keeps_own => Some(own),
+        _ => Some(programs.version),
+    };
+    host.machine.can_bump_revision = *can_bump_revision;
 }
 
 #[cfg(test)]

@@ -215,6 +215,7 @@ pub async fn commit(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::operation::draw_operation;
     use crate::test_cluster::{TestCluster, assert_plan};
     use crate::tools::backup::drill;
     use kopsrun_backup::BackupSet;
@@ -271,7 +272,7 @@ mod tests {
             notes: Vec::new(),
             empty_hosts: Vec::new(),
         };
-        cluster.draw_plan(&options, &facts)
+        draw_operation(&cluster, &options, &facts)
     }
 
     #[test]

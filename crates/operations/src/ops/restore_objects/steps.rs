@@ -7,6 +7,7 @@ use super::{ObjectRestore, UNFINISHED};
 use crate::engine::fan_out::{join_hosts, try_join_hosts};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, SharedStep};
+use crate::facts::connections::RunConnections;
 use crate::facts::live_objects::{self, ObjectUids, ObjectWrite};
 use crate::facts::settings::{items, to_text};
 use crate::hint::{quote_value, suggest_command, suggest_options};

@@ -37,7 +37,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The name of the command in run records.
-pub const COMMAND: &str = "certs rotate";
+pub const COMMAND: &str = crate::engine::overtaken::ROTATE_CERTS;
 /// The default validity of a CA in days, the same as in kubeadm.
 pub const DEFAULT_CA_DAYS: i64 = 3650;
 

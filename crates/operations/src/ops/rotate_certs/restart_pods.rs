@@ -3,6 +3,7 @@
 use super::context::RotateContext;
 use crate::engine::{OperationError, PlanPart};
 use crate::facts::certs::rotation::{is_older_pod, read_root_change};
+use crate::facts::connections::RunConnections;
 use crate::state::{ClusterState, PlanResult};
 use crate::steps::readiness::ReadinessConditions;
 use crate::steps::rolling::{self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps};

@@ -13,6 +13,7 @@ use crate::engine::{
     OperationError, OperationPlan, PlanPart, RunContext, SharedStep, StepCheck, StepsEnd, groups,
 };
 use crate::facts::configuration::update::{ComponentUpdate, FileUpdate};
+use crate::facts::connections::RunConnections;
 use crate::facts::encryption::{
     self, EncryptionFile, EncryptionKey, InstalledKeys, RETIRED_FILE, ROTATION_MARK,
 };
@@ -30,7 +31,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The name of the command in run records.
-pub const COMMAND: &str = "secrets rotate";
+pub const COMMAND: &str = crate::engine::overtaken::ROTATE_SECRETS;
 
 /// Options of `secrets rotate`. They are stored in the run record for `resume`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

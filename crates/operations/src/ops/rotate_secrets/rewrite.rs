@@ -5,6 +5,7 @@ use super::KeyRotation;
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, SharedStep, StepCheck};
 use crate::facts::api_resources::{ServedResource, list_resources};
+use crate::facts::connections::RunConnections;
 use crate::facts::encryption::REGISTRY;
 use crate::wording::count_of;
 use futures::stream::{self, StreamExt};

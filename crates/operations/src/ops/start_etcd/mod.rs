@@ -111,6 +111,7 @@ impl StartEtcdContext {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ops::operation::draw_operation;
     use crate::test_cluster::{TestCluster, assert_plan};
 
     #[test]
@@ -124,7 +125,7 @@ mod tests {
         });
         assert_plan(
             "start-etcd",
-            &cluster.draw_plan(&StartEtcdOptions {}, &facts),
+            &draw_operation(&cluster, &StartEtcdOptions {}, &facts),
         );
     }
 }

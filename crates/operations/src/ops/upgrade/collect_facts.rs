@@ -4,12 +4,12 @@
 use super::UpgradeOptions;
 use super::kubernetes_change::UpgradeTarget;
 use super::plan::{ObservedNode, UpgradeFacts, UpgradePlan};
+use super::provisioner::choose_provisioner;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{OperationError, groups};
 use crate::facts::etcd::host_members::find_member_host;
 use crate::facts::{concurrent_maintenance, node};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
-use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::{RollingOptions, RollingTarget};
 use crate::steps::{maintenance_cordon, readiness};
 use kopsrun_cluster::kube::{Node, is_ready};
@@ -134,7 +134,7 @@ fn describe_target(
 ) -> PlanResult<UpgradeTarget> {
     let drivers = state.csi_drivers(&node.name);
     Ok(UpgradeTarget {
-        provisioner: NodeProvisioner::for_upgrade(site, &node.host, state)?,
+        provisioner: choose_provisioner(site, &node.host, state)?,
         before: node.kubelet,
         node: RollingTarget {
             name: node.name.clone(),

@@ -2,9 +2,11 @@
 //! because it migrates settings only from one minor version to the next
 //! (<https://kubernetes.io/docs/setup/production-environment/tools/kubeadm/create-cluster-kubeadm/#kubeadm-s-skew-against-kubeadm>).
 
+use super::provisioner::run_part;
 use super::provisioner::{SoftwareTarget, UpgradePart};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, SharedStep};
+use crate::facts::connections::RunConnections;
 use crate::steps::maintenance_cordon;
 use crate::steps::provisioner::NodeProvisioner;
 use crate::steps::rolling::RollingContext;
@@ -49,8 +51,12 @@ async fn run(step: &FollowStep) -> Result<String, OperationError> {
         version,
         first: false,
     };
-    NodeProvisioner::Kubeadm
-        .run(UpgradePart::Follow, &hosts.join(","), software)
-        .await?;
+    run_part(
+        &NodeProvisioner::Kubeadm,
+        UpgradePart::Follow,
+        &hosts.join(","),
+        software,
+    )
+    .await?;
     Ok(format!("on {}", count_of(hosts.len(), "node")))
 }

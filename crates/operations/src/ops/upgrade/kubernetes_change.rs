@@ -3,9 +3,11 @@
 use super::plan::{ObservedNode, VersionPlan};
 use super::provisioner::PackageChoices;
 use super::provisioner::{SoftwareTarget, UpgradePart, kubespray_rollback_refusal};
+use super::provisioner::{check_parts, run_part};
 use super::{follow_step, package_sources, programs, route};
 use crate::engine::groups;
 use crate::engine::{RunContext, SharedStep};
+use crate::facts::connections::RunConnections;
 use crate::facts::node::api;
 use crate::facts::urls::hide_login;
 use crate::hint::{OperatorHint, suggest_command};
@@ -195,7 +197,12 @@ impl KubernetesChange {
             if self.back && matches!(provisioner, NodeProvisioner::Kubespray(_)) {
                 return Err(kubespray_rollback_refusal().into());
             }
-            checks.push(provisioner.check(hosts[0], self.software(rollout, false), state));
+            checks.push(check_parts(
+                provisioner,
+                hosts[0],
+                self.software(rollout, false),
+                state,
+            ));
             checks.push(state.check_hooks(&rollout.options.hooks, rollout.command, hosts[0]));
         }
         collect_all(checks).map(drop)
@@ -246,9 +253,13 @@ impl NodeChange for KubernetesChange {
             self.bundles.copy_packages(&rollout.cx.site).await?;
             self.bundles.import_images(&rollout.cx.site).await?;
             for (provisioner, hosts) in self.hosts_by_provisioner() {
-                provisioner
-                    .run(part, &hosts.join(","), self.software(rollout, false))
-                    .await?;
+                run_part(
+                    provisioner,
+                    part,
+                    &hosts.join(","),
+                    self.software(rollout, false),
+                )
+                .await?;
             }
             Ok(())
         })
@@ -295,9 +306,13 @@ impl NodeChange for KubernetesChange {
                 first = !config.is_some_and(|text| text.lines().any(|l| l.trim() == line));
             }
 
-            provisioner
-                .run(part, &target.host, self.software(rollout, first))
-                .await
+            run_part(
+                provisioner,
+                part,
+                &target.host,
+                self.software(rollout, first),
+            )
+            .await
         })
     }
 

@@ -30,6 +30,7 @@ pub(crate) use version_skew::is_supported_skew;
 
 use crate::engine::report::{OperationReport, OperationStop};
 use crate::engine::{OperationPlan, PlanPart, RunContext, StepsEnd, groups};
+use crate::facts::connections::RunConnections;
 use crate::ops::Operation;
 use crate::ops::upgrade_etcd::{EtcdUpgradeFindings, EtcdUpgradeOptions};
 use crate::state::{ClusterState, PlanResult};

@@ -4,6 +4,7 @@
 
 use super::UpgradeOptions;
 use super::plan::{ObservedNode, UpgradeFacts};
+use super::provisioner::choose_provisioner;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{OperationError, variables};
 use crate::facts::host::PREPARED;
@@ -197,7 +198,7 @@ fn find_newest(
     };
 
     let is_wanted = |one: &ReleaseVersion| (one.major, one.minor) == (minor.major, minor.minor);
-    match NodeProvisioner::for_upgrade(site, &node.host, state)? {
+    match choose_provisioner(site, &node.host, state)? {
         NodeProvisioner::Kubespray(checkout) => {
             let Some(known) = checkout.list_versions(state)? else {
                 return Ok(None);

@@ -80,95 +80,93 @@ pub(super) fn kubespray_rollback_refusal() -> OperationError {
     ))
 }
 
-impl NodeProvisioner {
-    /// Returns the provisioner that the inventory names, or else the one that installed the node.
-    pub(super) fn for_upgrade(
-        site: &ClusterSite,
-        host: &str,
-        state: &ClusterState,
-    ) -> PlanResult<Self> {
-        if let Some(named) = Self::for_host(site, host, CHOICES, state)? {
-            return Ok(named);
-        }
-        if site.variable(host, variables::KUBESPRAY_DIR)?.is_some() {
-            return Ok(Self::Kubespray(KubesprayCheckout::for_host(
-                site, host, state,
-            )?));
-        }
-        if has_own_packages(site)? || is_from_packages(state.host(host))? {
-            return Ok(Self::Kubeadm);
-        }
-        if site
-            .variable(host, variables::KUBERNETES_PROGRAMS)?
-            .is_some()
-        {
-            return Ok(Self::Binaries);
-        }
-
-        Err(OperationError::new(format!("{host} has no packages of kubeadm, and the inventory doesn't say where its new programs come from"))
-            .hint("if kubespray has installed it, set `kubespray_dir` to the checkout for the new version")
-            .hint("otherwise set `kubernetes_programs` to a directory with the new programs, or `provisioner` to your own playbook")
-            .into())
+/// Returns the provisioner that the inventory names, or else the one that installed the node.
+pub(super) fn choose_provisioner(
+    site: &ClusterSite,
+    host: &str,
+    state: &ClusterState,
+) -> PlanResult<NodeProvisioner> {
+    if let Some(named) = NodeProvisioner::for_host(site, host, CHOICES, state)? {
+        return Ok(named);
+    }
+    if site.variable(host, variables::KUBESPRAY_DIR)?.is_some() {
+        return Ok(NodeProvisioner::Kubespray(KubesprayCheckout::for_host(
+            site, host, state,
+        )?));
+    }
+    if has_own_packages(site)? || is_from_packages(state.host(host))? {
+        return Ok(NodeProvisioner::Kubeadm);
+    }
+    if site
+        .variable(host, variables::KUBERNETES_PROGRAMS)?
+        .is_some()
+    {
+        return Ok(NodeProvisioner::Binaries);
     }
 
-    /// Runs one part of the upgrade on `hosts`, a list such as `node1,node2`.
-    pub(super) async fn run(
-        &self,
-        part: UpgradePart,
-        hosts: &str,
-        software: SoftwareTarget<'_>,
-    ) -> Result<(), OperationError> {
-        let Self::Kubespray(kubespray) = self else {
-            let parts = software.cx.step_file(self.step_file());
-            return parts.run(hosts, part.tag(), software.vars(hosts)?).await;
-        };
-        let (names, limit) = match part {
-            // kubespray needs the facts of all hosts, whichever host is upgraded.
-            UpgradePart::Stage => (kubespray::FACTS, None),
-            UpgradePart::Swap => (kubespray::UPGRADE, Some(hosts)),
-            UpgradePart::StageBack | UpgradePart::Back | UpgradePart::Follow => {
-                return Err(kubespray_rollback_refusal());
-            }
-        };
-        let vars = software.for_kubespray(hosts)?;
-        kubespray.run(names, limit, vars, software.cx).await
+    Err(OperationError::new(format!("{host} has no packages of kubeadm, and the inventory doesn't say where its new programs come from"))
+        .hint("if kubespray has installed it, set `kubespray_dir` to the checkout for the new version")
+        .hint("otherwise set `kubernetes_programs` to a directory with the new programs, or `provisioner` to your own playbook")
+        .into())
+}
+
+/// Runs one part of the upgrade on `hosts`, a list such as `node1,node2`.
+pub(super) async fn run_part(
+    provisioner: &NodeProvisioner,
+    part: UpgradePart,
+    hosts: &str,
+    software: SoftwareTarget<'_>,
+) -> Result<(), OperationError> {
+    let NodeProvisioner::Kubespray(kubespray) = provisioner else {
+        let parts = software.cx.step_file(select_step_file(provisioner));
+        return parts.run(hosts, part.tag(), software.vars(hosts)?).await;
+    };
+    let (names, limit) = match part {
+        // kubespray needs the facts of all hosts, whichever host is upgraded.
+        UpgradePart::Stage => (kubespray::FACTS, None),
+        UpgradePart::Swap => (kubespray::UPGRADE, Some(hosts)),
+        UpgradePart::StageBack | UpgradePart::Back | UpgradePart::Follow => {
+            return Err(kubespray_rollback_refusal());
+        }
+    };
+    let vars = software.for_kubespray(hosts)?;
+    kubespray.run(names, limit, vars, software.cx).await
+}
+
+/// Checks the step file, so that a mistake is found before anything is changed.
+pub(super) fn check_parts(
+    provisioner: &NodeProvisioner,
+    host: &str,
+    software: SoftwareTarget<'_>,
+    state: &ClusterState,
+) -> PlanResult<()> {
+    if let NodeProvisioner::Kubespray(checkout) = provisioner {
+        return checkout.check(kubespray::UPGRADE, state);
     }
 
-    /// Checks the step file, so that a mistake is found before anything is changed.
-    pub(super) fn check(
-        &self,
-        host: &str,
-        software: SoftwareTarget<'_>,
-        state: &ClusterState,
-    ) -> PlanResult<()> {
-        if let Self::Kubespray(checkout) = self {
-            return checkout.check(kubespray::UPGRADE, state);
-        }
+    let key = [
+        "upgrade_step_file",
+        select_step_file(provisioner),
+        host,
+        software.version,
+    ];
+    let file = select_step_file(provisioner).to_owned();
+    let variables = software.vars(host)?;
+    let host = host.to_owned();
+    let checked = state.read_input(&key, move |reader| {
+        let parts = reader.require_run()?.step_file(&file);
+        [UpgradePart::Stage, UpgradePart::Swap, UpgradePart::Back]
+            .into_iter()
+            .try_for_each(|part| parts.check(&host, part.tag(), variables.clone()))
+    });
+    checked.copied()
+}
 
-        let key = [
-            "upgrade_step_file",
-            self.step_file(),
-            host,
-            software.version,
-        ];
-        let file = self.step_file().to_owned();
-        let variables = software.vars(host)?;
-        let host = host.to_owned();
-        let checked = state.read_input(&key, move |reader| {
-            let parts = reader.require_run()?.step_file(&file);
-            [UpgradePart::Stage, UpgradePart::Swap, UpgradePart::Back]
-                .into_iter()
-                .try_for_each(|part| parts.check(&host, part.tag(), variables.clone()))
-        });
-        checked.copied()
-    }
-
-    fn step_file(&self) -> &str {
-        match self {
-            Self::Own(path) => path,
-            Self::Kubeadm => "upgrade-kubeadm.yml",
-            _ => "upgrade-binaries.yml",
-        }
+fn select_step_file(provisioner: &NodeProvisioner) -> &str {
+    match provisioner {
+        NodeProvisioner::Own(path) => path,
+        NodeProvisioner::Kubeadm => "upgrade-kubeadm.yml",
+        _ => "upgrade-binaries.yml",
     }
 }
 

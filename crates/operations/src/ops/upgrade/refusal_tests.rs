@@ -1,10 +1,13 @@
 //! Tests of the reasons to refuse an upgrade of the control-plane node node1.
 
 use super::kubernetes_change::UpgradeTarget;
+use super::provisioner::choose_provisioner;
 use super::*;
 use crate::state::PlantedState;
 use crate::steps::kubespray::KubesprayCheckout;
 use crate::steps::provisioner::NodeProvisioner;
+use crate::steps::rolling::findings_for_tests::make_rollout;
+use crate::steps::rolling::findings_for_tests::make_target;
 use crate::test_cluster::TestCluster;
 use kopsrun_cluster::machine::layout::KUBEADM_FLAGS;
 use serde_json::json;
@@ -29,7 +32,7 @@ pub(super) fn make_kubespray() -> NodeProvisioner {
 
 pub(super) fn make_targets(provisioner: NodeProvisioner) -> BTreeMap<String, UpgradeTarget> {
     let target = UpgradeTarget {
-        node: TestCluster::new().target("node1"),
+        node: make_target(&TestCluster::new(), "node1"),
         before: parse_version("1.33.4"),
         provisioner,
     };
@@ -113,8 +116,7 @@ fn a_node_without_packages_needs_a_source_of_programs() {
     let packages = ["hosts", "node1", "package_versions", "kubeadm kubelet"];
     state.plant_json(&packages, json!({}));
 
-    let text =
-        state.refusal(|state| NodeProvisioner::for_upgrade(&cluster.cx.site, "node1", state));
+    let text = state.refusal(|state| choose_provisioner(&cluster.cx.site, "node1", state));
     assert_has(&text, "node1 has no packages of kubeadm, and the inventory");
 }
 
@@ -159,7 +161,7 @@ fn kubespray_takes_no_rollback() {
     let cluster = TestCluster::new();
     let targets = make_targets(make_kubespray());
     let change = Arc::new(KubernetesChange::new(&make_plan(), &targets, true));
-    let rollout = cluster.rollout(COMMAND, "", Arc::clone(&change) as _);
+    let rollout = make_rollout(&cluster, COMMAND, "", Arc::clone(&change) as _);
 
     let text =
         PlantedState::new(&cluster.cx).refusal(|state| change.check_step_files(&rollout, state));

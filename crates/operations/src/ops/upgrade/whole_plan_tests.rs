@@ -1,6 +1,9 @@
 use super::kubernetes_change::UpgradeTarget;
 use super::*;
+use crate::ops::operation::draw_operation;
 use crate::steps::provisioner::NodeProvisioner;
+use crate::steps::rolling::findings_for_tests::make_rollout;
+use crate::steps::rolling::findings_for_tests::make_target;
 use crate::test_cluster::{TestCluster, assert_plan};
 use crate::wording::count_of;
 use std::collections::BTreeMap;
@@ -15,7 +18,7 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
     options.via.push("1.34.3".to_owned());
 
     let targets = (1..=6).map(|number| {
-        let node = cluster.target(&format!("node{number}"));
+        let node = make_target(&cluster, &format!("node{number}"));
         let provisioner = NodeProvisioner::Kubeadm;
         (
             node.name.clone(),
@@ -53,7 +56,7 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
             let change = Arc::new(KubernetesChange::new(one, &targets, false));
             (
                 Arc::clone(&change),
-                cluster.rollout(COMMAND, suffix, change),
+                make_rollout(&cluster, COMMAND, suffix, change),
             )
         });
     let findings = UpgradeFindings {
@@ -67,6 +70,6 @@ fn both_versions_are_staged_before_the_first_node_is_drained() {
 
     assert_plan(
         "upgrade-two-minors",
-        &cluster.draw_plan(&options, &findings),
+        &draw_operation(&cluster, &options, &findings),
     );
 }

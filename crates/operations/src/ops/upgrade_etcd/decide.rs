@@ -7,6 +7,7 @@ use super::{
 };
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{OperationError, RunContext, groups};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::events;
 use crate::hint::suggest_command;
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};

@@ -1,6 +1,7 @@
 use super::*;
 use crate::facts::etcd::etcd_service::EtcdService;
 use crate::facts::etcd::member_host::{FutureMember, RestoreMachine};
+use crate::ops::operation::draw_operation;
 use crate::test_cluster::{TestCluster, assert_plan};
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
 use kopsrun_cluster::machine::{ComponentKind, ComponentState, ComponentSupervisor, MachineModel};
@@ -109,6 +110,6 @@ fn both_clusters_take_a_release_before_either_takes_the_next() {
     let options = EtcdUpgradeOptions::default();
     assert_plan(
         "upgrade-etcd-with-events",
-        &cluster.draw_plan(&options, &facts),
+        &draw_operation(&cluster, &options, &facts),
     );
 }

@@ -12,6 +12,7 @@ use crate::facts::configuration::changes::SettingChange;
 use crate::facts::configuration::installed::{add_stamp, has_stamp, settings_path};
 use crate::facts::configuration::update::{ComponentUpdate, FileUpdate};
 use crate::facts::configuration::{pod, rules, running_kubelet};
+use crate::facts::connections::RunConnections;
 use crate::facts::machine::{read_machine, refuse_obstacles};
 use crate::facts::{api_requests, control_plane, controllers, node, settings};
 use crate::state::{ClusterHost, PlanResult, collect_all};

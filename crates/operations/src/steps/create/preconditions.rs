@@ -14,6 +14,7 @@ use crate::facts::node::kubeconfig::is_plain;
 use crate::facts::spec::{ApiEndpoint, ClusterSpec};
 use crate::hint::suggest_command;
 use crate::state::{ClusterHost, ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};
+use crate::steps::inspect_new_machine::{describe_for_rules, list_machine_problems};
 use crate::steps::machine_rules;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -252,7 +253,13 @@ pub(super) fn check_rules(
         let allows_cgroup_v1 = machine_rules::allows_cgroup_v1(&settings, Some(&ignored));
         let containerd = runtimes.get(&node.host).copied();
         let inspection = state.host(&node.host).inspection()?;
-        Ok(inspection.for_rules(&node.host, creation.version, containerd, allows_cgroup_v1))
+        Ok(describe_for_rules(
+            &inspection,
+            &node.host,
+            creation.version,
+            containerd,
+            allows_cgroup_v1,
+        ))
     });
 
     let mut notes = machine_rules::apply(&collect_all(machines)?, creation.version)?;
@@ -276,7 +283,8 @@ fn list_problems(
     ]);
 
     let accepts_swap = creation.documents.kubelet["failSwapOn"] == false;
-    let mut problems = inspection?.problems(&node.registration.name, &[], accepts_swap);
+    let mut problems =
+        list_machine_problems(inspection?, &node.registration.name, &[], accepts_swap);
     problems.extend(others?.into_iter().flatten());
     for (variable, range) in ranges {
         if address.parse().is_ok_and(|address| range.contains(address)) {

@@ -3,6 +3,7 @@
 
 use super::{DrainSettings, advise_downtime};
 use crate::engine::{OperationError, RunContext, WaitControl};
+use crate::facts::connections::RunConnections;
 use crate::facts::{admission, controllers};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, StateReader, collect_all};
 use kopsrun_cluster::kube::{KubeClient, Pod};

@@ -3,6 +3,7 @@
 
 use super::{HostFence, PAUSE, PowerTarget, QuorumStatus, check_live_quorum, switch_power};
 use crate::engine::OperationError;
+use crate::facts::connections::RunConnections;
 use crate::facts::fence::HostPower;
 use crate::facts::settings::to_text;
 use jiff::Timestamp;

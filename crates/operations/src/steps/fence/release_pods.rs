@@ -3,6 +3,7 @@
 use super::PAUSE;
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, RunContext};
+use crate::facts::connections::RunConnections;
 use crate::facts::fence::OUT_OF_SERVICE;
 use crate::facts::workloads::{is_bound_to_node, pod_label};
 use crate::steps::taints::retaint;

@@ -5,6 +5,7 @@ use crate::engine::OperationError;
 use crate::engine::variables;
 use crate::state::{ClusterState, PlanResult, collect_all};
 use crate::steps::create::prepare::MachinePreparation;
+use crate::steps::inspect_new_machine::describe_for_rules;
 use crate::steps::machine_rules;
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::ReleaseVersion;
@@ -51,9 +52,13 @@ impl JoinContext {
                 copied
             };
             let allows_cgroup_v1 = self.allows_cgroup_v1(new_node)?;
-            Ok(new_node
-                .inspection
-                .for_rules(&new_node.host, version, containerd, allows_cgroup_v1))
+            Ok(describe_for_rules(
+                &new_node.inspection,
+                &new_node.host,
+                version,
+                containerd,
+                allows_cgroup_v1,
+            ))
         });
 
         Ok(machine_rules::apply(&collect_all(machines)?, version)?)

@@ -5,6 +5,7 @@ use super::machine_plan::MachinePlan;
 use crate::engine::groups;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{OperationError, RunContext};
+use crate::facts::connections::RunConnections;
 use crate::facts::new_machine::NewMachineInspection;
 use crate::facts::node::kubeconfig::{self, KubeconfigCluster};
 use crate::facts::node::rewrite_settings::{HostSubstitution, NodeNames};

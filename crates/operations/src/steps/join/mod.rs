@@ -6,7 +6,7 @@ mod check_rules;
 mod choose_template;
 mod decide;
 mod endpoint_access;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 mod findings_for_tests;
 mod inherited_marks;
 mod install_packages;

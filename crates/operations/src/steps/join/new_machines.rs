@@ -12,6 +12,7 @@ use crate::facts::urls::url_host;
 use crate::hint::suggest_command;
 use crate::state::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
 use crate::steps::inspect_new_machine;
+use crate::steps::inspect_new_machine::is_of_another_cluster;
 use crate::steps::labels_taints::NodeMarks;
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::kube::{Node, is_on, is_ready, machine_id};
@@ -99,7 +100,7 @@ impl NewMachines<'_> {
         let facts = MachineFacts {
             name: new_node.identity.name.clone(),
             inspection: inspection.clone(),
-            is_of_another_cluster: inspection.is_of_another(&template.kubeconfig),
+            is_of_another_cluster: is_of_another_cluster(&inspection, &template.kubeconfig),
             name_is_in_use: namesake.is_some_and(|node| {
                 !is_on(node, &inspection.id) && is_ready(node) && !self.leaves_first(host, node)
             }),

@@ -3,6 +3,7 @@
 
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::OperationError;
+use crate::facts::connections::RunConnections;
 use crate::facts::node;
 use crate::facts::template::container_runtime::ContainerRuntime;
 use crate::steps::probe_pod;

@@ -3,6 +3,7 @@
 
 use crate::engine::OperationError;
 use crate::facts::new_machine::NewMachineInspection;
+use crate::steps::inspect_new_machine::list_machine_problems;
 use crate::steps::provisioner::NodeProvisioner;
 use kopsrun_cluster::kube::Node;
 use std::collections::BTreeSet;
@@ -100,9 +101,8 @@ pub(super) fn plan(facts: &AddFacts<'_>) -> Result<String, OperationError> {
 
 fn check_machine(machine: &MachineFacts, facts: &AddFacts<'_>) -> Result<(), OperationError> {
     let name = &machine.name;
-    let mut problems = machine
-        .inspection
-        .problems(name, facts.nodes, facts.template_swaps);
+    let mut problems =
+        list_machine_problems(&machine.inspection, name, facts.nodes, facts.template_swaps);
     if machine.is_of_another_cluster {
         problems.push("it belongs to another cluster".to_owned());
     }

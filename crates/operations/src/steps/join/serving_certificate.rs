@@ -1,6 +1,7 @@
 //! Approves the serving certificate of a new kubelet that requests one.
 
 use super::join_context::{JoinContext, NewNode};
+use crate::facts::connections::RunConnections;
 use crate::steps::serving_certificate;
 use kopsrun_journal::EventSink;
 

@@ -2,6 +2,7 @@
 
 use super::join_context::{JoinContext, NewNode};
 use crate::engine::OperationError;
+use crate::facts::connections::RunConnections;
 use crate::facts::template::template_node::CONTROL_PLANE_SERVICES;
 use crate::steps::maintenance_cordon::is_joining;
 use crate::steps::{drain, leave};

@@ -3,6 +3,7 @@
 use super::rules::{check_rules, compact_to, defragment, describe_member, find_member, sizes};
 use super::{CheckedChange, MemberChange, remove_by_id};
 use crate::engine::{OperationError, RunContext};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::status;
 use crate::hint::suggest_command;
 use crate::state::{ClusterState, StateReader};

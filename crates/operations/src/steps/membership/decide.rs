@@ -6,6 +6,7 @@ use super::plan::{self, MembershipPlan};
 use super::planned_member::{CheckedMemberChange, PlannedMember};
 use super::{MemberFindings, MembershipRequest, title};
 use crate::engine::{OperationError, RunContext};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::etcd_service::describe_other_instances;
 use crate::facts::etcd::{events, status};
 use crate::state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_all};

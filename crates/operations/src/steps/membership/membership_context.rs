@@ -3,6 +3,7 @@
 use super::facts::{MemberHost, MembershipOrder};
 use super::member_settings;
 use crate::engine::{OperationError, RunContext};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::etcd_service::EtcdService;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::facts::etcd::inspect_member_machine::{self, MachineInspection};

@@ -7,7 +7,7 @@
 mod certificate_source;
 mod decide;
 mod facts;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 mod findings_for_tests;
 mod issue_certificates;
 mod member_places;

@@ -5,6 +5,7 @@ use super::member_places::MemberPlaces;
 use super::plan::quorum_lost;
 use crate::engine::report::OperationStop;
 use crate::engine::{OperationError, RunContext};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::connect_hosts;
 use crate::steps::host_key;
 use futures::future::join;

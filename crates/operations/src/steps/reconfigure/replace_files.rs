@@ -17,6 +17,7 @@ use crate::engine::fan_out::join_hosts;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{OperationError, RunContext};
 use crate::facts::configuration::update::FileUpdate;
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::etcd_service::read_instances;
 use crate::facts::etcd::events;
 use crate::facts::machine::{read_machine, refuse_obstacles};

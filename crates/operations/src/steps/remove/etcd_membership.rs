@@ -4,6 +4,7 @@
 use super::RemoveContext;
 use crate::engine::cluster_site::ClusterSite;
 use crate::engine::{OperationError, RunContext};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::host_members::identify_member;
 use crate::facts::etcd::{events, status};
 use crate::state::{ClusterState, PlanChecks, PlanResult};

@@ -6,7 +6,7 @@
 
 mod decide;
 mod etcd_membership;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 mod findings_for_tests;
 mod leaving_node;
 mod losses;

@@ -3,6 +3,7 @@
 use super::RemoveContext;
 use crate::engine::tagged_playbook::{StepFileRun, vars};
 use crate::engine::{OperationError, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::events;
 use crate::facts::machine::read_machine;
 use crate::facts::node;

@@ -1,6 +1,8 @@
 //! Changes all nodes, a few at a time, while the workloads keep running. It is used by `upgrade`,
 //! `patch` and changes of settings. Each node is drained and then goes through [`Reconfigure`].
 
+#[cfg(any(test, feature = "test-support"))]
+pub mod findings_for_tests;
 mod preflight;
 mod sliding_window;
 pub(crate) mod steps;
@@ -12,6 +14,7 @@ use crate::engine::cluster_site::ClusterSite;
 use crate::engine::fan_out::try_join_hosts;
 use crate::engine::hooks::HookFiles;
 use crate::engine::{OperationError, RunContext, WaitControl, groups};
+use crate::facts::connections::RunConnections;
 use crate::facts::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
 use crate::facts::{node, package_manager};
 use crate::hint::OperatorHint;
@@ -354,6 +357,7 @@ pub(crate) fn worker_waves(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::steps::rolling::findings_for_tests::make_target;
     use crate::test_cluster::TestCluster;
 
     #[test]
@@ -368,8 +372,11 @@ mod tests {
                 "node9",
                 "node2",
             ];
-            let waves =
-                waves.map(|wave| wave.split(' ').map(|host| cluster.target(host)).collect());
+            let waves = waves.map(|wave| {
+                wave.split(' ')
+                    .map(|host| make_target(&cluster, host))
+                    .collect()
+            });
             options
                 .join_waves(waves)
                 .iter()

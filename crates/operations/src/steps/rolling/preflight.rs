@@ -5,6 +5,7 @@ use super::{RollingContext, RollingTarget, budget_nodes, names};
 use crate::engine::OperationError;
 use crate::engine::groups;
 use crate::facts::concurrent_maintenance;
+use crate::facts::connections::RunConnections;
 use crate::facts::leaving_pods::AT_ONCE;
 use crate::facts::machine::read_machine;
 use crate::facts::node::disruption_budget::{BudgetNode, describe_exhausted};

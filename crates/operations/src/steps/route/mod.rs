@@ -2,7 +2,7 @@
 
 pub(crate) mod balancers;
 mod decide;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-support"))]
 mod findings_for_tests;
 pub(crate) mod keepalived_peers;
 pub(crate) mod move_endpoint;

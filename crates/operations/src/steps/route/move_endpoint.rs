@@ -8,6 +8,7 @@ use crate::engine::{OperationError, RunContext, SharedStep, StepCheck};
 use crate::facts::api_route::endpoint_change::EndpointChange;
 use crate::facts::api_route::{NodeRoute, is_ready, list_kubeconfigs, read_all};
 use crate::facts::configuration::update::FileUpdate;
+use crate::facts::connections::RunConnections;
 use crate::facts::host::list_matching;
 use crate::facts::machine::read_machine;
 use crate::facts::node::{self};

@@ -4,6 +4,7 @@
 use super::ReleaseStep;
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, SharedStep};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::facts::etcd::stored_members;
 use crate::facts::etcd::v2_data::{self, V2Data};

@@ -10,6 +10,7 @@ mod verify;
 use super::{EtcdUpgrade, UpgradedMember, running_version};
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{OperationError, SharedStep};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::member_host::RestoreHost;
 use crate::steps::reconfigure::{GateRule, Reconfigure};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;

@@ -3,6 +3,7 @@
 use super::{PAUSE, ReleaseStep};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, SharedStep};
+use crate::facts::connections::RunConnections;
 use crate::hint::suggest_command;
 use crate::ops::upgrade_etcd::running_version;
 use std::sync::Arc;

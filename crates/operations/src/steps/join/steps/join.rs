@@ -3,6 +3,7 @@
 use super::names;
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, SharedStep, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::facts::node::api;
 use crate::facts::node::kubeconfig;
 use crate::facts::template::diff;

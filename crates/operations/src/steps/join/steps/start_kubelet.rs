@@ -6,6 +6,7 @@ use crate::engine::host_files;
 use crate::engine::step::StepDefinition;
 use crate::engine::tagged_playbook::vars;
 use crate::engine::{OperationError, SharedStep, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::facts::host::read_unit_log;
 use crate::facts::machine::read_machine;
 use crate::facts::node::kubeconfig;

@@ -4,6 +4,7 @@
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::steps::membership::membership_context::MembershipContext;
 use kopsrun_cluster::etcd::quorum::MembershipChange;
 

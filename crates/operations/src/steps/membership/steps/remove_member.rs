@@ -3,6 +3,7 @@
 use super::{MembershipStep, PROBE_PAUSE, StepForecast};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, RunContext, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::steps::members;
 use crate::steps::membership::facts::MembershipOrder;
 use crate::steps::membership::membership_context::MembershipContext;

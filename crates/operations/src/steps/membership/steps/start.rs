@@ -3,6 +3,7 @@
 use super::{MembershipStep, StepForecast, StepNames};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::facts::etcd::inspect_member_machine::DataDirState;
 use crate::steps::membership::membership_context::MembershipContext;
 use kopsrun_cluster::{EtcdMember, MemberHealth};

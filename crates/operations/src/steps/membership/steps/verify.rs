@@ -3,6 +3,7 @@
 use super::{MembershipStep, PROBE_PAUSE, StepForecast, StepNames, label};
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::hint::suggest_command;
 use crate::steps::membership::membership_context::MembershipContext;
 use crate::wording::count_of;

@@ -3,6 +3,7 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::steps::remove::RemoveContext;
 use crate::steps::remove::remove_context::{
     PAUSE, already_gone, finalizer_failure, finalizers, require_no_deletion, require_unreachable,

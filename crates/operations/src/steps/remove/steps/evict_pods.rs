@@ -3,6 +3,7 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::facts::placement::list_spreads;
 use crate::facts::workloads::workload_name;
 use crate::steps::drain;

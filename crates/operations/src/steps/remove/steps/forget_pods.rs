@@ -2,6 +2,7 @@
 
 use crate::engine::OperationError;
 use crate::engine::step::StepDefinition;
+use crate::facts::connections::RunConnections;
 use crate::steps::remove::RemoveContext;
 use crate::steps::remove::remove_context::require_unreachable;
 

@@ -2,6 +2,7 @@
 
 use crate::engine::step::StepDefinition;
 use crate::engine::{OperationError, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::steps::remove::RemoveContext;
 use crate::steps::remove::remove_context::PAUSE;
 use kopsrun_cluster::kube::is_unreachable;

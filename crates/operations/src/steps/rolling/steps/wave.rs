@@ -4,6 +4,7 @@
 use crate::engine::hooks::{HookMoment, HookVariables};
 use crate::engine::step::StepDefinition;
 use crate::engine::{MAX_CHECKS, OperationError, PAUSE, SharedStep, StepCheck};
+use crate::facts::connections::RunConnections;
 use crate::facts::node::api;
 use crate::steps::rolling::{
     NodeAvailability, RollingContext, RollingTarget, names, sliding_window,
@@ -401,6 +402,8 @@ impl NodeWave {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::steps::rolling::findings_for_tests::make_rollout;
+    use crate::steps::rolling::findings_for_tests::make_target;
     use crate::steps::rolling::{ChangeResult, NodeChange};
     use crate::test_cluster::TestCluster;
 
@@ -438,8 +441,11 @@ mod tests {
         ]);
         let wave = NodeWave {
             id: String::new(),
-            rollout: cluster.rollout("patch", "", Arc::new(UnusedChange)),
-            targets: vec![cluster.target("node4"), cluster.target("node5")],
+            rollout: make_rollout(&cluster, "patch", "", Arc::new(UnusedChange)),
+            targets: vec![
+                make_target(&cluster, "node4"),
+                make_target(&cluster, "node5"),
+            ],
             progress: Mutex::new(progress),
         };
 

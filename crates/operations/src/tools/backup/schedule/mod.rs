@@ -15,7 +15,6 @@ pub use timing::CalendarTiming;
 pub use units::{JobAccount, SystemdUnit, UNITS, crontab, unit_names, units};
 
 use crate::engine::OperationError;
-use crate::engine::cluster_site::JobDirectory;
 use crate::hint::suggest_command;
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
@@ -127,6 +126,10 @@ pub struct JobHistory {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_hosts: Vec<String>,
 }
+
+/// The directory that holds the scheduled jobs.
+#[derive(Debug, Clone)]
+pub struct JobDirectory(pub PathBuf);
 
 impl JobDirectory {
     fn path(&self, name: &str, kind: &str) -> PathBuf {

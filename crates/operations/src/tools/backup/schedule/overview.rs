@@ -1,7 +1,7 @@
 //! The state of a scheduled job, as `status`, `doctor` and `backup schedule list` show it.
 
+use super::JobDirectory;
 use super::{ScheduledJob, UNITS, unit_names};
-use crate::engine::cluster_site::JobDirectory;
 use jiff::Timestamp;
 use kopsrun_safe_types::foreign::JoinName;
 use serde::{Deserialize, Serialize};
