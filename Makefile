@@ -29,9 +29,10 @@ builders:
 	@./lab/setup
 
 # With crates/workspace-hack among the packages, all libraries get what tests want of them, and none has to be built twice.
+# The feature does the same for our own crates.
 build: builders  ## kopsrun for trying and testing: target/debug/kopsrun, with its agent beside it
 	@cargo build --quiet --package xtask
-	@$(TARGET)/debug/xtask agent & agent=$$!; cargo build --workspace && wait $$agent
+	@$(TARGET)/debug/xtask agent & agent=$$!; cargo build --workspace --features kopsrun-steps/test-support && wait $$agent
 
 # The crate and its unit tests are each one long compilation: asked for together, they use two processors.
 programs: setup

@@ -9,8 +9,8 @@ use crate::backup::store::{
 };
 use crate::connection::HostLink;
 use crate::language::value::Value;
-use crate::operations::engine::cluster_site::BackupLocations;
-use crate::operations::tools::backup::backup_locations;
+use crate::step_engine::cluster_site::BackupLocations;
+use crate::tools::backup::backup_locations;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 use crate::journal::HintCommand;
 use crate::language::inventory::Inventory;
 use crate::language::source_location::Diagnostic;
-use crate::operations::hint::{
+use crate::step_engine::hint::{
     HintCompleter, OperatorHint, list_commands, list_texts, suggest_command,
 };
 use std::process::ExitCode;

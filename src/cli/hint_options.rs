@@ -9,7 +9,7 @@ use super::operation_args::OperationArgs;
 use super::run_record;
 use super::shared_args::RecordArgs;
 use crate::journal;
-use crate::operations::hint::HintCompleter;
+use crate::step_engine::hint::HintCompleter;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command};
 use std::path::PathBuf;

@@ -1,9 +1,9 @@
 //! Arguments that node operations share: the backup that they require, and the operator's hooks.
 
 use super::context::CommandContext;
-use crate::operations::engine::hooks::HookFiles;
-use crate::operations::steps::drain::DrainSettings;
-use crate::operations::steps::readiness;
+use crate::step_engine::hooks::HookFiles;
+use crate::steps::drain::DrainSettings;
+use crate::steps::readiness;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;

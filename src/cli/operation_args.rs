@@ -17,15 +17,16 @@ use crate::journal::{RecordedRun, RunMeta};
 use crate::language::inventory::{Inventory, InventoryVars};
 use crate::language::template::{Templar, TemplateSettings};
 use crate::language::value::Value;
-use crate::operations::engine::cluster_site::{
-    ClusterSite, ConfirmPlan, InventoryLookups, MakeLookups, NoConfirmation,
-};
-use crate::operations::engine::host_variables::HostVariables;
-use crate::operations::engine::playbook_path::{self, StepFiles};
-use crate::operations::engine::{RunContext, RunMode};
-use crate::operations::{self, OperationRequest, engine};
+use crate::operations::OperationRequest;
 use crate::runner::{BecomeSettings, PlaySource, PlaybookRequest, SshTransport};
 use crate::secret::Secret;
+use crate::step_engine as engine;
+use crate::step_engine::cluster_site::{
+    ClusterSite, ConfirmPlan, InventoryLookups, MakeLookups, NoConfirmation,
+};
+use crate::step_engine::host_variables::HostVariables;
+use crate::step_engine::playbook_path::{self, StepFiles};
+use crate::step_engine::{RunContext, RunMode};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -331,7 +332,7 @@ impl OperationArgs {
 
     /// Returns a key made of the inventory's paths. It identifies the cluster if its hosts can't.
     fn cluster(&self, context: &CommandContext) -> Result<String, CliFailure> {
-        Ok(operations::facts::cluster_identity::inventory_key(
+        Ok(crate::facts::cluster_identity::inventory_key(
             &context.sources(&self.hosts)?,
         ))
     }

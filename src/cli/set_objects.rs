@@ -6,11 +6,11 @@ use super::failure::{CliFailure, ExitKind};
 use super::shared_args::OutputFormat;
 use super::stderr_progress::StderrProgress;
 use crate::backup::BackupSet;
-use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::hint::suggest_command;
-use crate::operations::tools::backup::drill::DrillPrograms;
-use crate::operations::tools::backup::stored_objects::{ObjectSelection, SetObjectSource};
 use crate::output::manifest::format_manifest;
+use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::hint::suggest_command;
+use crate::tools::backup::drill::DrillPrograms;
+use crate::tools::backup::stored_objects::{ObjectSelection, SetObjectSource};
 use serde_json::json;
 use std::path::Path;
 

@@ -4,9 +4,9 @@
 use super::context::CommandContext;
 use super::failure::{CliFailure, ExitKind};
 use super::shared_args::OutputFormat;
-use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::engine::{OperationError, until_stopped};
 use crate::output::result_text::escape_control;
+use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::{OperationError, until_stopped};
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 

@@ -213,12 +213,12 @@ fn commands_in_hints_exist() {
 /// warning or a line of a report. Such a command is for reading, and gets no options.
 const FILES_WITH_NOTES: &str = "\
     api_route/mod.rs apply/compare.rs backup/backup_locations.rs backup/list.rs commands/doc.rs \
-    configuration/rules.rs engine/step_directory.rs facts/encryption_faults.rs init/mod.rs \
+    configuration/rules.rs src/step_directory.rs src/encryption_faults.rs init/mod.rs \
     init/summary.rs members/apply.rs membership/decide.rs operation/summary.rs \
-    rebuild/configuration.rs renew_certs/collect_facts.rs reports/secrets_status.rs \
+    rebuild/configuration.rs renew_certs/collect_facts.rs src/secrets_status.rs \
     restore_etcd/decide.rs schedule/job_key.rs schedule/units.rs settings_drift/node.rs \
-    shadow/record.rs src/reporter.rs steps/keys.rs steps/remove_keys.rs steps/stale_objects.rs \
-    steps/update_apiservers.rs upgrade/check_requirements.rs upgrade_etcd/obstacles.rs";
+    shadow/record.rs src/reporter.rs steps/keys.rs src/remove_keys.rs steps/stale_objects.rs \
+    src/update_apiservers.rs upgrade/check_requirements.rs upgrade_etcd/obstacles.rs";
 
 /// Returns true if `text` has a command without a placeholder after a colon.
 fn has_plain_command(root: &clap::Command, text: &str) -> bool {
@@ -231,12 +231,15 @@ fn has_plain_command(root: &clap::Command, text: &str) -> bool {
     })
 }
 
+const SOURCES_WITH_HINTS: &str = "src crates/healing/src crates/reports/src crates/operations/src \
+    crates/steps/src crates/state/src crates/tools/src crates/facts/src crates/step-engine/src";
+
 /// A command in plain text gets no `-i`, and is missing in the JSON. `suggest_command` builds one.
 #[test]
 fn no_hint_has_a_command_as_plain_text() {
     let root = grammar();
     let mut wrong = Vec::new();
-    for (path, text) in read_sources("src crates/healing/src crates/operations/src") {
+    for (path, text) in read_sources(SOURCES_WITH_HINTS) {
         if !path.ends_with(".rs") || path.ends_with("tests.rs") {
             continue;
         }

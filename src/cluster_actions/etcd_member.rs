@@ -9,8 +9,8 @@ use crate::cluster::{
 };
 use crate::journal::LockHolder;
 use crate::language::source_location::Diagnostic;
-use crate::operations::steps::members;
 use crate::runner::{ActionCall, TaskResult};
+use crate::steps::members;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 

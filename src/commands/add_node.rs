@@ -6,7 +6,7 @@ use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
 use crate::cli::warnings;
-use crate::operations::ops::add_node::AddOptions;
+use crate::operations::add_node::AddOptions;
 use clap::Args;
 
 const EXAMPLES: &str = "\

@@ -3,7 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::rolling_args::RollingArgs;
-use crate::operations::ops::apply::{self, ApplyOptions};
+use crate::operations::apply::{self, ApplyOptions};
 use clap::Args;
 
 const EXAMPLES: &str = "\

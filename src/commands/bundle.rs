@@ -6,8 +6,8 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::stderr_progress::StderrProgress;
-use crate::operations::tools::bundle::{self, BundleOptions};
-use crate::operations::wording::count_of;
+use crate::step_engine::wording::count_of;
+use crate::tools::bundle::{self, BundleOptions};
 use clap::Args;
 use std::path::PathBuf;
 

@@ -3,7 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::language::textwrap::fill;
-use crate::operations::hint::suggest_command;
+use crate::step_engine::hint::suggest_command;
 use clap::Args;
 
 const PAGE: &str = include_str!("../../docs/troubleshooting.md");

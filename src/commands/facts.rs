@@ -11,10 +11,10 @@ use crate::cli::shared_args::{
 };
 use crate::journal::EventSink;
 use crate::language::inventory::UnknownNamePolicy;
-use crate::operations::hint::suggest_command;
 use crate::output::table::TextTable;
 use crate::runner::facts::{self, FactCache};
 use crate::runner::{PlaySource, PlaybookRequest, SshTransport};
+use crate::step_engine::hint::suggest_command;
 use clap::Args;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -5,8 +5,8 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::duration;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
-use crate::operations::ops::rebuild::RebuildOptions;
-use crate::operations::steps::readiness::ReadyTimeout;
+use crate::operations::rebuild::RebuildOptions;
+use crate::steps::readiness::ReadyTimeout;
 use clap::Args;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
-use crate::operations::ops::recovery::RecoverOptions;
+use crate::operations::recovery::RecoverOptions;
 use clap::Args;
 use std::path::PathBuf;
 

@@ -6,7 +6,7 @@ use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::SafetyArgs;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
-use crate::operations::steps::remove::{RemoveGoal, RemoveOptions};
+use crate::steps::remove::{RemoveGoal, RemoveOptions};
 use clap::Args;
 
 const EXAMPLES: &str = "\

@@ -6,7 +6,7 @@ use crate::cli::node_args::DrainFlags;
 use crate::cli::node_args::{ReadyTimeoutArg, SafetyArgs};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
-use crate::operations::ops::replace_node::ReplaceOptions;
+use crate::operations::replace_node::ReplaceOptions;
 use clap::Args;
 
 const EXAMPLES: &str = "\

@@ -5,10 +5,10 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::{OperationArgs, run_request};
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::{prompt, run_record};
+use crate::facts::cluster_identity::inventory_key;
 use crate::journal::{self, RecordedRun, RunEnd, RunMeta, RunState, RunSummary};
 use crate::operations::OperationRequest;
-use crate::operations::facts::cluster_identity::inventory_key;
-use crate::operations::hint::suggest_command;
+use crate::step_engine::hint::suggest_command;
 use clap::Args;
 use std::path::{Path, PathBuf};
 

@@ -8,16 +8,16 @@ use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
 use crate::cluster::common_cause::shorten_list;
 use crate::cluster::kube::NodeTaint;
-use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::facts::etcd::status::EtcdStatus;
-use crate::operations::hint::{HintCompleter, OperatorHint, list_texts, suggest_command};
-use crate::operations::reports::cluster_status::{
-    self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
-};
-use crate::operations::wording::{count_of, format_duration};
+use crate::facts::etcd::status::EtcdStatus;
 use crate::output::color::LineTone;
 use crate::output::report::{ReportText, TextSpan};
 use crate::output::table::TextTable;
+use crate::reports::cluster_status::{
+    self, BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
+};
+use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::hint::{HintCompleter, OperatorHint, list_texts, suggest_command};
+use crate::step_engine::wording::{count_of, format_duration};
 use clap::Args;
 use jiff::{SignedDuration, Timestamp};
 use std::io::{self, Write};

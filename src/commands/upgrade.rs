@@ -3,7 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::rolling_args::RollingArgs;
-use crate::operations::ops::upgrade::UpgradeOptions;
+use crate::operations::upgrade::UpgradeOptions;
 use clap::Args;
 use std::path::PathBuf;
 

@@ -6,26 +6,26 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Folders and files of the crate `operations`, and the command that prints their hints.
+/// Folders and files in `crates`, and the command that prints their hints.
 const OPERATIONS: &[(&str, &str)] = &[
-    ("reports/doctor", "doctor"),
-    ("steps/members", "etcd remove"),
-    ("steps/members", "etcd reclaim"),
-    ("steps/membership", "replace-node"),
-    ("ops/recover_etcd", "recover"),
-    ("ops/restore_etcd", "restore etcd"),
-    ("ops/start_etcd", "recover"),
-    ("ops/upgrade_etcd", "etcd upgrade"),
-    ("ops/renew_certs", "certs renew"),
-    ("ops/rotate_certs", "certs rotate"),
-    ("steps/join", "add-node"),
-    ("ops/add_node.rs", "add-node"),
-    ("ops/remove_node.rs", "remove-node"),
-    ("ops/patch", "patch"),
-    ("steps/remove", "remove-node"),
-    ("ops/replace_node", "replace-node"),
-    ("ops/upgrade", "upgrade"),
-    ("ops/recovery", "recover"),
+    ("reports/src/doctor", "doctor"),
+    ("steps/src/members", "etcd remove"),
+    ("steps/src/members", "etcd reclaim"),
+    ("steps/src/membership", "replace-node"),
+    ("operations/src/recover_etcd", "recover"),
+    ("operations/src/restore_etcd", "restore etcd"),
+    ("operations/src/start_etcd", "recover"),
+    ("operations/src/upgrade_etcd", "etcd upgrade"),
+    ("operations/src/renew_certs", "certs renew"),
+    ("operations/src/rotate_certs", "certs rotate"),
+    ("steps/src/join", "add-node"),
+    ("operations/src/add_node.rs", "add-node"),
+    ("operations/src/remove_node.rs", "remove-node"),
+    ("operations/src/patch", "patch"),
+    ("steps/src/remove", "remove-node"),
+    ("operations/src/replace_node", "replace-node"),
+    ("operations/src/upgrade", "upgrade"),
+    ("operations/src/recovery", "recover"),
 ];
 
 /// Pairs of operations of which each advises the other. A comment says why both hints never apply at once.
@@ -72,7 +72,7 @@ fn find_advised(source: &str) -> Vec<&'static str> {
 
 #[test]
 fn operations_point_at_each_other_only_in_different_situations() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/operations/src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
     let mut hints = BTreeSet::new();
     for (folder, command) in OPERATIONS {
         let place = root.join(folder);

@@ -6,12 +6,18 @@ use fancy_regex::Regex;
 use std::fs;
 use std::path::Path;
 
-const PLACES: [&str; 5] = [
+const PLACES: [&str; 11] = [
     "src",
     "crates/backup/src",
     "crates/cluster/src",
     "crates/healing/src",
+    "crates/facts/src",
     "crates/operations/src",
+    "crates/reports/src",
+    "crates/state/src",
+    "crates/step-engine/src",
+    "crates/steps/src",
+    "crates/tools/src",
 ];
 
 /// Each pattern with what to write in its place.

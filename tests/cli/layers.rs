@@ -1,17 +1,20 @@
-//! The folders of the crate `operations` import in one direction (ARCHITECTURE.md).
+//! Rules for the crates of the cluster operations that cargo doesn't check (ARCHITECTURE.md).
 
 use crate::tidy::sources;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// Each may use those after it.
-const LAYERS: [&str; 7] = [
-    "reports", "ops", "steps", "state", "tools", "facts", "engine",
+/// The crates from the reports down to the step engine.
+pub const LIFECYCLE_CRATES: [&str; 7] = [
+    "reports",
+    "operations",
+    "steps",
+    "state",
+    "tools",
+    "facts",
+    "step-engine",
 ];
-
-/// A layer, and a file or folder in it.
-type ModuleName = (String, String);
 
 /// The first name of each path in `a::b` or in `{a::{b, c}, d}`.
 fn list_first_names(text: &str) -> Vec<&str> {
@@ -35,75 +38,60 @@ fn list_first_names(text: &str) -> Vec<&str> {
     names
 }
 
-/// By the module that imports.
-fn read_imports(root: &Path) -> BTreeMap<ModuleName, BTreeSet<ModuleName>> {
+/// Returns the top-level modules of a crate, each with those that it imports.
+fn read_imports(root: &Path) -> BTreeMap<String, BTreeSet<String>> {
     let mut imports = BTreeMap::<_, BTreeSet<_>>::new();
-    for layer in LAYERS {
-        for path in sources(&root.join(layer)) {
-            let inner = path.strip_prefix(root.join(layer)).expect("a prefix");
-            let inner = inner.to_string_lossy();
-            if inner.ends_with("tests.rs") {
-                continue;
-            }
-            let parts: Vec<&str> = inner
-                .trim_end_matches(".rs")
-                .trim_end_matches("/mod")
-                .split('/')
-                .collect();
-            let text = fs::read_to_string(&path).expect("a source");
-            let code = text.lines().take_while(|line| *line != "mod tests {");
-            let code = String::from_iter(code.filter(|line| !line.trim_start().starts_with("//")));
-            let code = code.replace(&"super::".repeat(parts.len()), &format!("crate::{layer}::"));
-            assert!(
-                !code.contains("crate::{"),
-                "{inner}: use one line for each layer"
-            );
-            let used = imports
-                .entry((layer.to_owned(), parts[0].to_owned()))
-                .or_default();
-            for other in LAYERS {
-                for rest in code.split(&format!("crate::{other}::")).skip(1) {
-                    used.extend(
-                        list_first_names(rest)
-                            .into_iter()
-                            .map(|name| (other.to_owned(), name.to_owned())),
-                    );
-                }
-            }
+    for path in sources(root) {
+        let inner = path.strip_prefix(root).expect("a prefix").to_string_lossy();
+        if inner.ends_with("tests.rs") {
+            continue;
+        }
+        let module = inner.trim_end_matches(".rs").trim_end_matches("/mod");
+        let parts: Vec<&str> = module.split('/').collect();
+
+        let text = fs::read_to_string(&path).expect("a source");
+        let code = text.lines().take_while(|line| *line != "mod tests {");
+        let code: String = code
+            .filter(|line| !line.trim_start().starts_with("//"))
+            .collect();
+        let code = code.replace(&"super::".repeat(parts.len()), "crate::");
+
+        let used = imports.entry(parts[0].to_owned()).or_default();
+        for rest in code.split("crate::").skip(1) {
+            used.extend(list_first_names(rest).into_iter().map(str::to_owned));
         }
     }
     imports
 }
 
 #[test]
-fn folders_of_operations_import_in_one_direction() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/operations/src");
-    let imports = read_imports(&root);
-    assert!(
-        imports.values().flatten().count() > 300,
-        "too few were found"
-    );
-    let rank = |layer: &str| LAYERS.iter().position(|one| *one == layer);
-    for (module, used) in &imports {
-        for other in used {
-            assert!(
-                rank(&other.0) >= rank(&module.0),
-                "{module:?} uses {other:?}"
-            );
-        }
-        if !root.join(&module.0).join(&module.1).is_dir() {
-            continue;
-        }
-        let mut open = Vec::from_iter(used.iter().filter(|other| *other != module));
-        let mut seen = BTreeSet::new();
-        while let Some(other) = open.pop() {
-            let next = imports.get(other).into_iter().flatten();
-            for next in next.filter(|next| seen.insert(*next)) {
-                assert!(next != module, "{module:?} is in a circle with {other:?}");
-                open.push(next);
+fn no_folders_of_a_crate_import_each_other_in_a_circle() {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
+    let mut count = 0;
+    for name in LIFECYCLE_CRATES {
+        let root = crates.join(name).join("src");
+        let imports = read_imports(&root);
+        count += imports.values().flatten().count();
+
+        for (module, used) in &imports {
+            if !root.join(module).is_dir() {
+                continue;
+            }
+            let mut open: Vec<_> = used.iter().filter(|other| *other != module).collect();
+            let mut seen = BTreeSet::new();
+            while let Some(other) = open.pop() {
+                let next = imports.get(other).into_iter().flatten();
+                for next in next.filter(|next| seen.insert(*next)) {
+                    assert!(
+                        next != module,
+                        "{name}: {module} is in a circle with {other}"
+                    );
+                    open.push(next);
+                }
             }
         }
     }
+    assert!(count > 200, "too few imports were found: {count}");
 }
 
 /// A variable that is read by a string has no type, and nobody knows that it is read.
@@ -111,9 +99,11 @@ fn folders_of_operations_import_in_one_direction() {
 fn variables_are_read_only_through_their_declarations() {
     // These two list the names that an inventory has, to say which are misspelt or have no effect.
     const LISTING: [&str; 2] = ["inventory_names.rs", "kubespray_variables.rs"];
+    // A fixture stands in for the program, which renders the variables.
+    const FIXTURE: &str = "test_cluster.rs";
 
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
-    for name in ["operations", "healing", "server"] {
+    for name in LIFECYCLE_CRATES.into_iter().chain(["healing", "server"]) {
         for path in sources(&crates.join(name)) {
             let code: String = fs::read_to_string(&path)
                 .expect("a source")
@@ -126,7 +116,9 @@ fn variables_are_read_only_through_their_declarations() {
             ];
             let is_listing = LISTING.iter().any(|file| path.ends_with(file));
             assert!(
-                is_listing || !reads.iter().any(|read| code.contains(read)),
+                is_listing
+                    || path.ends_with(FIXTURE)
+                    || !reads.iter().any(|read| code.contains(read)),
                 "{}",
                 path.display()
             );

@@ -1,9 +1,9 @@
 //! `kopsrun util eject`, and the operator's edited copy of the step files. tests/lab has a run with one.
 
 use crate::wrong_inputs::{WrongInput, case};
-use kopsrun::operations::engine::OperationError;
-use kopsrun::operations::engine::step_directory::OwnStepFiles;
 use kopsrun::runner::{PlaySource, PlaybookRequest};
+use kopsrun::step_engine::OperationError;
+use kopsrun::step_engine::step_directory::OwnStepFiles;
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::path::Path;

@@ -5,7 +5,7 @@ use kopsrun::backup::manifest::SetManifest;
 use kopsrun::healing::policy::{FleetState, NodeIncident};
 use kopsrun::journal::{EventRecord, RunMeta};
 use kopsrun::operations::OperationRequest;
-use kopsrun::operations::ops::restore_etcd::RestoreEtcdOptions;
+use kopsrun::operations::restore_etcd::RestoreEtcdOptions;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -1,5 +1,6 @@
 //! Rules of ARCHITECTURE.md that neither the compiler nor Cargo checks.
 
+use crate::layers::LIFECYCLE_CRATES;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -257,7 +258,8 @@ fn paths_are_not_joined_with_foreign_text() {
                 && name.is_some_and(|name| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
     };
     let mut wrong = Vec::new();
-    for name in ["backup", "cluster", "healing", "operations", "server"] {
+    let others = ["backup", "cluster", "healing", "server"];
+    for name in LIFECYCLE_CRATES.into_iter().chain(others) {
         for path in sources(&root().join("crates").join(name).join("src")) {
             if ["tests.rs", "simulation.rs"]
                 .iter()
@@ -386,8 +388,8 @@ fn no_script_searches_processes() {
         "-rlE",
         r"/proc/(\[|\*)|\b(pkill|pgrep|pidof|killall) ",
         "roles",
-        "crates/operations",
     ]);
+    grep.args(LIFECYCLE_CRATES.map(|name| format!("crates/{name}")));
     let found = grep
         .args(controller_sources())
         .current_dir(root())
@@ -398,6 +400,6 @@ fn no_script_searches_processes() {
     // The watchdogs of a drill outlive kopsrun, and go by the working directory.
     assert_eq!(
         files,
-        BTreeSet::from(["plain_data.rs", "tools/backup/drill_api_server/launch.rs"])
+        BTreeSet::from(["plain_data.rs", "backup/drill_api_server/launch.rs"])
     );
 }

@@ -297,7 +297,7 @@ fn cluster_rules(settings: &HealSettings, wanted: &DeploymentOptions) -> Vec<Val
     if acts && drains {
         all.push(rule("", &["pods/eviction"], &["create"]));
         let mut leaders = rule("coordination.k8s.io", &["leases"], &["get"]);
-        leaders["resourceNames"] = json!(kopsrun_operations::facts::controllers::LEASES);
+        leaders["resourceNames"] = json!(kopsrun_facts::controllers::LEASES);
         all.push(leaders);
         all.push(rule("policy", &["poddisruptionbudgets"], &["list"]));
     }

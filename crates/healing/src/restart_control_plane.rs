@@ -9,11 +9,11 @@ use super::settings::{ApiDown, HealMode, HealSettings};
 use futures::future::join_all;
 use kopsrun_cluster::machine::{ComponentKind, MachineModel};
 use kopsrun_cluster::{RemoteHost, holder, quote};
+use kopsrun_facts::etcd::status;
+use kopsrun_facts::node::{self, api};
 use kopsrun_journal::LockHolder;
-use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::engine::groups;
-use kopsrun_operations::facts::etcd::status;
-use kopsrun_operations::facts::node::{self, api};
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::groups;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 

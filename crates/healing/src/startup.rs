@@ -18,10 +18,10 @@ use super::settings::{
 use super::state_store::{HealingStateStore, NAME, PLAN_LEASE};
 use futures::FutureExt;
 use kopsrun_cluster::kube::{EventRecorder, KubeClient};
+use kopsrun_facts::etcd::status;
 use kopsrun_journal::{LockHolder, RunMeta};
-use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::facts::etcd::status;
 use kopsrun_safe_types::secret::Secret;
+use kopsrun_step_engine::cluster_site::ClusterSite;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};

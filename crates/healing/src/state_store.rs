@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use kopsrun_cluster::kube::{
     CORDON, ConfigMap, KubeClient, KubeError, Node, WriteResult, annotations, cordoned_by,
 };
-use kopsrun_operations::facts::node;
+use kopsrun_facts::node;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

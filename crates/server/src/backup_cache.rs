@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use kopsrun_backup::{BackupSet, DrillVerification};
-use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::facts::backup_catalog;
+use kopsrun_facts::backup_catalog;
+use kopsrun_step_engine::cluster_site::ClusterSite;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;

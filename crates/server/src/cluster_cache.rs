@@ -3,11 +3,11 @@
 use axum::body::Bytes;
 use jiff::Timestamp;
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_facts::certs::list_certs::CertificateListing;
 use kopsrun_healing::state_store::{HealingStateStore, HealingStatus};
-use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::engine::own_thread::run_on_own_thread;
-use kopsrun_operations::facts::certs::list_certs::CertificateListing;
-use kopsrun_operations::reports::cluster_status::{ClusterOverview, survey_cluster};
+use kopsrun_reports::cluster_status::{ClusterOverview, survey_cluster};
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::own_thread::run_on_own_thread;
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -2,9 +2,9 @@
 
 use super::inventory_checkout;
 use jiff::Timestamp;
-use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::engine::own_thread::run_on_own_thread;
-use kopsrun_operations::ops::apply::{self, ClusterDrift};
+use kopsrun_operations::apply::{self, ClusterDrift};
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::own_thread::run_on_own_thread;
 use serde::Serialize;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use super::schedule::JobSchedule;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_language::settings::{self, ContradictionCheck};
 use kopsrun_language::source_location::Diagnostic;
-use kopsrun_operations::ops::apply;
+use kopsrun_operations::apply;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeSet;

@@ -22,15 +22,15 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use host::files::put;
 use jiff::Timestamp;
+use kopsrun_facts::etcd::status;
+use kopsrun_facts::name::guess_name;
 use kopsrun_healing::leader_election::{
     LeaderStatus, LeaseTiming, PendingElection, unique_identity,
 };
 use kopsrun_healing::notify::{AuditLog, KIND};
 use kopsrun_journal::LockHolder;
-use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::facts::etcd::status;
-use kopsrun_operations::facts::name::guess_name;
-use kopsrun_operations::ops::apply;
+use kopsrun_operations::apply;
+use kopsrun_step_engine::cluster_site::ClusterSite;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -9,7 +9,7 @@ use super::scheduler::JobResult;
 use super::service::ScheduleStatus;
 use jiff::Timestamp;
 use kopsrun_journal::{EventRecord, RunEvent, shorten_line};
-use kopsrun_operations::ops::apply::{ClusterDrift, DifferenceKind, HostDifference};
+use kopsrun_operations::apply::{ClusterDrift, DifferenceKind, HostDifference};
 use serde::{Deserialize, Serialize};
 
 /// A line of a run's record. The names are those of [`RunEvent`].

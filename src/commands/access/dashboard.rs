@@ -6,7 +6,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::slow_hosts;
-use crate::operations::tools::{dashboard, tunnel};
+use crate::tools::{dashboard, tunnel};
 use clap::Args;
 
 const EXAMPLES: &str = "\

@@ -6,7 +6,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::{OperationArgs, file_failure};
 use crate::cli::slow_hosts;
-use crate::operations::tools::tunnel::{self, TunnelTarget};
+use crate::tools::tunnel::{self, TunnelTarget};
 use clap::Args;
 use tokio::net::TcpListener;
 

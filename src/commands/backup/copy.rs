@@ -7,7 +7,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::journal::{EventSink, RunEnd, RunEvent};
-use crate::operations::tools::backup::backup_locations;
+use crate::tools::backup::backup_locations;
 use clap::Args;
 
 const EXAMPLES: &str = "\

@@ -8,10 +8,10 @@ use crate::cli::encryption_args::{EncryptionArgs, KeyChoice};
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
-use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::facts::backup_catalog;
-use crate::operations::tools::backup;
-use crate::operations::wording::count_of;
+use crate::facts::backup_catalog;
+use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::wording::count_of;
+use crate::tools::backup;
 use clap::Args;
 
 const EXAMPLES: &str = "\

@@ -7,8 +7,8 @@ use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::stderr_progress::StderrProgress;
-use crate::operations::hint::suggest_command;
-use crate::operations::tools::backup::snapshot;
+use crate::step_engine::hint::suggest_command;
+use crate::tools::backup::snapshot;
 use clap::Args;
 use std::path::PathBuf;
 

@@ -8,12 +8,12 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
-use crate::operations::facts::backup_catalog::{self, LocationListing};
-use crate::operations::tools::backup::fetch;
-use crate::operations::wording::{count_of, format_duration};
+use crate::facts::backup_catalog::{self, LocationListing};
 use crate::output::color::LineTone;
 use crate::output::report::{ReportText, format_age};
 use crate::output::table::TextTable;
+use crate::step_engine::wording::{count_of, format_duration};
+use crate::tools::backup::fetch;
 use clap::Args;
 use jiff::Timestamp;
 use std::fmt::Write as _;
@@ -126,8 +126,7 @@ pub(super) fn list(args: &ListBackupsArgs, context: &CommandContext) -> Result<u
 
         let known = crate::backup::KnownClusters::read(&places.here).unwrap_or_default();
         for CatalogueEntry { set, .. } in &entries {
-            if let Some((then, now)) =
-                crate::operations::facts::cluster_identity::find_version_gap(set, &known)
+            if let Some((then, now)) = crate::facts::cluster_identity::find_version_gap(set, &known)
             {
                 let text = format!(
                     "OTHER ETCD: {} is of etcd {then}, and the cluster has {now}: a restore needs --programs",

@@ -23,13 +23,13 @@ use crate::cli::run_record;
 use crate::cli::stderr_progress::StderrProgress;
 use crate::journal::{EventSink, RecordedRun, RunEnd};
 use crate::language::inventory::UnknownNamePolicy;
-use crate::operations::engine;
-use crate::operations::engine::cluster_site::BackupLocations;
-use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::hint::{OperatorHint, suggest_command};
-use crate::operations::tools::backup::backup_locations;
-use crate::operations::tools::backup_certs;
-use crate::operations::wording::count_of;
+use crate::step_engine::OperationError;
+use crate::step_engine::cluster_site::BackupLocations;
+use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::hint::{OperatorHint, suggest_command};
+use crate::step_engine::wording::count_of;
+use crate::tools::backup::backup_locations;
+use crate::tools::backup_certs;
 use clap::{Args, Subcommand};
 
 /// Create, verify and manage backup sets
@@ -172,7 +172,7 @@ async fn finish(
     context: &CommandContext,
     record: &RecordedRun,
     places: &BackupLocations,
-    taken: Result<BackupSet, engine::OperationError>,
+    taken: Result<BackupSet, OperationError>,
     sentence: impl Fn(&BackupSet) -> String,
 ) -> Result<u8, CliFailure> {
     let mut next: Vec<OperatorHint> = Vec::new();
@@ -253,9 +253,7 @@ async fn finish(
 }
 
 /// Describes the result of the copy to each store. The flag is true if all copies succeeded.
-fn describe_copies(
-    copies: &[(String, Result<CopyOutcome, engine::OperationError>)],
-) -> (String, bool) {
+fn describe_copies(copies: &[(String, Result<CopyOutcome, OperationError>)]) -> (String, bool) {
     let is_everywhere = copies.iter().all(|(_, copied)| copied.is_ok());
     let lines: Vec<String> = copies
         .iter()
@@ -294,7 +292,7 @@ fn set_not_found(name: &str) -> CliFailure {
 
 /// Fails with the errors of the stores that could not be listed, if there are any. Call it after
 /// the results of the other stores are printed.
-fn fail_if_unlisted(listing_errors: Vec<engine::OperationError>) -> Result<u8, CliFailure> {
+fn fail_if_unlisted(listing_errors: Vec<OperationError>) -> Result<u8, CliFailure> {
     if listing_errors.is_empty() {
         return Ok(0);
     }

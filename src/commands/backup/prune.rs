@@ -9,8 +9,8 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::shared_args::OutputFormat;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
-use crate::operations::tools::backup::prune::{self, PrunePlan, PruneResult};
 use crate::output::table::TextTable;
+use crate::tools::backup::prune::{self, PrunePlan, PruneResult};
 use clap::Args;
 
 const EXAMPLES: &str = "\

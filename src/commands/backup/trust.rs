@@ -9,8 +9,8 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
-use crate::operations::engine;
-use crate::operations::hint::suggest_command;
+use crate::step_engine::OperationError;
+use crate::step_engine::hint::suggest_command;
 use clap::Args;
 use serde_json::json;
 use std::sync::Arc;
@@ -145,5 +145,5 @@ pub(super) fn run(args: &TrustArgs, context: &CommandContext) -> Result<u8, CliF
 }
 
 fn backup_failure(error: BackupError) -> CliFailure {
-    engine::OperationError::from(error).into()
+    OperationError::from(error).into()
 }

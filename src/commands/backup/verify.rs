@@ -7,9 +7,9 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
-use crate::operations::facts::backup_catalog;
-use crate::operations::tools::backup::backup_locations;
-use crate::operations::tools::backup::snapshot::{self, SnapshotVerdict};
+use crate::facts::backup_catalog;
+use crate::tools::backup::backup_locations;
+use crate::tools::backup::snapshot::{self, SnapshotVerdict};
 use clap::Args;
 
 /// Check backup sets against their recorded checksums

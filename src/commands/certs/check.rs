@@ -6,7 +6,7 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
-use crate::operations::reports::check_certs;
+use crate::reports::check_certs;
 use clap::Args;
 
 const EXAMPLES: &str = "\

@@ -5,9 +5,9 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
+use crate::facts::certs::list_certs;
 use crate::language::inventory::UnknownNamePolicy;
-use crate::operations::facts::certs::list_certs;
-use crate::operations::reports::check_certs;
+use crate::reports::check_certs;
 use clap::Args;
 
 const EXAMPLES: &str = "\

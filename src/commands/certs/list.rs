@@ -8,16 +8,16 @@ use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
 use crate::cluster::common_cause::group_by_cause;
-use crate::language::inventory::UnknownNamePolicy;
-use crate::operations::facts::certs::list_certs::{
+use crate::facts::certs::list_certs::{
     self, CertificateLine, CertificateListing, CertificateState, ExpiryLimits,
 };
-use crate::operations::hint::{HintCompleter, suggest_command};
-use crate::operations::reports::list_certs::list_certificates;
-use crate::operations::wording::count_of;
+use crate::language::inventory::UnknownNamePolicy;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
 use crate::output::table::TextTable;
+use crate::reports::list_certs::list_certificates;
+use crate::step_engine::hint::{HintCompleter, suggest_command};
+use crate::step_engine::wording::count_of;
 use clap::Args;
 use indexmap::IndexMap;
 use jiff::SignedDuration;

@@ -5,8 +5,8 @@ use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
 use crate::language::inventory::UnknownNamePolicy;
-use crate::operations::ops::renew_certs::{CertificateUse, RenewOptions};
-use crate::operations::ops::rotate_certs::{
+use crate::operations::renew_certs::{CertificateUse, RenewOptions};
+use crate::operations::rotate_certs::{
     DEFAULT_CA_DAYS, KeyPurpose, RotateCertsOptions, RotationGoal,
 };
 use clap::{Args, ValueEnum};

@@ -5,10 +5,10 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::{BackupAgeArgs, DrainFlags};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
-use crate::operations::ops::rotate_certs::{
+use crate::operations::rotate_certs::{
     DEFAULT_CA_DAYS, KeyPurpose, RotateCertsOptions, RotationGoal,
 };
-use crate::operations::steps::rolling::RollingOptions;
+use crate::steps::rolling::RollingOptions;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 

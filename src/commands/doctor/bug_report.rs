@@ -5,13 +5,11 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::{run_record, slow_hosts};
 use crate::journal::{self, RecordedRun, RunEvent, RunMeta, RunSummary};
-use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::engine::{RunContext, RunMode};
-use crate::operations::reports::doctor::{
-    DoctorFinding, FindingCheck, FindingSeverity, FindingSubject,
-};
-use crate::operations::reports::recorded_plans;
-use crate::operations::state::StateRecording;
+use crate::reports::doctor::{DoctorFinding, FindingCheck, FindingSeverity, FindingSubject};
+use crate::reports::recorded_plans;
+use crate::state::StateRecording;
+use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::{RunContext, RunMode};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -10,13 +10,11 @@ use crate::cli::plan_args::build_recorded_site;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
 use crate::cluster::common_cause::group_by_cause;
-use crate::operations::hint::{deduplicate_hints, list_commands};
-use crate::operations::reports::doctor::{
-    self, DoctorFinding, FindingCheck, FindingSeverity, FindingSubject,
-};
-use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
+use crate::reports::doctor::{self, DoctorFinding, FindingCheck, FindingSeverity, FindingSubject};
+use crate::step_engine::hint::{deduplicate_hints, list_commands};
+use crate::step_engine::wording::count_of;
 use clap::Args;
 use indexmap::IndexMap;
 use std::collections::BTreeSet;

@@ -4,7 +4,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
-use crate::operations::steps::members::MemberChange;
+use crate::steps::members::MemberChange;
 use clap::Args;
 
 /// What every change takes.

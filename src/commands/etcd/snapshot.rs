@@ -8,8 +8,8 @@ use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::journal::{EventSink, RunEnd};
-use crate::operations::tools::backup::snapshot;
-use crate::operations::wording::count_of;
+use crate::step_engine::wording::count_of;
+use crate::tools::backup::snapshot;
 use clap::Args;
 
 const EXAMPLES: &str = "\

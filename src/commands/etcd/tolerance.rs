@@ -2,9 +2,9 @@
 
 use crate::cluster::ClusterView;
 use crate::cluster::etcd::quorum::{VoterCount, replacement};
-use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
+use crate::step_engine::wording::count_of;
 
 /// Returns the smallest sets of up to `most` healthy voters whose failure loses the quorum, each as
 /// `a + b`. The list is empty if there is no such set, or if the quorum is already lost.

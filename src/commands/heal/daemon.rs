@@ -9,6 +9,7 @@ use crate::cli::run_record;
 use crate::cli::self_exec;
 use crate::cli::shared_args::OutputFormat;
 use crate::cluster::kube::KubeClient;
+use crate::facts::node;
 use crate::healing::notify::Notifier;
 use crate::healing::policy::{Diagnosis, Evaluation, NextAction, NodeDecision};
 use crate::healing::reconciler::EvaluationSender;
@@ -18,11 +19,10 @@ use crate::healing::{
     start_notifier,
 };
 use crate::journal::{LockHolder, RunMeta};
-use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::engine::groups;
-use crate::operations::facts::node;
 use crate::output::table::TextTable;
 use crate::secret::Secret;
+use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::groups;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;

@@ -10,11 +10,11 @@ use crate::cli::run_record;
 use crate::cli::shared_args::OutputFormat;
 use crate::cli::slow_hosts;
 use crate::cluster::common_cause::group_by_cause;
+use crate::facts::node;
 use crate::healing::policy::{
     FleetState, HealRequest, HealingPause as Written, IncidentPhase, PauseScope,
 };
 use crate::healing::state_store::{HealingStateStore, HealingStatus as Found};
-use crate::operations::facts::node;
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
 use crate::output::table::TextTable;
@@ -113,7 +113,7 @@ fn change(
                 .kube
                 .nodes()
                 .await
-                .map_err(crate::operations::engine::OperationError::from)?;
+                .map_err(crate::step_engine::OperationError::from)?;
             if !all.iter().any(|known| node::name(known) == node) {
                 let names: Vec<&str> = all.iter().map(node::name).collect();
                 return Err(

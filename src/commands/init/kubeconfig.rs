@@ -7,8 +7,8 @@ use super::{InitArgs, ask};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::file_failure;
-use crate::operations::hint::{suggest_command, suggest_options};
 use crate::output::table::TextTable;
+use crate::step_engine::hint::{suggest_command, suggest_options};
 use kube::config::{Kubeconfig, NamedContext};
 use std::path::PathBuf;
 

@@ -6,15 +6,15 @@ use super::{InitArgs, ask};
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cluster::kube::{KubeClient, Node};
+use crate::facts::node;
 use crate::language::inventory::Inventory;
 use crate::language::inventory::import::{ImportedInventory, ImportedMachine};
 use crate::language::value::Value;
-use crate::operations::engine::OperationError;
-use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::engine::groups;
-use crate::operations::facts::node;
-use crate::operations::hint::{OperatorHint, suggest_command};
-use crate::operations::reports::discover;
+use crate::reports::discover;
+use crate::step_engine::OperationError;
+use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::groups;
+use crate::step_engine::hint::{OperatorHint, suggest_command};
 use std::sync::Arc;
 
 fn advise_ssh() -> OperatorHint {

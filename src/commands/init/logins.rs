@@ -2,10 +2,10 @@
 
 use super::ask;
 use crate::connection::LinkError;
-use crate::operations::engine::OperationError;
-use crate::operations::engine::cluster_site::{ClusterSite, LinkFailure};
-use crate::operations::hint::list_texts;
-use crate::operations::wording::count_of;
+use crate::step_engine::OperationError;
+use crate::step_engine::cluster_site::{ClusterSite, LinkFailure};
+use crate::step_engine::hint::list_texts;
+use crate::step_engine::wording::count_of;
 use futures::future::join_all;
 use indexmap::IndexMap;
 use std::mem::{Discriminant, discriminant};

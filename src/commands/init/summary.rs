@@ -1,10 +1,10 @@
 //! The summary of the inventory that `init` has written, as later commands will read it.
 
 use super::logins::{self, HostLogins};
-use crate::operations::engine::cluster_site::ClusterSite;
-use crate::operations::engine::groups;
-use crate::operations::engine::variables;
-use crate::operations::wording::count_of;
+use crate::step_engine::cluster_site::ClusterSite;
+use crate::step_engine::groups;
+use crate::step_engine::variables;
+use crate::step_engine::wording::count_of;
 
 /// The most host names that one line lists. Further hosts are only counted.
 const MAX_NAMED_HOSTS: usize = 6;

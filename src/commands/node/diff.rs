@@ -5,7 +5,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
-use crate::operations::facts::template::diff::diff_nodes;
+use crate::facts::template::diff::diff_nodes;
 use clap::Args;
 use serde_json::json;
 

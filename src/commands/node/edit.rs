@@ -6,11 +6,11 @@ use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::run_record;
 use crate::cli::slow_hosts;
+use crate::facts::addresses;
+use crate::facts::node::{self, parse_labels};
 use crate::journal::RunMeta;
-use crate::operations::facts::addresses;
-use crate::operations::facts::node::{self, parse_labels};
-use crate::operations::steps::maintenance_cordon;
-use crate::operations::steps::taints::retaint;
+use crate::steps::maintenance_cordon;
+use crate::steps::taints::retaint;
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -126,5 +126,5 @@ pub(super) fn taint(args: &TaintArgs, context: &CommandContext) -> Result<u8, Cl
 }
 
 fn kube_failure(error: crate::cluster::kube::KubeError) -> CliFailure {
-    crate::operations::engine::OperationError::from(error).into()
+    crate::step_engine::OperationError::from(error).into()
 }

@@ -5,8 +5,8 @@ use crate::cli::failure::CliFailure;
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
 use crate::operations::OperationRequest;
-use crate::operations::ops::fence_node::FenceOptions;
-use crate::operations::ops::unfence_node::UnfenceOptions;
+use crate::operations::fence_node::FenceOptions;
+use crate::operations::unfence_node::UnfenceOptions;
 use clap::Args;
 
 const EXAMPLES: &str = "\

@@ -8,8 +8,8 @@ use crate::cli::plan_args::PlanArgs;
 use crate::cli::run_record;
 use crate::cli::stderr_progress;
 use crate::journal::{EventSink, LockHolder, RunEnd, RunEvent};
-use crate::operations::ops::restore_etcd::{self, OldData, RestoreEtcdOptions, RestoreOverrides};
-use crate::operations::tools::backup::backup_locations;
+use crate::operations::restore_etcd::{self, OldData, RestoreEtcdOptions, RestoreOverrides};
+use crate::tools::backup::backup_locations;
 use clap::Args;
 use std::path::PathBuf;
 

@@ -12,9 +12,9 @@ use crate::cli::run_record;
 use crate::cli::slow_hosts;
 use crate::cli::stderr_progress::StderrProgress;
 use crate::journal::{EventSink, LockHolder, RunEnd};
-use crate::operations::tools::backup::backup_locations;
-use crate::operations::tools::backup_certs::{self, RestoreCertsOptions, RestoreFailure};
-use crate::operations::wording::count_of;
+use crate::step_engine::wording::count_of;
+use crate::tools::backup::backup_locations;
+use crate::tools::backup_certs::{self, RestoreCertsOptions, RestoreFailure};
 use clap::{Args, Subcommand};
 
 /// Restore objects, etcd or certificates from a backup

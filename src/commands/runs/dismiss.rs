@@ -5,8 +5,8 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::shared_args::{OutputFormat, RecordArgs};
 use crate::cli::{prompt, run_record};
 use crate::journal::{self, EventSink, RecordedRun, RunEnd, RunEvent};
-use crate::operations::engine::list_shared_intents;
-use crate::operations::hint::suggest_command;
+use crate::step_engine::hint::suggest_command;
+use crate::step_engine::list_shared_intents;
 use clap::Args;
 
 /// Dismiss an unfinished run that you will not resume

@@ -5,8 +5,8 @@ use crate::cli::failure::CliFailure;
 use crate::cli::node_args::{ReadyTimeoutArg, duration};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::plan_args::PlanArgs;
-use crate::operations::ops::rotate_secrets::RotateOptions;
-use crate::operations::steps::rolling::RollingOptions;
+use crate::operations::rotate_secrets::RotateOptions;
+use crate::steps::rolling::RollingOptions;
 use clap::Args;
 use std::time::Duration;
 

@@ -6,10 +6,10 @@ use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
-use crate::operations::reports::secrets_status::{SecretsStatus, read_status};
 use crate::output::color::LineTone;
 use crate::output::report::ReportText;
 use crate::output::table::TextTable;
+use crate::reports::secrets_status::{SecretsStatus, read_status};
 use clap::Args;
 
 const EXAMPLES: &str = "\

@@ -3,7 +3,7 @@
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::shared_args::OutputFormat;
-use crate::operations::engine::step_directory::{self, StepFileState};
+use crate::step_engine::step_directory::{self, StepFileState};
 use clap::Args;
 use std::path::PathBuf;
 

@@ -17,8 +17,8 @@ use super::terminal::{truncate_line, width};
 use crate::journal::{
     EventRecord, MessageLevel, NO_HOSTS, NO_MORE_HOSTS, PlannedStep, RunEvent, StepOutcome,
 };
-use crate::operations::engine::OperationError;
-use crate::operations::wording::format_duration;
+use crate::step_engine::OperationError;
+use crate::step_engine::wording::format_duration;
 use jiff::Timestamp;
 use screen::LiveScreen;
 use std::io::Write;

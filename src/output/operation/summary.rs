@@ -2,8 +2,8 @@
 //! duration, and the id of the run record.
 
 use crate::journal::{RunEnd, StepOutcome};
-use crate::operations::wording::{count_of, format_duration};
 use crate::output::color::LineTone;
+use crate::step_engine::wording::{count_of, format_duration};
 
 const UNCHANGED: &str = "nothing was changed";
 

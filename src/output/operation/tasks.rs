@@ -2,10 +2,10 @@
 //! its host and its task.
 
 use crate::journal::{ResultDetail, RunEvent, TaskStatus};
-use crate::operations::wording::count_of;
 use crate::output::color::LineTone;
 use crate::output::failure_hints::FailureHints;
 use crate::output::{json, results};
+use crate::step_engine::wording::count_of;
 use serde_json::Value;
 use std::collections::BTreeSet;
 

@@ -2,7 +2,7 @@
 //! retried in the background, so that it doesn't delay the checks of all other hosts.
 
 use super::HOST_LIMIT;
-use kopsrun_operations::engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::cluster_site::ClusterSite;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::time::{Instant, timeout};

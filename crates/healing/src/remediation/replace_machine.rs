@@ -7,7 +7,7 @@ use crate::policy::{ActionResult, FleetState};
 use crate::settings::StepKind;
 use jiff::{SignedDuration, Timestamp};
 use kopsrun_cluster::kube::{is_ready, machine_id};
-use kopsrun_operations::engine::OperationError;
+use kopsrun_step_engine::OperationError;
 use serde_json::Value;
 use std::fmt::Display;
 use std::time::Duration;

@@ -5,9 +5,7 @@ use super::request::PageRequest;
 use axum::response::Response;
 use indexmap::IndexMap;
 use jiff::Timestamp;
-use kopsrun_operations::facts::certs::list_certs::{
-    CertificateLine as Certificate, CertificateState,
-};
+use kopsrun_facts::certs::list_certs::{CertificateLine as Certificate, CertificateState};
 use minijinja::context;
 use minijinja::value::Serde;
 use serde::Serialize;

@@ -2,7 +2,7 @@
 
 use crate::run_details::StepDetails;
 use indexmap::IndexSet;
-use kopsrun_operations::facts::certs::list_certs::CertificateLine;
+use kopsrun_facts::certs::list_certs::CertificateLine;
 use serde::Serialize;
 
 /// What etcd can lose after each step of a plan.

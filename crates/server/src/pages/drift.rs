@@ -3,7 +3,7 @@
 use super::request::PageRequest;
 use crate::run_details::RunRow;
 use axum::response::Response;
-use kopsrun_operations::ops::apply::{COMMAND, DifferenceKind};
+use kopsrun_operations::apply::{COMMAND, DifferenceKind};
 use minijinja::context;
 use minijinja::value::Serde;
 

@@ -1,7 +1,7 @@
 //! Times, lengths and sizes in words.
 
 use jiff::{SignedDuration, Timestamp};
-use kopsrun_operations::wording::{count_of, format_duration};
+use kopsrun_step_engine::wording::{count_of, format_duration};
 use minijinja::{Environment, Value};
 
 pub(super) fn filters(environment: &mut Environment<'static>) {

@@ -2,7 +2,7 @@
 
 use super::request::SHORT;
 use kopsrun_cluster::ReleaseVersion;
-use kopsrun_operations::reports::cluster_status::NodeLine;
+use kopsrun_reports::cluster_status::NodeLine;
 use serde::Serialize;
 
 /// The parameters of the page's address, as they were typed.

@@ -5,9 +5,9 @@ use super::{charts, format};
 use crate::run_details::{RunDetails, RunRow};
 use axum::extract::Path;
 use axum::response::Response;
-use kopsrun_operations::ops::apply;
-use kopsrun_operations::steps::host_key::UnconfirmedKey;
+use kopsrun_operations::apply;
 use kopsrun_safe_types::foreign::JoinName;
+use kopsrun_steps::host_key::UnconfirmedKey;
 use minijinja::value::Serde;
 use minijinja::{Value, context};
 

@@ -3,8 +3,8 @@
 use super::ScheduleStore;
 use futures::future::{BoxFuture, FutureExt};
 use kopsrun_cluster::{EtcdCluster, EtcdError};
-use kopsrun_operations::engine::cluster_site::ClusterSite;
-use kopsrun_operations::facts::etcd::status;
+use kopsrun_facts::etcd::status;
+use kopsrun_step_engine::cluster_site::ClusterSite;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 

@@ -3,8 +3,8 @@
 
 use crate::cli::context::CommandContext;
 use crate::cli::failure::{CliFailure, ExitKind};
-use crate::operations::hint::suggest_options;
-use crate::operations::tools::backup::schedule::{SystemdUnit, UNITS};
+use crate::step_engine::hint::suggest_options;
+use crate::tools::backup::schedule::{SystemdUnit, UNITS};
 use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};

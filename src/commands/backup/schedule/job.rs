@@ -8,7 +8,7 @@ use crate::cli::run_record;
 use crate::cli::shared_args::RecordArgs;
 use crate::commands::backup::{TAKEN, USABLE};
 use crate::journal;
-use crate::operations::tools::backup::schedule::{JobHistory, ScheduledJob, metrics};
+use crate::tools::backup::schedule::{JobHistory, ScheduledJob, metrics};
 use host::files::put;
 use jiff::Timestamp;
 use std::io::Write;

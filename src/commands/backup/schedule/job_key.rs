@@ -7,7 +7,7 @@ use crate::cli::context::CommandContext;
 use crate::cli::encryption_args::KeyChoice;
 use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::stderr_progress::StderrProgress;
-use crate::operations::tools::backup::schedule::ScheduledJob;
+use crate::tools::backup::schedule::ScheduledJob;
 
 /// Chooses the job's key, and returns its name if it is the controller's key. Returns `None` if the
 /// options specify the encryption.

@@ -11,13 +11,13 @@ use crate::cli::failure::{CliFailure, ExitKind};
 use crate::cli::operation_args::OperationArgs;
 use crate::cli::shared_args::OutputFormat;
 use crate::connection::ConnectionMethod;
-use crate::operations::hint::{suggest_command, suggest_options};
-use crate::operations::tools::backup::schedule::JobDirectory;
-use crate::operations::tools::backup::schedule::{
+use crate::output::table::TextTable;
+use crate::step_engine::hint::{suggest_command, suggest_options};
+use crate::tools::backup::schedule::JobDirectory;
+use crate::tools::backup::schedule::{
     self, CalendarTiming, JobAccount, PodOptions, ScheduledJob, SystemdUnit, UNITS, cronjob,
     crontab, unit_names,
 };
-use crate::output::table::TextTable;
 use clap::{Args, Subcommand, ValueEnum};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -342,7 +342,7 @@ fn print_cronjob(
     files.extend(job.key.as_ref().and(context.backup_key().active_file()));
     // Without the signing key, the pod would create one that nobody trusts.
     let signing = args.operation.backups(context).signer.key_file();
-    files.push(signing.map_err(crate::operations::engine::OperationError::from)?);
+    files.push(signing.map_err(crate::step_engine::OperationError::from)?);
 
     let pod = PodOptions {
         image: args.image.as_deref().unwrap_or_default(),

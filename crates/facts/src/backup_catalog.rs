@@ -1,0 +1,214 @@
+//! Lists the backup sets on the controller and in the stores, and puts them in one order.
+
+use crate::cluster_identity;
+use futures::future::join_all;
+use jiff::Timestamp;
+use kopsrun_backup::store::{self, BackupStore};
+use kopsrun_backup::{
+    BackupError, BackupSet, ClusterFingerprint, DrillVerification, KnownCluster, SetDirectory,
+    SetListing, UnpackDirectory,
+};
+use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::cluster_site::BackupLocations;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The backup sets in one location.
+pub struct LocationListing {
+    /// The store, or `None` for the controller's backup directory.
+    pub store: Option<Arc<dyn BackupStore>>,
+    pub found: SetListing,
+    /// The temporary directory that holds the manifests downloaded from the store.
+    _scratch: Option<UnpackDirectory>,
+}
+
+impl LocationListing {
+    /// Returns the name of the store, or `here` for the controller.
+    pub fn place(&self) -> &str {
+        self.store.as_ref().map_or("here", |store| store.name())
+    }
+}
+
+fn list_controller(directory: &SetDirectory) -> Result<LocationListing, OperationError> {
+    Ok(LocationListing {
+        store: None,
+        found: kopsrun_backup::list(directory)?,
+        _scratch: None,
+    })
+}
+
+/// Lists the sets of each location, the controller's first. Also returns the stores' errors.
+pub async fn list_locations(
+    places: &BackupLocations,
+) -> Result<(Vec<LocationListing>, Vec<OperationError>), OperationError> {
+    let mut listings = vec![list_controller(&places.here)?];
+
+    let looked = join_all(places.stores.iter().map(|store| async move {
+        let scratch = UnpackDirectory::new(&places.here)?;
+        let found = store::list_sets(store.as_ref(), &places.here, scratch.path()).await?;
+        Ok::<_, BackupError>(LocationListing {
+            store: Some(Arc::clone(store)),
+            found,
+            _scratch: Some(scratch),
+        })
+    }));
+
+    let mut closed = Vec::new();
+    for location_listing in looked.await {
+        match location_listing {
+            Ok(location_listing) => listings.push(location_listing),
+            Err(why) => closed.push(why.into()),
+        }
+    }
+    Ok((listings, closed))
+}
+
+/// Returns each set of the listings once, the oldest first. This order says which set is the newest,
+/// wherever it is kept. Of several copies the first counts, so the controller's comes before a store's.
+pub fn merge_listings(listings: &[LocationListing]) -> Vec<&BackupSet> {
+    let mut sets = BTreeMap::new();
+    for set in listings.iter().flat_map(|listing| &listing.found.sets) {
+        let key = (set.manifest.taken, &set.manifest.set);
+        sets.entry(key).or_insert(set);
+    }
+    sets.into_values().collect()
+}
+
+/// A summary of the backup sets in some locations. The sets may belong to several clusters.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct SetCatalog {
+    /// The sets that have a snapshot and lack none of their files, the oldest first.
+    sets: Vec<ListedSet>,
+    /// The names of the sets on the controller whose manifest is unreadable or not trusted.
+    pub damaged: Vec<String>,
+    /// True if at least one store was listed.
+    pub(crate) has_stores: bool,
+    /// The failures of the stores that could not be listed. They are not recorded, because they may
+    /// quote a login.
+    #[serde(skip)]
+    pub(crate) store_failures: Vec<OperationError>,
+}
+
+/// A backup set in a [`SetCatalog`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct ListedSet {
+    pub name: String,
+    pub taken: Timestamp,
+    pub cluster: ClusterFingerprint,
+    /// The etcd cluster ID of the snapshot, in hexadecimal.
+    pub cluster_id: String,
+    /// The revision of the snapshot.
+    pub revision: i64,
+    /// The result of the restore drill, or `None` if the set is not verified.
+    pub verification: Option<DrillVerification>,
+    /// True if the set is verified, but no API server has read its Kubernetes objects.
+    pub lacks_api_check: bool,
+}
+
+impl SetCatalog {
+    /// Lists the sets on the controller, without asking a store.
+    pub fn read_controller(directory: &SetDirectory) -> Result<Self, OperationError> {
+        Ok(Self::new(&[list_controller(directory)?], Vec::new()))
+    }
+
+    /// Lists the sets on the controller and in the stores.
+    pub async fn read_all(places: &BackupLocations) -> Result<Self, OperationError> {
+        let (listings, store_failures) = list_locations(places).await?;
+        Ok(Self::new(&listings, store_failures))
+    }
+
+    fn new(listings: &[LocationListing], store_failures: Vec<OperationError>) -> Self {
+        let sets = merge_listings(listings).into_iter();
+        let on_controller = listings.iter().filter(|listing| listing.store.is_none());
+        let damaged = on_controller.flat_map(|listing| &listing.found.damaged);
+        Self {
+            sets: sets.filter_map(ListedSet::new).collect(),
+            damaged: damaged.map(|(name, _)| name.clone()).collect(),
+            has_stores: listings.iter().any(|listing| listing.store.is_some()),
+            store_failures,
+        }
+    }
+
+    /// Returns true if the set of this name has passed a restore drill.
+    pub fn is_verified(&self, name: &str) -> bool {
+        let mut sets = self.sets.iter();
+        sets.any(|set| set.name == name && set.verification.is_some())
+    }
+
+    /// Returns the sets of `cluster`, the oldest first. `None` stands for a cluster that doesn't
+    /// answer and that this controller has never seen. It has no sets.
+    pub fn list_sets_of(&self, cluster: Option<&KnownCluster>) -> Vec<&ListedSet> {
+        let Some(cluster) = cluster else {
+            return Vec::new();
+        };
+        let sets = self.sets.iter();
+        sets.filter(|set| cluster.matches_fingerprint(&set.cluster))
+            .collect()
+    }
+}
+
+impl ListedSet {
+    /// Returns `None` if the set has no snapshot, or lacks one of its files.
+    fn new(set: &BackupSet) -> Option<Self> {
+        let snapshot = set.manifest.snapshot.as_ref()?;
+        if !set.is_whole() {
+            return None;
+        }
+
+        let verification = set.read_verification();
+        Some(Self {
+            name: set.manifest.set.clone(),
+            taken: set.manifest.taken,
+            cluster: cluster_identity::find_fingerprint(set)?,
+            cluster_id: snapshot.cluster_id.clone(),
+            revision: snapshot.summary.revision,
+            lacks_api_check: verification
+                .as_ref()
+                .is_some_and(|verification| set.lacks_api_check(verification)),
+            verification,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list_sets(place: &str, sets: &[(&str, i64)]) -> LocationListing {
+        let build_set = |(name, second): &(&str, i64)| {
+            let taken = Timestamp::from_second(*second).expect("a time");
+            let manifest = serde_json::json!({
+                "version": 1, "set": name, "taken": taken, "paths": [], "nodes": [],
+            });
+            BackupSet {
+                dir: place.into(),
+                manifest: serde_json::from_value(manifest).expect("a manifest"),
+                directory: SetDirectory::in_state(place.as_ref()),
+            }
+        };
+        LocationListing {
+            store: None,
+            found: SetListing {
+                sets: sets.iter().map(build_set).collect(),
+                damaged: Vec::new(),
+            },
+            _scratch: None,
+        }
+    }
+
+    #[test]
+    fn the_newest_set_may_be_in_a_store_and_the_first_copy_counts() {
+        let listings = [
+            list_sets("here", &[("b", 2)]),
+            list_sets("store", &[("a", 1), ("b", 2), ("c", 3)]),
+        ];
+
+        let merged = merge_listings(&listings).into_iter();
+        let merged: Vec<_> = merged
+            .map(|set| format!("{}/{}", set.dir.display(), set.manifest.set))
+            .collect();
+
+        assert_eq!(merged, ["store/a", "here/b", "store/c"]);
+    }
+}

@@ -1,0 +1,456 @@
+//! The workloads of a cluster: how many pods each should have, and how many are Ready.
+
+use crate::node;
+use futures::future::try_join_all;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use jiff::Timestamp;
+use kopsrun_cluster::kube::{
+    KubeClient, KubeError, Node, Pod, controller, is_ready, node_of, pod_is_ready,
+};
+use kopsrun_step_engine::OperationError;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The kinds of workloads, each with its resource and the field with the desired number of pods.
+const OWNERS: [(&str, &str, &str); 3] = [
+    ("Deployment", "deployments", "/spec/replicas"),
+    ("StatefulSet", "statefulsets", "/spec/replicas"),
+    ("DaemonSet", "daemonsets", "/status/desiredNumberScheduled"),
+];
+
+/// The limit on concurrent reads of namespaces. Each read holds a page of pods in memory.
+const NAMESPACES_AT_ONCE: usize = 4;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct ReplicaCount {
+    ready: u64,
+    desired: u64,
+    /// The reason why one of the pods is not Ready.
+    #[serde(skip)]
+    reason: Option<String>,
+    /// The number of pods whose node is not Ready.
+    #[serde(skip)]
+    on_dead_nodes: u64,
+    /// The number of pods for which the scheduler has found no node.
+    #[serde(skip)]
+    unschedulable: u64,
+}
+
+impl ReplicaCount {
+    fn count_missing(&self) -> u64 {
+        self.desired.saturating_sub(self.ready)
+    }
+
+    fn describe(&self, name: &str, before: Option<u64>) -> String {
+        let before = before.map(|count| format!(" ({count} before)"));
+        format!(
+            "{name} has {} of {} pods Ready{}: {}",
+            self.ready,
+            self.desired,
+            before.unwrap_or_default(),
+            self.reason.as_deref().unwrap_or("a pod was not created")
+        )
+    }
+}
+
+/// The pod counts of workloads, by [`workload_name`]. The pods themselves are counted, because a
+/// workload's status is not updated while no controller manager is running.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkloadSet(BTreeMap<String, ReplicaCount>);
+
+impl WorkloadSet {
+    /// Reads all workloads in the namespaces of those in `only`, or in the whole cluster if `None`.
+    pub async fn read(
+        kube: &KubeClient,
+        nodes: &[Node],
+        only: Option<&BTreeSet<String>>,
+    ) -> Result<Self, OperationError> {
+        let namespaces = only.map_or(BTreeSet::from([None]), |names| {
+            names.iter().map(|name| namespace_of(name)).collect()
+        });
+        let ready_nodes = list_ready_nodes(nodes);
+        let reads: Vec<_> = namespaces
+            .into_iter()
+            .map(|namespace| Self::read_namespace(kube, namespace, &ready_nodes, None))
+            .collect();
+        let sets = stream::iter(reads).buffer_unordered(NAMESPACES_AT_ONCE);
+        let sets: Vec<Self> = sets.try_collect().await?;
+        Ok(Self(sets.into_iter().flat_map(|set| set.0).collect()))
+    }
+
+    /// Reads all workloads of a cluster whose data comes from a backup of the time `taken`. That
+    /// data still shows the pods of the old machines as Ready, so only later containers count.
+    pub async fn read_after_restore(
+        kube: &KubeClient,
+        nodes: &[Node],
+        taken: Timestamp,
+    ) -> Result<Self, OperationError> {
+        let ready_nodes = list_ready_nodes(nodes);
+        Ok(Self::read_namespace(kube, None, &ready_nodes, Some(taken)).await?)
+    }
+
+    async fn read_namespace(
+        kube: &KubeClient,
+        namespace: Option<&str>,
+        ready_nodes: &BTreeSet<&str>,
+        since: Option<Timestamp>,
+    ) -> Result<Self, KubeError> {
+        let mut set = Self::default();
+        let pods = kube.for_each_pod(namespace, |pod| {
+            set.count_pod(&pod.use_to_refuse_or_wait(), ready_nodes, since);
+        });
+        let ((), desired) = tokio::try_join!(pods, read_desired(kube, namespace))?;
+        set.set_desired(desired);
+        Ok(set)
+    }
+
+    #[cfg(any(test, feature = "test-support"))]
+    pub fn count_pods(pods: &[Pod], desired: &BTreeMap<String, u64>, nodes: &[Node]) -> Self {
+        let mut set = Self::default();
+        let ready_nodes = list_ready_nodes(nodes);
+        for pod in pods {
+            set.count_pod(pod, &ready_nodes, None);
+        }
+        set.set_desired(desired.clone());
+        set
+    }
+
+    /// Counts a pod. With `since`, it is Ready only if its containers have started after that time.
+    fn count_pod(&mut self, pod: &Pod, ready_nodes: &BTreeSet<&str>, since: Option<Timestamp>) {
+        if has_finished(pod) || is_terminating(pod) {
+            return;
+        }
+        let Some(name) = workload_name(pod) else {
+            return;
+        };
+
+        let count = self.0.entry(name).or_default();
+        count.desired += 1;
+        count.unschedulable += u64::from(is_unschedulable(pod));
+        let is_current = since.is_none_or(|time| has_started_after(pod, time));
+        // The pods of a failed node may still be reported as Ready for minutes.
+        match node_of(pod).filter(|name| !ready_nodes.contains(name)) {
+            Some(name) => {
+                count.on_dead_nodes += 1;
+                count.reason = Some(format!("the node {name} is not Ready"));
+            }
+            None if pod_is_ready(pod) && is_current => count.ready += 1,
+            None => count.reason = Some(describe_unready_pod(pod)),
+        }
+    }
+
+    /// Sets the desired numbers; call it after counting the pods. A workload that is missing from
+    /// `desired`, such as an operator's, keeps the number of its pods as the desired number.
+    fn set_desired(&mut self, desired: impl IntoIterator<Item = (String, u64)>) {
+        for (name, desired) in desired {
+            self.0.entry(name).or_default().desired = desired;
+        }
+    }
+
+    /// Returns a message for each workload that has lost Ready pods since `before`, by name. A
+    /// workload that was scaled down or deleted doesn't count.
+    pub fn find_regressions(&self, before: &Self) -> BTreeMap<String, String> {
+        let worse = self.0.iter().filter_map(|(name, now)| {
+            let then = before.0.get(name)?;
+            (now.ready < then.ready && now.count_missing() > then.count_missing())
+                .then(|| (name.clone(), now.describe(name, Some(then.ready))))
+        });
+        worse.collect()
+    }
+
+    /// Returns a message for each workload that has fewer Ready pods than desired, by name.
+    pub fn find_short(&self) -> BTreeMap<String, String> {
+        let short = self.0.iter().filter(|(_, now)| now.count_missing() > 0);
+        short
+            .map(|(name, now)| (name.clone(), now.describe(name, None)))
+            .collect()
+    }
+
+    /// Returns the names of the workloads that lack pods which may still become Ready.
+    pub fn list_starting(&self) -> Vec<&str> {
+        self.list_names(|count| count.count_missing() > count.unschedulable)
+    }
+
+    /// Returns the names of the workloads that lack pods for which no node has been found.
+    pub fn list_unschedulable(&self) -> Vec<&str> {
+        self.list_names(|count| count.count_missing() > 0 && count.unschedulable > 0)
+    }
+
+    fn list_names(&self, is_wanted: impl Fn(&ReplicaCount) -> bool) -> Vec<&str> {
+        let wanted = self.0.iter().filter(|(_, count)| is_wanted(count));
+        wanted.map(|(name, _)| name.as_str()).collect()
+    }
+
+    pub fn count_ready_pods(&self) -> u64 {
+        self.0.values().map(|count| count.ready).sum()
+    }
+
+    pub fn count_missing_pods(&self) -> u64 {
+        self.0.values().map(ReplicaCount::count_missing).sum()
+    }
+
+    pub fn forget(&mut self, names: &[String]) {
+        self.0.retain(|name, _| !names.contains(name));
+    }
+
+    /// Raises this baseline to the `earlier` one of an interrupted run, so that pods lost in that
+    /// run count against the run that finishes its work. Pods on nodes that have failed don't
+    /// count.
+    pub fn keep_better(&mut self, earlier: &Self) {
+        for name in self.find_regressions(earlier).into_keys() {
+            let now = &self.0[&name];
+            let mut then = earlier.0[&name].clone();
+            then.ready = then.ready.saturating_sub(now.on_dead_nodes).max(now.ready);
+            self.0.insert(name, then);
+        }
+    }
+}
+
+fn list_ready_nodes(nodes: &[Node]) -> BTreeSet<&str> {
+    let ready = nodes.iter().filter(|one| is_ready(one));
+    ready.map(node::name).collect()
+}
+
+/// Reads the desired number of pods of each workload. It is 0 for one that is being deleted.
+async fn read_desired(
+    kube: &KubeClient,
+    namespace: Option<&str>,
+) -> Result<Vec<(String, u64)>, KubeError> {
+    let scope = namespace.map(|name| format!("namespaces/{name}/"));
+    let scope = scope.as_deref().unwrap_or_default();
+    let owners = OWNERS.map(|(kind, resource, field)| async move {
+        let read = |owner: Value| {
+            let meta = &owner["metadata"];
+            let name = format!(
+                "{kind} {}/{}",
+                meta["namespace"].as_str()?,
+                meta["name"].as_str()?
+            );
+            let desired = owner.pointer(field)?.as_u64()?;
+            Some((
+                name,
+                if meta["deletionTimestamp"].is_null() {
+                    desired
+                } else {
+                    0
+                },
+            ))
+        };
+
+        let path = format!("/apis/apps/v1/{scope}{resource}");
+        let mut all = Vec::new();
+        kube.for_each_object(&path, |owner| {
+            all.extend(read(owner.use_to_refuse_or_wait()));
+        })
+        .await?;
+        Ok::<_, KubeError>(all)
+    });
+    Ok(try_join_all(owners).await?.concat())
+}
+
+/// Returns the pod templates of Jobs, CronJobs and workloads that are scaled to zero, as far as
+/// `is_wanted` accepts them. Each pod is named after its owner, such as `cronjobs/report`.
+///
+/// # Errors
+/// One of the lists can't be read.
+pub async fn read_idle_templates(
+    kube: &KubeClient,
+    is_wanted: &impl Fn(&Pod) -> bool,
+) -> Result<Vec<Pod>, OperationError> {
+    let lists = [
+        ("apps", "deployments", "/spec/template/spec"),
+        ("apps", "statefulsets", "/spec/template/spec"),
+        ("batch", "jobs", "/spec/template/spec"),
+        ("batch", "cronjobs", "/spec/jobTemplate/spec/template/spec"),
+    ];
+    let reads = lists.map(|(group, resource, template)| async move {
+        let read = |owner: Value| {
+            if owner["spec"]["replicas"].as_u64().unwrap_or(0) > 0 {
+                return None;
+            }
+            let meta = &owner["metadata"];
+            let name = format!("{resource}/{}", meta["name"].as_str()?);
+            let meta = json!({ "name": name, "namespace": meta["namespace"] });
+            serde_json::from_value(json!({ "metadata": meta, "spec": owner.pointer(template)? }))
+                .ok()
+        };
+
+        let path = format!("/apis/{group}/v1/{resource}");
+        let mut pods = Vec::<Pod>::new();
+        kube.for_each_object(&path, |owner| {
+            pods.extend(read(owner.use_to_refuse_or_wait()).filter(is_wanted));
+        })
+        .await?;
+        Ok::<_, OperationError>(pods)
+    });
+    Ok(try_join_all(reads).await?.concat())
+}
+
+fn namespace_of(workload: &str) -> Option<&str> {
+    Some(workload.split_once(' ')?.1.split_once('/')?.0)
+}
+
+/// Returns the pod's workload, such as `Deployment default/web`. Returns `None` if no controller
+/// keeps the pod running: it has none, is a static pod, or belongs to a Job.
+pub fn workload_name(pod: &Pod) -> Option<String> {
+    let (kind, name) = controller(pod).filter(|(kind, _)| kind != "Node" && kind != "Job")?;
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    Some(format!("{kind} {namespace}/{name}"))
+}
+
+/// Returns the pod's `namespace/name`.
+pub fn pod_label(pod: &Pod) -> String {
+    let meta = &pod.metadata;
+    format!(
+        "{}/{}",
+        meta.namespace.as_deref().unwrap_or_default(),
+        meta.name.as_deref().unwrap_or_default()
+    )
+}
+
+/// Returns true for a DaemonSet pod or a static pod. Neither moves to another node.
+pub fn is_bound_to_node(pod: &Pod) -> bool {
+    controller(pod).is_some_and(|(kind, _)| kind == "DaemonSet" || kind == "Node")
+}
+
+pub fn has_finished(pod: &Pod) -> bool {
+    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
+    matches!(phase, Some("Succeeded" | "Failed"))
+}
+
+pub fn is_terminating(pod: &Pod) -> bool {
+    pod.metadata.deletion_timestamp.is_some()
+}
+
+fn is_unschedulable(pod: &Pod) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.reason.as_deref() == Some("Unschedulable"))
+}
+
+/// Returns true if all containers of the pod are running, and have started after `time`.
+fn has_started_after(pod: &Pod, time: Timestamp) -> bool {
+    let containers = pod
+        .status
+        .iter()
+        .flat_map(|status| status.container_statuses.iter().flatten());
+    let mut starts =
+        containers.map(|one| one.state.as_ref()?.running.as_ref()?.started_at.as_ref());
+    starts.all(|start| start.is_some_and(|start| start.0 > time))
+}
+
+/// Describes a pod that is not Ready, with the reason of the scheduler or of the kubelet (such as
+/// `CrashLoopBackOff`) if there is one.
+pub fn describe_unready_pod(pod: &Pod) -> String {
+    let label = pod_label(pod);
+    if node_of(pod).is_none() {
+        let conditions = pod
+            .status
+            .iter()
+            .flat_map(|status| status.conditions.iter().flatten());
+        let why = conditions.filter_map(|one| one.message.as_deref()).next();
+        // Only the first sentence is useful: the rest is about preemption.
+        let why = why.and_then(|text| text.split(". ").next());
+        return format!(
+            "the pod {label} is Pending ({:.200})",
+            why.unwrap_or("no scheduler has looked at it")
+        );
+    }
+
+    let containers = pod.status.iter().flat_map(|status| {
+        let first = status.init_container_statuses.iter().flatten();
+        first.chain(status.container_statuses.iter().flatten())
+    });
+    let mut reasons =
+        containers.filter_map(|one| one.state.as_ref()?.waiting.as_ref()?.reason.as_ref());
+    let reason = reasons.next().map(|reason| format!(" ({reason:.100})"));
+    format!("the pod {label} is not Ready{}", reason.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_objects::{make_node, make_pod};
+    use serde_json::json;
+
+    fn count(ready: usize, desired: u64) -> WorkloadSet {
+        let pods = vec![make_pod("web", "a", json!({})); ready];
+        let desired = [("StatefulSet default/web".to_owned(), desired)].into();
+        WorkloadSet::count_pods(&pods, &desired, &[make_node("a", json!({}))])
+    }
+
+    #[test]
+    fn only_a_pod_that_is_lost_is_a_regression() {
+        let is_worse = |before: (usize, u64), now: (usize, u64)| {
+            !count(now.0, now.1)
+                .find_regressions(&count(before.0, before.1))
+                .is_empty()
+        };
+        assert!(is_worse((2, 2), (1, 2)));
+        assert!(!is_worse((3, 3), (2, 2)), "scaled down");
+        assert!(!is_worse((2, 2), (2, 5)), "scaled up");
+        assert!(
+            !is_worse((4, 5), (3, 4)),
+            "a DaemonSet with one broken pod has one node fewer"
+        );
+        assert!(
+            WorkloadSet::default()
+                .find_regressions(&count(2, 2))
+                .is_empty(),
+            "deleted"
+        );
+    }
+
+    #[test]
+    fn a_later_try_is_not_blamed_for_a_node_that_has_died() {
+        let pods = [make_pod("web", "dead", json!({}))];
+        let now = WorkloadSet::count_pods(&pods, &BTreeMap::new(), &[]);
+        let mut baseline = now.clone();
+        assert_eq!(now.find_regressions(&count(1, 1)).len(), 1);
+        baseline.keep_better(&count(1, 1));
+        assert!(now.find_regressions(&baseline).is_empty());
+    }
+
+    #[test]
+    fn a_later_try_is_measured_against_the_first() {
+        let mut baseline = count(1, 2);
+        baseline.keep_better(&count(2, 2));
+        assert_eq!(count(1, 2).find_regressions(&baseline).len(), 1);
+    }
+
+    #[test]
+    fn a_pod_that_was_ready_before_the_backup_is_not_ready_now() {
+        let taken = "2026-01-02T00:00:00Z".parse().ok();
+        let mut set = WorkloadSet::default();
+        for (name, started) in [("old", "2026-01-01"), ("new", "2026-01-03")] {
+            let mut pod = make_pod(name, "a", json!({}));
+            let status = json!({
+                "conditions": [{ "type": "Ready", "status": "True" }],
+                "containerStatuses": [{
+                    "name": "web", "image": "", "imageID": "", "ready": true, "restartCount": 0,
+                    "state": { "running": { "startedAt": format!("{started}T00:00:00Z") } },
+                }],
+            });
+            pod.status = serde_json::from_value(status).expect("a status");
+            set.count_pod(&pod, &["a"].into(), taken);
+        }
+        set.set_desired([("DaemonSet shop/agent".to_owned(), 2)]);
+
+        assert_eq!(set.count_ready_pods(), 1);
+        assert_eq!(set.count_missing_pods(), 3);
+        assert_eq!(set.list_starting()[0], "DaemonSet shop/agent");
+    }
+
+    #[test]
+    fn a_pod_of_a_dead_node_is_not_ready() {
+        let pods = [make_pod("web", "gone", json!({}))];
+        let short = WorkloadSet::count_pods(&pods, &BTreeMap::new(), &[]).find_short();
+        assert_eq!(
+            short["StatefulSet default/web"],
+            "StatefulSet default/web has 0 of 1 pods Ready: the node gone is not Ready"
+        );
+    }
+}

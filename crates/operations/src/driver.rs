@@ -1,0 +1,274 @@
+//! The sequence of every operation: lock, read and decide, plan, show, confirm, run, report, compare.
+
+use crate::Operation;
+use kopsrun_facts::addresses;
+use kopsrun_facts::api_route;
+use kopsrun_facts::etcd::status;
+use kopsrun_journal::{EventSink, RunEnd, RunEvent};
+use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, StateReader};
+use kopsrun_step_engine::report::{OperationReport, OperationStop};
+use kopsrun_step_engine::{
+    self as engine, OperationError, OperationPlan, RunContext, StepsEnd, overtaken, shown_plan,
+};
+use kopsrun_steps::outcome::{self, ClusterWatch, NOT_WATCHED};
+use tracing::Instrument;
+
+/// The note in each plan that is made from the file of `doctor --report`.
+pub(super) const FROM_REPORT: &str =
+    "planned from a report: checks that need the live cluster or secrets were not made";
+
+/// Carries out the operation as far as `cx.mode` and the operator allow. All locks are released when it returns.
+pub(crate) async fn execute<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<OperationReport, OperationStop> {
+    let _locks = operation.lock_controller(cx)?;
+    if cx.site.recording.is_some() {
+        return Box::pin(show_recorded_plan(operation, cx)).await;
+    }
+
+    let result = Box::pin(execute_locked(operation, cx)).await;
+    cx.unlock_cluster().await;
+    result
+}
+
+/// Shows the plan for the cluster of a report. No step runs, whatever `cx.mode` is.
+async fn show_recorded_plan<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<OperationReport, OperationStop> {
+    let planning = Box::pin(plan_from_report(operation, cx));
+    let (facts, plan) = cx.read_before_steps(planning).await?;
+    show_plan::<O>(cx, &plan, vec![FROM_REPORT.to_owned()])?;
+
+    if plan.part.planned.is_empty() {
+        return Box::pin(operation.report(cx, &facts, StepsEnd::DONE)).await;
+    }
+    Ok(operation.report_plan())
+}
+
+async fn execute_locked<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<OperationReport, OperationStop> {
+    let plan_and_show = async {
+        addresses::observe(&cx.site, None).await;
+        let planning = Box::pin(plan_from_cluster(operation, cx));
+        let (facts, plan, watch) = planning.instrument(tracing::debug_span!("observe")).await?;
+
+        let mut routes = Vec::new();
+        if changes_hosts::<O>(&plan) {
+            routes = api_route::plan_notes(&cx.site).await;
+        }
+        show_plan::<O>(cx, &plan, routes)?;
+        Ok((facts, plan, watch))
+    };
+    let (facts, plan, watch) = cx.read_before_steps(Box::pin(plan_and_show)).await?;
+
+    if !plan.part.planned.is_empty() {
+        if cx.mode.plan_only {
+            return Ok(operation.report_plan());
+        }
+        confirm_plan(cx, &plan).await?;
+    }
+
+    Box::pin(run_first_waits(cx, &plan)).await?;
+    let mut baseline = None;
+    if let Some(watch) = &watch {
+        baseline =
+            Some(Box::pin(watch.record_baseline(operation.command(), &plan.part.effects)).await?);
+    }
+    if !plan.part.planned.is_empty() {
+        cx.write_intents(&plan.part.intents).await?;
+    }
+
+    let ended = engine::run(&plan.part.steps, cx, &cx.site.hint_completer, &cx.stop).await?;
+    let is_done = ended.is_done() && !cx.mode.plan_only;
+
+    let mut report = Box::pin(operation.report(cx, &facts, ended)).await?;
+    if let Some((watch, baseline)) = watch.zip(baseline) {
+        report = Box::pin(watch.compare(&baseline, &plan.part.effects, report)).await;
+    }
+
+    if is_done {
+        report = report.hints(plan.part.effects.left_to_do.clone());
+        if plan.part.effects.is_unwatched {
+            report = report.hint(Box::pin(outcome::describe_unwatched(cx)).await);
+        }
+        let reconnect = async || Ok(status::open(&cx.site).await?.0);
+        Box::pin(cx.delete_intents(reconnect)).await;
+        overtaken::close_earlier_runs(cx, report.end)?;
+    }
+    Ok(report)
+}
+
+/// Runs the waits that the plan begins with.
+///
+/// Their failure is a refusal. So they must precede the intents, or later runs would take those for
+/// unfinished work. They also precede the baseline, in which a dead node must not count as Ready.
+async fn run_first_waits(cx: &RunContext, plan: &OperationPlan) -> Result<(), OperationStop> {
+    let waits = &plan.part.first_waits;
+    let ended = engine::run(waits, cx, &cx.site.hint_completer, &cx.stop).await?;
+    match ended.failure {
+        None => Ok(()),
+        Some((_, why)) if ended.end == RunEnd::Interrupted => {
+            Err(OperationReport::from_interruption(why).into())
+        }
+        Some((_, why)) => Err(why.into()),
+    }
+}
+
+/// Reads the facts that the operation asks for, and makes its plan. The watch is `None` if the
+/// operation doesn't watch, nothing will be changed, or Kubernetes is absent or unreachable.
+async fn plan_from_cluster<'a, O: Operation>(
+    operation: &O,
+    cx: &'a RunContext,
+) -> Result<(O::Facts, OperationPlan, Option<ClusterWatch<'a>>), OperationStop> {
+    Box::pin(operation.prepare(cx)).await?;
+    let mut reader = StateReader::new(cx);
+    let (facts, mut plan) = Box::pin(make_plan(operation, cx, &mut reader)).await?;
+    if !needs_watch::<O>(cx, &plan) {
+        return Ok((facts, plan, None));
+    }
+
+    let watch = Box::pin(begin_watch(cx, &mut plan)).await;
+    if let Some(watch) = &watch {
+        reader.use_kube(watch.kube());
+        let dead_nodes = &plan.part.effects.dead_nodes;
+        reader
+            .decide(|state| check_machines(operation, cx, dead_nodes, state))
+            .await?;
+    }
+    Ok((facts, plan, watch))
+}
+
+/// Makes the same plan as [`plan_from_cluster`] from the facts of a report. It reaches no host.
+async fn plan_from_report<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<(O::Facts, OperationPlan), OperationStop> {
+    let mut reader = StateReader::new(cx);
+    let (facts, plan) = Box::pin(make_plan(operation, cx, &mut reader)).await?;
+    if !needs_watch::<O>(cx, &plan) {
+        return Ok((facts, plan));
+    }
+
+    let answer = reader.decide(|state| state.has_kubernetes().attempt());
+    if answer.await? == Ok(true) {
+        let dead_nodes = &plan.part.effects.dead_nodes;
+        reader
+            .decide(|state| check_machines(operation, cx, dead_nodes, state))
+            .await?;
+    }
+    Ok((facts, plan))
+}
+
+async fn make_plan<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+    reader: &mut StateReader,
+) -> Result<(O::Facts, OperationPlan), OperationStop> {
+    let facts = reader.decide(|state| operation.decide(cx, state)).await?;
+    let facts = Box::pin(operation.preview_children(cx, facts)).await?;
+    let plan = operation.plan(cx, &facts)?;
+    Ok((facts, plan))
+}
+
+fn needs_watch<O: Operation>(cx: &RunContext, plan: &OperationPlan) -> bool {
+    // A run that was killed after its last step must still do the comparison.
+    let is_idle = plan.part.planned.is_empty() && (cx.mode.plan_only || !outcome::has_baseline(cx));
+    O::WATCHES_KUBERNETES && !is_idle
+}
+
+fn changes_hosts<O: Operation>(plan: &OperationPlan) -> bool {
+    O::CHANGES_HOSTS && !plan.part.planned.is_empty()
+}
+
+/// Refuses if a host that the operation may change is not the machine of its node.
+pub(super) fn check_machines<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+    dead_nodes: &[String],
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let refuses_new = operation.refuses_new_machines(cx);
+    outcome::check_machines(
+        &cx.site,
+        operation.list_hosts(),
+        refuses_new,
+        dead_nodes,
+        state,
+    )
+}
+
+/// Connects to Kubernetes to watch the cluster during the operation. An unreachable API is no error
+/// here: an operation that needs Kubernetes has already refused, and any other may be the repair.
+async fn begin_watch<'a>(cx: &'a RunContext, plan: &mut OperationPlan) -> Option<ClusterWatch<'a>> {
+    ClusterWatch::connect(cx).await.unwrap_or_else(|_| {
+        plan.part.notes.push(NOT_WATCHED.to_owned());
+        plan.part.effects.is_unwatched = true;
+        None
+    })
+}
+
+/// Returns the notes of the plan that the operation would have now, or its refusal. Takes no lock,
+/// shows nothing and changes nothing.
+pub(crate) async fn preview<O: Operation>(
+    operation: &O,
+    cx: &RunContext,
+) -> Result<Vec<String>, OperationStop> {
+    let cx = cx.for_preview();
+    let (facts, plan) = if cx.site.recording.is_some() {
+        Box::pin(plan_from_report(operation, &cx)).await?
+    } else {
+        let (facts, plan, _) = Box::pin(plan_from_cluster(operation, &cx)).await?;
+        (facts, plan)
+    };
+
+    if plan.part.planned.is_empty() {
+        let report = Box::pin(operation.report(&cx, &facts, StepsEnd::DONE)).await?;
+        if report.end != RunEnd::Done {
+            return Err(report.into());
+        }
+    }
+    Ok(plan.part.notes)
+}
+
+fn show_plan<O: Operation>(
+    cx: &RunContext,
+    plan: &OperationPlan,
+    last_notes: Vec<String>,
+) -> Result<(), OperationStop> {
+    if plan.title.is_empty() {
+        return Ok(());
+    }
+    let mut notes = plan.part.notes.clone();
+    if changes_hosts::<O>(plan) {
+        notes.extend(engine::playbook_path::plan_notes(&cx.site, &cx.run)?);
+    }
+    notes.extend(last_notes);
+
+    Ok(cx.emit_synced(RunEvent::Plan {
+        title: plan.title.clone(),
+        notes,
+        steps: plan.part.planned.clone(),
+    })?)
+}
+
+async fn confirm_plan(cx: &RunContext, plan: &OperationPlan) -> Result<(), OperationError> {
+    let site = &cx.site;
+    let part = &plan.part;
+    if let Some(shown) = &site.shown_plan {
+        shown_plan::require_same_steps(&site.runs, shown, &part.planned)?;
+    }
+
+    // The notes are repeated above the question, so that possible losses are seen after a long
+    // plan.
+    let question = format!("{}?", plan.title);
+    if cx.mode.yes || site.confirm(question, part.notes.clone()).await {
+        return Ok(());
+    }
+    Err(OperationError::new(
+        "not confirmed; nothing was changed (--yes skips the confirmation)",
+    ))
+}

@@ -1,0 +1,185 @@
+//! Updates the operating system, node by node. Control-plane and etcd hosts go first, one at a time
+//! and the etcd leader last. One worker node follows, then the others as the budgets allow.
+
+mod advisory;
+mod decide;
+mod oval;
+mod packages;
+mod report;
+mod system_change;
+
+use crate::Operation;
+use kopsrun_facts::connections::RunConnections;
+use kopsrun_facts::system_packages::UpdateSelection;
+use kopsrun_safe_types::foreign::JoinName;
+use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_step_engine::report::{OperationReport, OperationStop};
+use kopsrun_step_engine::wording::{count_of, list_some};
+use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use kopsrun_steps::lock_cluster;
+use kopsrun_steps::rolling::{self, RollingContext, RollingOptions, RollingTarget, steps};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::Arc;
+use system_change::SystemChange;
+
+/// The name of the command in run records.
+pub const COMMAND: &str = "patch";
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RebootPolicy {
+    #[default]
+    IfNeeded,
+    Always,
+    Never,
+}
+
+/// Options of `patch`. They are stored in the run record for `resume`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PatchOptions {
+    pub security: bool,
+    /// Update only these packages, even if they are held. If empty, update all that are not held.
+    pub packages: Vec<String>,
+    pub reboot: RebootPolicy,
+    /// The absolute path of a vulnerability scanner's report.
+    pub advisory: Option<PathBuf>,
+    #[serde(flatten)]
+    pub rolling: RollingOptions,
+}
+
+impl PatchOptions {
+    fn to_selection(&self) -> UpdateSelection {
+        UpdateSelection {
+            only_security: self.security,
+            named: self.packages.clone(),
+        }
+    }
+}
+
+pub(crate) struct PatchFindings {
+    change: Arc<SystemChange>,
+    advisory: Vec<advisory::ScannerFinding>,
+    rollout: Arc<RollingContext>,
+    notes: Vec<String>,
+    /// The hosts that have work left, in the order in which they are patched.
+    waves: Vec<Vec<RollingTarget>>,
+}
+
+impl PatchFindings {
+    fn count_hosts(&self) -> usize {
+        self.waves.iter().map(Vec::len).sum()
+    }
+}
+
+impl Operation for PatchOptions {
+    type Facts = PatchFindings;
+
+    fn refuses_new_machines(&self, _: &RunContext) -> bool {
+        true
+    }
+
+    fn list_hosts(&self) -> Option<Vec<String>> {
+        Some(self.rolling.hosts.clone())
+    }
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        // An unreachable API explains more than a failure of the lock would.
+        cx.kube().await?;
+        lock_cluster(cx).await
+    }
+
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        decide::decide(cx, self, state)
+    }
+
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        if facts.waves.is_empty() {
+            return Ok(OperationPlan::default());
+        }
+        let what = match self.reboot {
+            RebootPolicy::IfNeeded => "install updates, reboot if needed",
+            RebootPolicy::Always => "install updates, reboot",
+            RebootPolicy::Never => "install updates, restart services",
+        };
+
+        let mut all = vec![steps::stage::step(&facts.rollout, "the updates")];
+        for wave in self.rolling.join_waves(facts.waves.clone()) {
+            let title = format!("Patch {}", list_some(rolling::names(&wave)));
+            all.push(steps::wave::step(&facts.rollout, wave, title, what));
+        }
+        let mut notes = facts.notes.clone();
+        notes.extend(self.rolling.estimate_time(facts.waves.len()));
+        Ok(OperationPlan::new(
+            format!("Patch {}", count_of(facts.count_hosts(), "node")),
+            PlanPart::new(notes, all),
+        ))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let done = OperationReport::done(match facts.count_hosts() {
+            0 => "there is nothing to install; nothing was changed".to_owned(),
+            count => format!("{} patched and healthy", count_of(count, "node")),
+        });
+        let report = ended
+            .into_report(cx, done, rolling::UNDONE)
+            .hints(facts.change.describe_held_back());
+        if cx.mode.plan_only {
+            return Ok(report);
+        }
+        let written = facts.change.finish_report(cx, &facts.advisory).await;
+        Ok(report.hint(match written {
+            Ok(()) => format!(
+                "patch report: {}",
+                cx.run.dir().entry(report::FILE).display()
+            ),
+            Err(why) => why.message,
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::operation::draw_operation;
+    use kopsrun_step_engine::test_cluster::{TestCluster, assert_plan};
+    use kopsrun_steps::rolling::findings_for_tests::{make_rollout, make_target};
+    use std::collections::BTreeMap;
+
+    #[test]
+    fn updates_are_staged_before_the_first_wave() {
+        let cluster = TestCluster::new();
+        let options = PatchOptions::default();
+        let change = Arc::new(SystemChange {
+            is_report_saved: false.into(),
+            options: options.clone(),
+            hosts: BTreeMap::new(),
+            report: Default::default(),
+        });
+        let waves: [&[&str]; 3] = [&["node1"], &["node4"], &["node5", "node6"]];
+        let facts = PatchFindings {
+            rollout: make_rollout(&cluster, COMMAND, "", Arc::clone(&change) as _),
+            change,
+            advisory: Vec::new(),
+            notes: Vec::new(),
+            waves: waves
+                .map(|wave| {
+                    wave.iter()
+                        .map(|host| make_target(&cluster, host))
+                        .collect()
+                })
+                .into(),
+        };
+        assert_plan("patch", &draw_operation(&cluster, &options, &facts));
+    }
+}

@@ -1,0 +1,133 @@
+//! The record of what `patch` did to each host. It is written as the work happens, taken over by
+//! the run that continues the work, and kept for auditors.
+
+use super::advisory::FixState;
+use jiff::{SignedDuration, Timestamp};
+use kopsrun_facts::system_packages::PackageUpdate;
+use kopsrun_journal::{RunEnd, RunState};
+use kopsrun_step_engine::intents::read_intent;
+use kopsrun_step_engine::{OperationError, RunContext};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The report's file in the run's directory: a JSON object with a `PatchedHost` for each host.
+pub(super) const FILE: &str = "patch.json";
+
+/// Returns the name of the host's own file, which has a newer [`PatchedHost`] than [`FILE`] during
+/// a run. It uses a hash, because a host's name may not be valid as a file name.
+pub(super) fn host_file(host: &str) -> String {
+    format!("patch-{:.16}.json", hex::encode(Sha256::digest(host)))
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct PatchedHost {
+    /// The updates, recorded before they are installed. In the final report, only the installed
+    /// ones.
+    pub(super) updates: Vec<PackageUpdate>,
+    pub(super) pending: Vec<PackageUpdate>,
+    pub(super) restarted: BTreeSet<String>,
+    /// Services that keep the old library until the next boot.
+    pub(super) stale: Vec<String>,
+    pub(super) boot_id_before: String,
+    pub(super) rebooted: bool,
+    pub(super) wants_reboot: bool,
+    pub(super) out_of_service_seconds: i64,
+    pub(super) out_of_service_since: Option<Timestamp>,
+    pub(super) advisories: BTreeMap<String, FixState>,
+    /// The reason why the host couldn't be read at the end, if it couldn't.
+    pub(super) unread: Option<String>,
+}
+
+/// Returns the report of the last run, if that run had the same options and didn't complete. Hosts
+/// that are still out of service are returned in any case.
+pub(super) fn find_unfinished_report(
+    cx: &RunContext,
+) -> Result<BTreeMap<String, PatchedHost>, OperationError> {
+    let since = Timestamp::now() - SignedDuration::from_hours(30 * 24);
+    let tries = cx.list_tries(&[super::COMMAND], since)?;
+    let written = tries.into_iter().find_map(|run| {
+        let hosts = read_intent::<BTreeMap<String, PatchedHost>>(&cx.site, &run.meta.id, FILE);
+        Some((hosts.transpose()?, run))
+    });
+    let Some((hosts, last)) = written else {
+        return Ok(BTreeMap::new());
+    };
+
+    let mut hosts = hosts?;
+    for (host, done) in &mut hosts {
+        if let Some(newer) = read_intent(&cx.site, &last.meta.id, &host_file(host))? {
+            *done = newer;
+        }
+    }
+
+    let is_same = ["security", "packages", "reboot"]
+        .iter()
+        .all(|key| last.meta.options[key] == cx.run.meta().options[key]);
+    hosts.retain(|_, host| {
+        host.out_of_service_since.is_some()
+            || is_same && last.state != RunState::Ended(RunEnd::Done)
+    });
+    Ok(hosts)
+}
+
+impl PatchedHost {
+    pub(super) fn needs_attention(&self) -> bool {
+        self.unread.is_some()
+            || self.wants_reboot
+            || self.out_of_service_since.is_some()
+            || !self.pending.is_empty()
+            || !self.stale.is_empty()
+            || self
+                .advisories
+                .values()
+                .any(|state| *state > FixState::InChangelog)
+    }
+
+    /// Returns a summary of the host's report on one line.
+    pub(super) fn line(&self) -> String {
+        if let Some(why) = &self.unread {
+            return format!("can't be read: {why}");
+        }
+
+        let mut parts = vec![format!("{} updated", self.updates.len())];
+        if !self.pending.is_empty() {
+            parts.push(format!("{} PENDING", self.pending.len()));
+        }
+        if self.rebooted {
+            parts.push("rebooted".to_owned());
+        }
+        if self.wants_reboot {
+            parts.push("NEEDS A REBOOT".to_owned());
+        }
+        if !self.restarted.is_empty() {
+            let services: Vec<_> = self.restarted.iter().map(String::as_str).collect();
+            parts.push(format!("restarted {}", services.join(" ")));
+        }
+        if !self.stale.is_empty() {
+            parts.push(format!(
+                "using old libraries until a reboot: {}",
+                self.stale.join(" ")
+            ));
+        }
+
+        parts.push(match self.out_of_service_since {
+            Some(since) => format!("OUT OF SERVICE since {since:.0}"),
+            None => format!("{} s out of service", self.out_of_service_seconds),
+        });
+
+        let states: BTreeSet<_> = self.advisories.values().collect();
+        parts.extend(states.into_iter().map(|state| {
+            format!(
+                "{} CVE {}",
+                self.advisories
+                    .values()
+                    .filter(|other| *other == state)
+                    .count(),
+                state.words()
+            )
+        }));
+        parts.join(", ")
+    }
+}

@@ -1,0 +1,317 @@
+//! Builds kubeadm's configuration for the new machines: that of the old cluster, without the
+//! settings that belonged to its machines.
+
+use constcat::concat;
+use kopsrun_backup::ComponentConfig;
+use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::machine::layout::KUBEADM_PKI;
+use kopsrun_facts::settings::items;
+use kopsrun_facts::spec::ClusterSpec;
+use kopsrun_step_engine::variables;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+
+/// The API server's flags that kubeadm writes, and writes again for the new machines.
+const KUBEADM_FLAGS: &str = "advertise-address allow-privileged client-ca-file enable-bootstrap-token-auth etcd-cafile etcd-certfile \
+    etcd-keyfile etcd-servers kubelet-client-certificate kubelet-client-key kubelet-preferred-address-types proxy-client-cert-file \
+    proxy-client-key-file requestheader-allowed-names requestheader-client-ca-file requestheader-extra-headers-prefix \
+    requestheader-group-headers requestheader-username-headers secure-port service-cluster-ip-range tls-cert-file tls-private-key-file";
+/// Flags that kubeadm writes too, with its values. They are kept if somebody changed or repeated
+/// them.
+const KUBEADM_VALUES: [(&str, &str); 4] = [
+    ("authorization-mode", "Node,RBAC"),
+    ("enable-admission-plugins", "NodeRestriction"),
+    ("service-account-key-file", concat!(KUBEADM_PKI, "/sa.pub")),
+    (
+        "service-account-signing-key-file",
+        concat!(KUBEADM_PKI, "/sa.key"),
+    ),
+];
+const KUBEADM_VOLUMES: &str = "ca-certs k8s-certs etc-pki etc-pki-ca-trust etc-pki-tls-certs etc-ca-certificates \
+    usr-share-ca-certificates usr-local-share-ca-certificates";
+
+/// The manifest of a control-plane component.
+pub(super) struct StaticPod(pub(super) Json);
+
+impl StaticPod {
+    /// Returns the pod's hostPath mounts, in the form of kubeadm's `extraVolumes`.
+    pub(super) fn mounts(&self) -> Vec<Json> {
+        let mount = |mount: &Json| {
+            let volume =
+                items(&self.0["spec"]["volumes"]).find(|one| one["name"] == mount["name"])?;
+            Some(json!({
+                "name": mount["name"],
+                "hostPath": volume["hostPath"]["path"].as_str()?,
+                "mountPath": mount["mountPath"],
+                "readOnly": mount["readOnly"] == true,
+                "pathType": volume["hostPath"]["type"].as_str().unwrap_or_default(),
+            }))
+        };
+        items(&self.0["spec"]["containers"][0]["volumeMounts"])
+            .filter_map(mount)
+            .collect()
+    }
+}
+
+/// The old cluster, as its backup set describes it.
+pub(super) struct RecordedCluster {
+    pub(super) version: ReleaseVersion,
+    /// The addresses of the old control-plane nodes.
+    pub(super) addresses: BTreeSet<String>,
+    pub(super) configuration: Json,
+    pub(super) kubelet: Option<Json>,
+    pub(super) proxy: Option<Json>,
+    pub(super) command: ComponentConfig,
+    pub(super) api_server: StaticPod,
+    pub(super) other_pods: Vec<StaticPod>,
+}
+
+impl RecordedCluster {
+    /// Returns the reason why this cluster can't be rebuilt, or `None` if its layout is supported.
+    pub(super) fn unsupported_layout(&self) -> Option<&'static str> {
+        let dir = self.configuration["certificatesDir"].as_str();
+        if self.configuration["apiVersion"] != "kubeadm.k8s.io/v1beta4" {
+            return Some(
+                "its kubeadm configuration is not v1beta4, as that of Kubernetes 1.31 and newer is",
+            );
+        }
+        if !self.configuration["etcd"]["external"].is_null() {
+            return Some("its etcd is external");
+        }
+        dir.is_some_and(|dir| dir.trim_end_matches('/') != KUBEADM_PKI)
+            .then_some(concat!("its certificates are not in ", KUBEADM_PKI))
+    }
+
+    /// Returns kubeadm's `controlPlaneEndpoint`, or `None` if it is not set.
+    pub(super) fn endpoint(&self) -> Option<&str> {
+        self.configuration["controlPlaneEndpoint"].as_str()
+    }
+
+    fn flags(&self) -> Vec<(&str, &str)> {
+        let flags = self.command.flags.iter();
+        flags
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .collect()
+    }
+
+    /// Returns the flags that an operator has given the API server. They are taken from the
+    /// manifest, because people edit it and kubeadm's configuration doesn't show those edits.
+    pub(super) fn own_flags(&self) -> Vec<(&str, &str)> {
+        let all = self.flags();
+        let domain = self.configuration["networking"]["dnsDomain"].as_str();
+        let issuer = format!(
+            "https://kubernetes.default.svc.{}",
+            domain.unwrap_or("cluster.local")
+        );
+        let is_kubeadms = |flag: &(&str, &str)| {
+            let is_usual =
+                KUBEADM_VALUES.contains(flag) || *flag == ("service-account-issuer", &issuer);
+            is_in(KUBEADM_FLAGS, flag.0)
+                || is_usual && all.iter().filter(|other| other.0 == flag.0).count() == 1
+        };
+        all.iter()
+            .copied()
+            .filter(|flag| !is_kubeadms(flag))
+            .collect()
+    }
+}
+
+fn is_in(list: &str, name: &str) -> bool {
+    list.split(' ').any(|word| word == name)
+}
+
+/// Returns true if a word of `text` is one of these addresses or names.
+pub(super) fn names_any(text: &str, addresses: &BTreeSet<String>) -> bool {
+    let is_part = |c: char| c.is_ascii_alphanumeric() || ".-".contains(c);
+    let words = text.split(|c| !is_part(c));
+    let mut words = words.chain(text.split(|c| !is_part(c) && c != ':'));
+    words.any(|word| addresses.contains(word))
+}
+
+pub(super) struct RebuildConfiguration {
+    /// The inventory's spec, but with the old cluster's values for settings that the data depends
+    /// on.
+    pub(super) spec: ClusterSpec,
+    pub(super) cluster: Json,
+    pub(super) kubelet: Option<Json>,
+    /// Notes for the plan.
+    pub(super) notes: Vec<String>,
+}
+
+impl RebuildConfiguration {
+    pub(super) fn new(declared: &ClusterSpec, old: &RecordedCluster) -> Self {
+        let mut spec = declared.clone();
+        let mut notes = Vec::new();
+        let mut cluster = old.configuration.clone();
+
+        if let Some(other) = spec
+            .version
+            .replace(old.version)
+            .filter(|version| *version != old.version)
+        {
+            notes.push(format!(
+                "the cluster comes back as v{}, not as kube_version v{other}; afterwards, compare: kopsrun apply --plan",
+                old.version
+            ));
+        }
+
+        for (variable, value, place) in [
+            (variables::CLUSTER_NAME, &mut spec.name, "/clusterName"),
+            (
+                variables::DNS_DOMAIN,
+                &mut spec.dns_domain,
+                "/networking/dnsDomain",
+            ),
+            (
+                variables::KUBE_PODS_SUBNET,
+                &mut spec.pod_subnet,
+                "/networking/podSubnet",
+            ),
+            (
+                variables::KUBE_SERVICE_ADDRESSES,
+                &mut spec.service_subnet,
+                "/networking/serviceSubnet",
+            ),
+        ] {
+            let recorded = cluster
+                .pointer(place)
+                .and_then(Json::as_str)
+                .unwrap_or_default();
+            if declared.is_declared(variable) && value != recorded {
+                notes.push(format!(
+                    "{variable} stays '{recorded}', although the inventory has '{value}'"
+                ));
+            }
+            recorded.clone_into(value);
+        }
+
+        match cluster["imageRepository"].as_str() {
+            Some(recorded) if !declared.is_declared(variables::KUBE_IMAGE_REPO) => {
+                recorded.clone_into(&mut spec.image_repository);
+            }
+            _ => cluster["imageRepository"] = json!(spec.image_repository),
+        }
+
+        let endpoint = spec.endpoint.host_and_port();
+        if let Some(before) = old.endpoint().filter(|before| *before != endpoint) {
+            notes.push(format!(
+                "the API endpoint changes from {before} to {endpoint}; to keep it, set loadbalancer_apiserver in the inventory"
+            ));
+        }
+        adopt_manifest(&mut cluster, old);
+        forget_machines(&mut cluster, &old.addresses);
+
+        // Old kubeconfigs and add-ons use the old endpoint's name, which kubeadm doesn't list in `certSANs`.
+        let before = old.endpoint().map(|text| {
+            kopsrun_facts::urls::host_and_port(text)
+                .map_or_else(|| text.to_owned(), |(host, _)| host)
+        });
+        spec.extra_names
+            .extend(before.filter(|host| !old.addresses.contains(host)));
+
+        protect_from_overrides(&mut spec.cluster_overrides, &cluster);
+        let kubelet = old.kubelet.clone().map(|mut kubelet| {
+            // kubeadm sets it again on machines that have systemd-resolved.
+            if kubelet["resolvConf"] == "/run/systemd/resolve/resolv.conf" {
+                remove_key(&mut kubelet, "resolvConf");
+            }
+            kubelet
+        });
+
+        Self {
+            spec,
+            cluster,
+            kubelet,
+            notes,
+        }
+    }
+}
+
+fn remove_key(mapping: &mut Json, key: &str) {
+    if let Some(mapping) = mapping.as_object_mut() {
+        mapping.remove(key);
+    }
+}
+
+/// Gives the API server the flags and mounts with which it actually ran.
+fn adopt_manifest(cluster: &mut Json, old: &RecordedCluster) {
+    if !cluster["apiServer"].is_object() {
+        cluster["apiServer"] = json!({});
+    }
+
+    let api_server = &mut cluster["apiServer"];
+    let configured = &api_server["extraArgs"];
+    let mut flags = old.flags();
+    let own = old.own_flags();
+    flags.retain(|flag| {
+        let is_configured = items(configured).any(|one| one["name"] == flag.0);
+        own.contains(flag) || is_configured && flag.0 != "secure-port"
+    });
+    let flags = flags.into_iter();
+    api_server["extraArgs"] = flags
+        .map(|(name, value)| json!({ "name": name, "value": value }))
+        .collect();
+
+    let mut mounts = old.api_server.mounts();
+    mounts.retain(|mount| {
+        !is_in(KUBEADM_VOLUMES, mount["name"].as_str().unwrap_or_default())
+            || items(&api_server["extraVolumes"]).any(|one| one["name"] == mount["name"])
+    });
+    // The backup set lacks directories that hold only output, such as that of the audit log.
+    for mount in &mut mounts {
+        if mount["readOnly"] != true && mount["pathType"] == "Directory" {
+            mount["pathType"] = json!("DirectoryOrCreate");
+        }
+    }
+    api_server["extraVolumes"] = mounts.into();
+}
+
+/// Keeps the inventory's overrides from removing what the data depends on. A list in the inventory
+/// replaces that of the backup set, and could otherwise drop the encryption configuration, for
+/// example.
+fn protect_from_overrides(overrides: &mut Json, cluster: &Json) {
+    remove_key(overrides, "networking");
+    if let Some(etcd) = overrides.pointer_mut("/etcd/local") {
+        remove_key(etcd, "dataDir");
+    }
+    for key in ["extraArgs", "extraVolumes"] {
+        if let Some(Json::Array(list)) = overrides.pointer_mut(&format!("/apiServer/{key}")) {
+            let is_missing = |old: &&Json| !list.iter().any(|one| one["name"] == old["name"]);
+            let missing: Vec<_> = items(&cluster["apiServer"][key])
+                .filter(is_missing)
+                .cloned()
+                .collect();
+            list.extend(missing);
+        }
+    }
+}
+
+/// Removes the settings that name an old machine, because they would keep a component from
+/// starting.
+fn forget_machines(cluster: &mut Json, addresses: &BTreeSet<String>) {
+    // These flags only identify tokens: no component binds to the addresses in them.
+    let kept = "service-account-issuer api-audiences service-account-jwks-uri oidc-issuer-url";
+    let is_old = |value: &Json| {
+        !is_in(kept, value["name"].as_str().unwrap_or_default())
+            && names_any(&value.to_string(), addresses)
+    };
+    for component in [
+        "/apiServer",
+        "/controllerManager",
+        "/scheduler",
+        "/etcd/local",
+    ] {
+        for key in ["extraArgs", "certSANs", "serverCertSANs", "peerCertSANs"] {
+            if let Some(Json::Array(list)) = cluster.pointer_mut(&format!("{component}/{key}")) {
+                list.retain(|value| !is_old(value));
+            }
+        }
+    }
+    if let Some(dir) = cluster.pointer_mut("/etcd/local/dataDir") {
+        *dir = json!(super::steps::ETCD_DATA);
+    }
+}
+
+#[cfg(test)]
+#[path = "configuration_tests.rs"]
+pub(super) mod tests;

@@ -1,0 +1,158 @@
+//! The steps that a rebuild adds to a creation, and what they share.
+
+mod alarms;
+mod compare;
+mod old_addresses;
+mod restore;
+mod stale_objects;
+mod webhooks;
+mod workloads;
+
+use super::set_contents::SetContents;
+use constcat::concat;
+use indexmap::IndexMap;
+use kopsrun_cluster::kube::{KubeClient, PORT};
+use kopsrun_cluster::machine::layout::ADMIN_KUBECONFIG;
+pub(super) use kopsrun_cluster::machine::layout::ETCD_DATA;
+use kopsrun_facts::node::{self, api};
+use kopsrun_facts::spec::ClusterSpec;
+use kopsrun_facts::urls;
+use kopsrun_step_engine as engine;
+use kopsrun_step_engine::step::StepDefinition;
+use kopsrun_step_engine::{OperationError, PlanPart, RunContext};
+use serde_json::{Value as Json, json};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The number of attempts to update an object. Kubernetes controllers that have just started write
+/// to the same objects.
+const WRITE_ATTEMPTS: u32 = 10;
+
+pub(crate) struct RebuildContext {
+    pub(super) cx: RunContext,
+    pub(super) spec: ClusterSpec,
+    pub(super) contents: SetContents,
+    pub(super) init_host: String,
+    pub(super) workload_timeout: Duration,
+    /// A text that says how many pods are running, for the final report.
+    pub(super) workloads: OnceLock<String>,
+}
+
+pub(super) fn before_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
+    bind_steps(
+        rebuild_context,
+        [compare::step(), restore::step(&rebuild_context.init_host)],
+    )
+}
+
+pub(super) fn after_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
+    bind_steps(
+        rebuild_context,
+        [
+            alarms::step(),
+            webhooks::exempt_step(),
+            stale_objects::step(),
+        ],
+    )
+}
+
+pub(super) fn after_joins(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
+    bind_steps(
+        rebuild_context,
+        [workloads::step(), webhooks::enforce_step()],
+    )
+}
+
+fn bind_steps<const N: usize>(
+    rebuild_context: &Arc<RebuildContext>,
+    steps: [StepDefinition<RebuildContext>; N],
+) -> PlanPart {
+    PlanPart::from_steps(steps.map(|step| step.bind_context(rebuild_context)))
+}
+
+fn text(value: &Json) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+impl RebuildContext {
+    /// Returns the IP address of the first control-plane host, in the form that a URL needs.
+    fn init_address(&self) -> Result<String, OperationError> {
+        let address = node::address(&self.cx.site, &self.init_host).ok_or_else(|| {
+            OperationError::new(format!(
+                "{} has no IP address in the inventory",
+                self.init_host
+            ))
+            .hint("set `ip` for all control-plane hosts")
+        })?;
+        Ok(urls::url_host(&address))
+    }
+
+    /// Connects to the API server of the first control-plane host. The endpoint and `--kubeconfig`
+    /// are never used, because they may lead to another cluster.
+    async fn kube(&self) -> Result<KubeClient, OperationError> {
+        api::connect_control_plane(&self.cx.site, &self.init_host).await
+    }
+
+    /// Changes one object, if it exists and `change` makes a difference.
+    async fn update_object(
+        &self,
+        kube: &KubeClient,
+        path: &str,
+        change: &(dyn Fn(&mut Json) + Sync),
+    ) -> Result<(), OperationError> {
+        let mut attempt = 0;
+        while let Some(before) = kube.object(path).await? {
+            let mut object = before.clone();
+            change(&mut object);
+            if object == before {
+                break;
+            }
+
+            attempt += 1;
+            match self
+                .kubectl(&["replace", "--raw", path, "-f", "-"], &object)
+                .await
+            {
+                Err(_) if attempt < WRITE_ATTEMPTS => {
+                    engine::pause(
+                        "another try to write the object",
+                        Duration::from_millis(500),
+                    )
+                    .await;
+                }
+                result => return result,
+            }
+        }
+        Ok(())
+    }
+
+    async fn delete_object(&self, path: &str) -> Result<(), OperationError> {
+        match self.kubectl(&["delete", "--raw", path], &Json::Null).await {
+            Err(why) if why.message.contains("NotFound") => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Runs kubectl on the first control-plane host. Callers pass `--raw` to avoid API discovery,
+    /// which fails while the pods of aggregated APIs are down.
+    async fn kubectl(&self, words: &[&str], input: &Json) -> Result<(), OperationError> {
+        let server = format!("--server=https://{}:{PORT}", self.init_address()?);
+        let start = [
+            "kubectl",
+            concat!("--kubeconfig=", ADMIN_KUBECONFIG),
+            "--request-timeout=60s",
+            &server,
+        ];
+        let arguments = json!({
+            "argv": ([&start, words].concat()),
+            "stdin": input.to_string(),
+            "expand_argument_vars": false,
+        });
+
+        let remote = self.cx.site.host(&self.init_host).await?;
+        remote
+            .run(remote.task("command", arguments), IndexMap::new())
+            .await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,333 @@
+//! Removes the old machines from the restored data: their nodes, mirror pods, volume attachments,
+//! and the old API endpoint.
+//!
+//! A node whose name is used again is kept, with its labels, taints, pod CIDR and pods. For the
+//! cluster, this looks like a reboot of its machine.
+
+use super::old_addresses::warn_of_old_addresses;
+use super::{RebuildContext, text};
+use kopsrun_cluster::kube::{self, ConfigMap, KubeClient, Node};
+use kopsrun_facts::node;
+use kopsrun_facts::settings::merge_over;
+use kopsrun_facts::spec::ClusterSpec;
+use kopsrun_journal::EventSink;
+use kopsrun_step_engine::step::StepDefinition;
+use kopsrun_step_engine::{OperationError, StepCheck};
+use kopsrun_tools::backup::unpacked_set::parse_mapping;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// The ConfigMap in kube-system that marks this step as done. It holds the name of the set, and is
+/// written last. No machine joins before that, so all that exists without the mark is old.
+const MARK: &str = "kopsrun-rebuild";
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time limit for the mirror pod of etcd. A kubelet retries about once a minute.
+const MIRROR_POD_LIMIT: Duration = Duration::from_secs(600);
+const CONTROL_PLANE_TAINT: &str = "node-role.kubernetes.io/control-plane";
+
+pub(super) fn step() -> StepDefinition<RebuildContext> {
+    StepDefinition::new("forget-old-machines", check, run)
+        .title("Remove the old machines from the data")
+        .sentence("delete nodes that don't come back, keep labels, taints and pod CIDRs of the others, give kube-proxy the API endpoint")
+}
+
+async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, OperationError> {
+    let kube = rebuild_context.kube().await?;
+    let manifest = &rebuild_context.contents.set.manifest;
+
+    let namespace = kube
+        .object("/api/v1/namespaces/kube-system")
+        .await?
+        .unwrap_or_default();
+    let expected = manifest
+        .cluster
+        .as_ref()
+        .and_then(|fingerprint| fingerprint.kube_system_uid.as_deref());
+    if expected.is_some_and(|uid| namespace["metadata"]["uid"] != uid) {
+        return Ok(StepCheck::Blocked(
+            OperationError::new(format!(
+                "the API server on {} doesn't serve the data of {}",
+                rebuild_context.init_host, manifest.set
+            ))
+            .hint("remove the flags for etcd's location from kubeadm_cluster_configuration, then reinstall the machines"),
+        ));
+    }
+
+    let mark = kube.config_map("kube-system", MARK).await?;
+    let origin = mark.and_then(|map| map.data?.remove("set"));
+    let done = "the data names only the new machines";
+    Ok(StepCheck::done_if(
+        origin.as_ref() == Some(&manifest.set),
+        done,
+    ))
+}
+
+async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
+    let kube = rebuild_context.kube().await?;
+    let staying = reset_nodes(rebuild_context, &kube).await?;
+
+    let endpoint = format!("https://{}", rebuild_context.spec.endpoint.host_and_port());
+    let proxy = "/api/v1/namespaces/kube-system/configmaps/kube-proxy";
+    rebuild_context
+        .update_object(&kube, proxy, &|map| set_server(map, &endpoint))
+        .await?;
+    rebuild_context
+        .update_object(&kube, proxy, &|map| {
+            override_proxy(map, &rebuild_context.spec.proxy_overrides);
+        })
+        .await?;
+
+    let mut stale = Vec::new();
+    let mut keep_stale = |pod: kube::Pod| {
+        let Some(node) = kube::node_of(&pod) else {
+            return;
+        };
+        let owner = kube::controller(&pod).unwrap_or_default();
+        // kubeadm finds the etcd members by their mirror pods.
+        let is_old_mirror = owner.0 == "Node" && node != rebuild_context.init_host.to_lowercase();
+        // A kube-proxy pod may already have started with the old endpoint.
+        let is_proxy = owner.0 == "DaemonSet" && owner.1 == "kube-proxy";
+        if is_old_mirror || is_proxy || !staying.contains(node) {
+            stale.push(pod);
+        }
+    };
+    kube.for_each_pod(None, |pod| keep_stale(pod.use_for_this_object_only()))
+        .await?;
+    for pod in &stale {
+        kube.force_delete_pod(pod).await?;
+    }
+
+    let attachments = "/apis/storage.k8s.io/v1/volumeattachments";
+    for attachment in kube
+        .objects(attachments)
+        .await?
+        .trust_as_admin_written()
+        .unwrap_or_default()
+    {
+        rebuild_context
+            .delete_object(&format!(
+                "{attachments}/{}",
+                text(&attachment["metadata"]["name"])
+            ))
+            .await?;
+    }
+
+    warn_of_old_addresses(rebuild_context, &kube).await?;
+    wait_for_etcd_pod(rebuild_context, &kube).await?;
+    write_mark(rebuild_context, &kube).await
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum NodeFate {
+    Delete,
+    /// `takes_pods` is true if the host is a worker, so that the control-plane taint is removed.
+    Keep {
+        takes_pods: bool,
+    },
+}
+
+fn decide_fate(spec: &ClusterSpec, node: &Node) -> NodeFate {
+    let mut hosts = spec.hosts().into_iter();
+    match hosts.find(|host| host.to_lowercase() == node::name(node)) {
+        Some(host) if spec.is_control_plane(&host) || !node::is_control_plane(node) => {
+            NodeFate::Keep {
+                takes_pods: spec.workers.contains(&host),
+            }
+        }
+        _ => NodeFate::Delete,
+    }
+}
+
+/// Deletes the nodes that do not come back, and resets the others. Returns the names of the nodes
+/// that stay.
+async fn reset_nodes(
+    rebuild_context: &RebuildContext,
+    kube: &KubeClient,
+) -> Result<BTreeSet<String>, OperationError> {
+    let mut staying = BTreeSet::from([rebuild_context.init_host.to_lowercase()]);
+    for node in kube.nodes().await? {
+        let name = node::name(&node);
+        let NodeFate::Keep { takes_pods } = decide_fate(&rebuild_context.spec, &node) else {
+            kube.delete_node(name).await?;
+            continue;
+        };
+
+        let path = format!("/api/v1/nodes/{name}");
+        let untaint = |node: &mut Json| {
+            if let Some(Json::Array(taints)) = node.pointer_mut("/spec/taints") {
+                taints.retain(|taint| !takes_pods || taint["key"] != CONTROL_PLANE_TAINT);
+            }
+        };
+        rebuild_context.update_object(kube, &path, &untaint).await?;
+
+        // Skip the first machine: its kubelet already runs, and reports the status itself.
+        if staying.insert(name.to_owned()) {
+            rebuild_context
+                .update_object(kube, &format!("{path}/status"), &reset_status)
+                .await?;
+        }
+
+        if let Some(id) = kube::provider_id(&node).use_for_display() {
+            rebuild_context.cx.warn(None, format!(
+                "{name} keeps the provider id {id}: if that was the old machine, delete the node and restart its kubelet"
+            ));
+        }
+        if kube::cordoned_by(&node).is_some() {
+            rebuild_context.cx.warn(
+                None,
+                format!(
+                    "{name} was cordoned and stays so; to use it: kopsrun node uncordon {name}"
+                ),
+            );
+        }
+    }
+    Ok(staying)
+}
+
+/// Removes the data of the old machine from a node's status, and sets Ready to Unknown. kubeadm
+/// refuses to join a machine under the name of a node that is Ready.
+fn reset_status(node: &mut Json) {
+    let Some(status) = node["status"].as_object_mut() else {
+        return;
+    };
+    for key in ["addresses", "images", "volumesAttached", "volumesInUse"] {
+        status.remove(key);
+    }
+
+    let conditions = status.get_mut("conditions").and_then(Json::as_array_mut);
+    for condition in conditions
+        .into_iter()
+        .flatten()
+        .filter(|condition| condition["type"] == "Ready")
+    {
+        condition["status"] = json!("Unknown");
+        condition["reason"] = json!("NodeStatusUnknown");
+        condition["message"] = json!("The cluster is being rebuilt.");
+    }
+}
+
+/// Merges the inventory's overrides into the configuration of kube-proxy. The new machines may not
+/// support the settings that it had on the old ones.
+fn override_proxy(map: &mut Json, overrides: &Json) {
+    if let Some(Json::String(text)) = map.pointer_mut("/data/config.conf")
+        && let Ok(before) = parse_mapping(text.as_bytes(), "kube-proxy")
+    {
+        let mut settings = before.clone();
+        merge_over(&mut settings, overrides);
+        if settings != before {
+            *text = format!("{settings:#}");
+        }
+    }
+}
+
+/// Sets the API server URL in the kubeconfig of the ConfigMap `kube-proxy`.
+fn set_server(map: &mut Json, endpoint: &str) {
+    let Some(Json::String(kubeconfig)) = map.pointer_mut("/data/kubeconfig.conf") else {
+        return;
+    };
+    let replace = |line: &str| match line.split_once("server:") {
+        Some((indent, _)) if indent.trim().is_empty() => format!("{indent}server: {endpoint}\n"),
+        _ => line.to_owned(),
+    };
+    *kubeconfig = kubeconfig.split_inclusive('\n').map(replace).collect();
+}
+
+/// Waits until the mirror pod of etcd on the first machine has the new address. Only the kubelet
+/// can replace that pod, and a webhook may have delayed it.
+async fn wait_for_etcd_pod(
+    rebuild_context: &RebuildContext,
+    kube: &KubeClient,
+) -> Result<(), OperationError> {
+    let path = format!(
+        "/api/v1/namespaces/kube-system/pods/etcd-{}",
+        rebuild_context.init_host.to_lowercase()
+    );
+    let url = format!("https://{}:", rebuild_context.init_address()?);
+
+    let probe = async || {
+        let pod = kube.object(&path).await?.unwrap_or_default();
+        let urls =
+            &pod["metadata"]["annotations"]["kubeadm.kubernetes.io/etcd.advertise-client-urls"];
+        let is_done = text(urls).contains(&url);
+        Ok(if is_done { Ok(()) } else { Err(String::new()) })
+    };
+    let on_timeout = |_| {
+        OperationError::new(format!(
+            "the kubelet on {} has not registered the etcd pod",
+            rebuild_context.init_host
+        ))
+        .hint("check the log on the machine: journalctl -u kubelet")
+    };
+
+    rebuild_context
+        .cx
+        .wait()
+        .until(
+            "the etcd pod to register",
+            PAUSE,
+            MIRROR_POD_LIMIT,
+            probe,
+            on_timeout,
+        )
+        .await
+}
+
+async fn write_mark(
+    rebuild_context: &RebuildContext,
+    kube: &KubeClient,
+) -> Result<(), OperationError> {
+    // The restored data may contain the mark of an earlier rebuild.
+    let earlier = kube.config_map("kube-system", MARK).await?;
+    let exists = earlier.is_some();
+    let mut map: ConfigMap = earlier.unwrap_or_default();
+    map.metadata.namespace = Some("kube-system".to_owned());
+    map.metadata.name = Some(MARK.to_owned());
+    map.data = Some(
+        [(
+            "set".to_owned(),
+            rebuild_context.contents.set.manifest.set.clone(),
+        )]
+        .into(),
+    );
+
+    if exists {
+        kube.replace_config_map(&map).await?
+    } else {
+        kube.create_config_map(&map).await?
+    };
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_stays_if_its_name_and_role_come_back() {
+        let spec = ClusterSpec::from_variables(&json!({})).expect("a spec");
+        let fate = |name: &str, label: &str| {
+            let node = json!({ "metadata": { "name": name, "labels": { label: "" } } });
+            decide_fate(&spec, &serde_json::from_value(node).expect("a node"))
+        };
+        assert_eq!(
+            fate("cp1", CONTROL_PLANE_TAINT),
+            NodeFate::Keep { takes_pods: false }
+        );
+        assert_eq!(
+            fate("cp2", CONTROL_PLANE_TAINT),
+            NodeFate::Keep { takes_pods: true }
+        );
+        assert_eq!(fate("w1", "zone"), NodeFate::Keep { takes_pods: true });
+        assert_eq!(fate("w1", CONTROL_PLANE_TAINT), NodeFate::Delete);
+        assert_eq!(fate("w2", "zone"), NodeFate::Delete);
+    }
+
+    #[test]
+    fn kube_proxy_gets_the_endpoint() {
+        let map = |server: &str| json!({ "data": { "kubeconfig.conf": format!("- cluster:\n    server: {server}\n  name: default\n") } });
+        let mut changed = map("https://10.0.0.1:6443");
+        set_server(&mut changed, "https://api:443");
+        assert_eq!(changed, map("https://api:443"));
+    }
+}

@@ -1,0 +1,138 @@
+//! Tests of the refusals that keep a recovery from discarding or starting the wrong data.
+
+use super::DisasterFacts;
+use kopsrun_backup::KnownCluster;
+use kopsrun_backup::snapshot::StoredDatabase;
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
+use kopsrun_cluster::etcd::wal::WalIdentity;
+use kopsrun_facts::backup_catalog::{ListedSet, SetCatalog};
+use kopsrun_facts::etcd::member_host::RestoreHost;
+use kopsrun_state::{ClusterState, PlantedState};
+use kopsrun_step_engine::test_cluster::{TestCluster, view_of};
+use serde_json::json;
+
+/// Returns a member of a recorded cluster. No recording has a database, so the tests plant that in
+/// another cluster.
+fn load_member(name: &str) -> (RestoreHost, WalIdentity) {
+    let cluster = PlantedState::load_cluster("units-healthy");
+    let member = PlantedState::new(&cluster.cx)
+        .result(|state| state.host(name).member_with_data(EtcdClusterKind::Main));
+    member.expect("a member with data")
+}
+
+/// Plants a database at this revision. `None` stands for a damaged one.
+fn plant_database(state: &mut PlantedState, host: &RestoreHost, revision: Option<i64>) {
+    let database = revision.map(|revision| StoredDatabase {
+        revision,
+        applied: None,
+        voters: Vec::new(),
+        learners: Vec::new(),
+        removed: Vec::new(),
+    });
+    let database = database.ok_or_else(|| "a page is missing".to_owned());
+    state.plant(
+        &["hosts", &host.name, "stored_database", &host.data_dir],
+        database,
+    );
+}
+
+fn make_facts<'a>(cluster: &'a TestCluster, state: &'a ClusterState) -> DisasterFacts<'a> {
+    DisasterFacts {
+        site: &cluster.cx.site,
+        state,
+        fenced: &[],
+        late_nodes: &[],
+        hosts: &[],
+        data: Vec::new(),
+        known: None,
+        runs: &[],
+    }
+}
+
+#[test]
+fn an_idle_disk_that_is_ahead_or_damaged_is_left_to_the_operator() {
+    let cluster = TestCluster::new();
+    let (host, identity) = load_member("node3");
+    let check = |state: &ClusterState| {
+        make_facts(&cluster, state).check_idle_disk(&host, identity, &view_of("++"), 100)
+    };
+
+    let mut state = PlantedState::new(&cluster.cx);
+    plant_database(&mut state, &host, Some(100));
+    state.result(check);
+
+    for (revision, expected) in [
+        (
+            Some(101),
+            "node3 has data up to revision 101, but the running etcd is only at revision 100",
+        ),
+        (None, "the etcd data on node3 is damaged: a page is missing"),
+    ] {
+        let mut state = PlantedState::new(&cluster.cx);
+        plant_database(&mut state, &host, revision);
+        let text = state.refusal(check);
+        assert!(text.contains(expected), "{text}");
+        assert!(text.contains("replace-node node3 --discard-data"), "{text}");
+    }
+}
+
+#[test]
+fn no_survivor_is_chosen_among_different_clusters() {
+    let cluster = TestCluster::new();
+    let mut data = ["node1", "node2", "node3"].map(load_member);
+    data[1].1.cluster = 1;
+    let mut state = PlantedState::new(&cluster.cx);
+    state.plant(&["backup_sets", "controller"], SetCatalog::default());
+    for ((host, _), revision) in data.iter().zip([Some(100), Some(5), None]) {
+        plant_database(&mut state, host, revision);
+    }
+
+    let text = state.refusal(|state| {
+        let mut facts = make_facts(&cluster, state);
+        facts.data = data.to_vec();
+        facts.without_quorum(&[], &mut Vec::new())
+    });
+    assert!(
+        text.contains("the hosts have data of different etcd clusters"),
+        "{text}"
+    );
+}
+
+#[test]
+fn a_newer_backup_replaces_only_disks_of_its_own_etcd_cluster() {
+    let cluster = PlantedState::load_cluster("units-healthy");
+    let hosts = ["node1".to_owned()];
+    let known = KnownCluster::default();
+    let choose = |state: &ClusterState| {
+        let mut facts = make_facts(&cluster, state);
+        facts.hosts = &hosts;
+        facts.known = Some(&known);
+        facts.newer_backup(Some(50), &mut Vec::new())
+    };
+
+    let plant_set = |cluster_id: u64| {
+        let verification = json!({
+            "at": "2026-12-01T10:00:00Z", "manifest_sha256": "", "etcd_version": "", "revision": 100, "keys": 1,
+            "hash_compared": true, "seconds": 1.0,
+        });
+        let set = ListedSet {
+            name: "cluster-1".to_owned(),
+            cluster_id: format!("{cluster_id:x}"),
+            revision: 100,
+            verification: Some(serde_json::from_value(verification).expect("a verification")),
+            ..ListedSet::default()
+        };
+        let catalog = json!({ "sets": [set], "damaged": [], "has_stores": false });
+        let mut state = PlantedState::new(&cluster.cx);
+        state.plant_json(&["backup_sets", "controller"], catalog);
+        state
+    };
+
+    let (_, identity) = load_member("node1");
+    let chosen = plant_set(identity.cluster).result(choose);
+    assert_eq!(chosen.as_deref(), Some("cluster-1"));
+
+    let text = plant_set(1).refusal(choose);
+    let expected = "the data on node1 can't be compared with backup set cluster-1: it has a different cluster id";
+    assert!(text.contains(expected), "{text}");
+}

@@ -1,0 +1,173 @@
+//! Plans a recovery while etcd has no quorum: decides if the members together, one survivor, or a
+//! backup set has the best data.
+
+use super::{DisasterFacts, RecoveryAction};
+use kopsrun_cluster::ObservedMember;
+use kopsrun_cluster::etcd::quorum::quorum;
+use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
+use kopsrun_facts::etcd::stored_data::KnownMembers;
+use kopsrun_state::{PlanResult, collect_all};
+use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::hint::suggest_command;
+
+impl DisasterFacts<'_> {
+    pub(super) fn without_quorum(
+        &self,
+        listed: &[ObservedMember],
+        notes: &mut Vec<String>,
+    ) -> PlanResult<RecoveryAction> {
+        let mut sound = Vec::new();
+        for (host, identity) in &self.data {
+            let name = &host.name;
+            match self.state.host(name).stored_database(host)? {
+                Ok(stored) => {
+                    notes.push(format!(
+                        "{name} has data up to revision {}",
+                        stored.revision
+                    ));
+                    sound.push((stored, host, *identity));
+                }
+                Err(why) => notes.push(format!("the etcd data on {name} is damaged: {why}")),
+            }
+        }
+
+        let all_sound = sound.len() == self.data.len();
+        sound.sort_by_key(|(stored, ..)| (stored.revision, stored.applied));
+        let newest = sound.last().map(|(stored, host, _)| (*host, *stored));
+        let known = KnownMembers::new(self.site, listed, newest);
+        sound.retain(|(.., identity)| !known.is_learner(identity.member));
+        let best = sound.last();
+
+        if let Some(set) = self.newer_backup(best.map(|(stored, ..)| stored.revision), notes)? {
+            return Ok(RecoveryAction::Restore(set));
+        }
+        let Some((stored, host, _)) = best else {
+            return Err(OperationError::new("no voter has usable data, and this controller has no verified backup of the cluster").hint(suggest_command("look for a backup, also in the stores", "kopsrun backup list").followed_by(suggest_command("then", "kopsrun restore etcd SET"))).into());
+        };
+
+        let voters = known.voters();
+        let with_data = known.count_voters(sound.iter().map(|(.., identity)| *identity));
+        if with_data >= quorum(voters) && all_sound {
+            notes.push(format!(
+                "{with_data} of {voters} members have their data: nothing is lost"
+            ));
+            return Ok(RecoveryAction::StartEtcd);
+        }
+
+        let mut revision = stored.revision;
+        let mut host = *host;
+        if !all_sound {
+            if self
+                .data
+                .windows(2)
+                .any(|two| two[0].1.cluster != two[1].1.cluster)
+            {
+                return Err(
+                    OperationError::new("the hosts have data of different etcd clusters")
+                        .hint(suggest_command(
+                            "choose the host whose data to keep",
+                            "kopsrun recover --from NODE",
+                        ))
+                        .into(),
+                );
+            }
+            // Compare the logs: an acknowledged write is in the log before it is in the database.
+            let positions = sound.iter();
+            let positions =
+                positions.map(|(_, host, _)| self.state.host(&host.name).log_position(host));
+            let mut furthest = None;
+            for ((stored, other, _), position) in sound.iter().zip(collect_all(positions)?) {
+                let position = Some(position);
+                if position > furthest {
+                    furthest = position;
+                    host = other;
+                    revision = stored.revision;
+                }
+            }
+        }
+
+        notes.push(format!(
+            "best recovery source: the data on {}, up to revision {revision}",
+            host.name
+        ));
+        Ok(RecoveryAction::FromSurvivor(
+            (!all_sound).then(|| host.name.clone()),
+        ))
+    }
+
+    /// Returns the backup set with the highest revision if that is above `on_disk`, the revision of
+    /// the best disk. Refuses if it is not certain that this set has the best data, so that the
+    /// operator decides.
+    pub(super) fn newer_backup(
+        &self,
+        on_disk: Option<i64>,
+        notes: &mut Vec<String>,
+    ) -> PlanResult<Option<String>> {
+        // Only the controller is searched, because `restore etcd` as a child run downloads nothing.
+        let sets = self.state.controller_sets()?.list_sets_of(self.known);
+        let sets = sets.into_iter();
+        let best = sets.max_by_key(|set| (set.revision, set.verification.is_some()));
+        let Some(set) = best.filter(|set| Some(set.revision) > on_disk) else {
+            return Ok(None);
+        };
+        let name = &set.name;
+
+        // If no voter has data, do not suggest `--from`: it would only refer back to `recover`.
+        let offer_disks = |why: OperationError| match on_disk {
+            Some(_) => why.hint(suggest_command(
+                "or keep the data on a disk",
+                "kopsrun recover --from NODE --plan",
+            )),
+            None => why,
+        };
+        if set.verification.is_none() {
+            let why = OperationError::new(format!(
+                "backup set {name} has the newest data, but is not verified"
+            ))
+            .hint(
+                suggest_command(
+                    "verify it, then run this command again",
+                    "kopsrun backup drill",
+                )
+                .value(&name),
+            )
+            .hint(suggest_command(
+                "if that fails, restore another backup set",
+                "kopsrun restore etcd SET",
+            ));
+            return Err(offer_disks(why).into());
+        }
+
+        for host in self.hosts {
+            let member = self.state.host(host).member_host(self.site.etcd_cluster)?;
+            let why = match member.and_then(|member| member.data) {
+                Some(DataDirState::Unreadable) => "its write-ahead log can't be read",
+                Some(DataDirState::Of(identity))
+                    if format!("{:x}", identity.cluster) != set.cluster_id =>
+                {
+                    "it has a different cluster id"
+                }
+                _ => continue,
+            };
+            let why = OperationError::new(format!(
+                "the data on {host} can't be compared with backup set {name}: {why}"
+            ))
+            .hint(
+                suggest_command(
+                    "see what restoring the backup would lose",
+                    "kopsrun restore etcd",
+                )
+                .value(&name)
+                .words("--plan"),
+            );
+            return Err(offer_disks(why).into());
+        }
+
+        notes.push(format!(
+            "best recovery source: the backup taken {}, at revision {}",
+            set.taken.strftime("%F %T UTC"),
+            set.revision
+        ));
+        Ok(Some(name.clone()))
+    }
+}

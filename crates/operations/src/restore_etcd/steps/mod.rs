@@ -1,0 +1,61 @@
+//! The steps of an etcd restore, one per file.
+
+mod aside;
+mod authorities;
+mod backup;
+mod control_plane;
+pub(super) mod fenced_nodes;
+pub(super) mod keys;
+mod kubelets;
+mod prepare;
+mod restore;
+mod revision;
+mod start;
+mod stop;
+mod verify;
+
+use super::restore_context::RestoreContext;
+use kopsrun_step_engine::SharedStep;
+use std::sync::Arc;
+
+/// Returns the steps in the order in which they run. If the restored cluster is already serving,
+/// the steps that touch the data are left out.
+pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
+    // An older etcd can't start from the data that a rollback would put back.
+    let is_downgrade = restore
+        .hosts
+        .iter()
+        .any(|host| host.machine.version < host.version);
+    let prepare = prepare::step();
+    let data = [
+        stop::step(),
+        if is_downgrade {
+            prepare.point_of_no_return()
+        } else {
+            prepare
+        },
+        aside::step(),
+        restore::step(),
+    ];
+    let cluster = [
+        start::step(),
+        revision::step(),
+        verify::step(),
+        control_plane::step(),
+        kubelets::step(restore),
+        authorities::step(),
+        backup::step(),
+    ];
+
+    let mut all = Vec::new();
+    if !restore.running {
+        if !restore.keys.is_empty() {
+            all.push(keys::step());
+        }
+        all.extend(data);
+    }
+    all.extend(cluster);
+    all.into_iter()
+        .map(|step| step.bind_context(restore))
+        .collect()
+}

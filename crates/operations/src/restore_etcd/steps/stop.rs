@@ -1,0 +1,90 @@
+//! The step that stops etcd and the control plane, so that no process of the old cluster runs.
+
+use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
+use futures::future::try_join_all;
+use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
+use kopsrun_facts::etcd::member_host::RestoreHost;
+use kopsrun_facts::machine::read_machine;
+use kopsrun_step_engine::step::StepDefinition;
+use kopsrun_step_engine::{OperationError, StepCheck};
+use kopsrun_steps::supervise;
+use std::time::Duration;
+
+/// The time limit for processes to exit after their services and static pods are disabled.
+const STOP_LIMIT: Duration = Duration::from_secs(180);
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence = "stop and disable the API server, controller manager, scheduler and etcd (static pods or services), \
+         then check that no process runs and no port answers";
+    StepDefinition::new("stop", check, run)
+        .title("Stop etcd and the control plane on all hosts")
+        .sentence(sentence)
+        .undo(undo)
+}
+
+/// Reports the step as needed if anything still runs, unless all hosts have the restored data.
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
+    if restore.unrestored_hosts().await?.is_empty() {
+        return Ok(StepCheck::Done(
+            "all hosts already have the restored data".to_owned(),
+        ));
+    }
+    Ok(match restore.still_running().await? {
+        Some(_) => StepCheck::Needed,
+        None => StepCheck::Done("no process runs, no port answers".to_owned()),
+    })
+}
+
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
+    restore.run_part_everywhere("stop").await?;
+
+    let remotes = restore.connect_all().await?;
+    let probe = async || {
+        try_join_all(remotes.iter().map(|remote| async move {
+            supervise::stop_disabled_pods(remote, &read_machine(remote).await?).await
+        }))
+        .await?;
+        Ok(restore.still_running().await?.map_or(Ok(()), Err))
+    };
+    let on_timeout = |who| {
+        OperationError::new(format!(
+            "{who} {} s after it was stopped",
+            STOP_LIMIT.as_secs()
+        ))
+        .hint("stop it manually: two clusters at the same address destroy each other's data")
+        .hint(restore.advice())
+    };
+    restore
+        .cx
+        .wait()
+        .until(
+            "etcd and the control plane to stop",
+            PAUSE,
+            STOP_LIMIT,
+            probe,
+            on_timeout,
+        )
+        .await
+}
+
+/// Starts etcd again on the hosts that have their old data in place, then the control plane.
+async fn undo(restore: &RestoreContext) -> Result<String, OperationError> {
+    let data = restore.read_data().await?;
+    let old: Vec<&RestoreHost> = restore
+        .hosts
+        .iter()
+        .zip(data)
+        .filter(|(host, data)| {
+            matches!(data, DataDirState::Of(_))
+                && !restore
+                    .intent
+                    .is_restored_member(host.future_member(), *data)
+        })
+        .map(|(host, _)| host)
+        .collect();
+    let names: Vec<&str> = old.iter().map(|h| h.name.as_str()).collect();
+    let warning = format!("etcd started again on: {}", names.join(", "));
+    restore.parts_on(old, "start").await?;
+    restore.run_part_everywhere("control-plane").await?;
+    Ok(warning)
+}

@@ -1,0 +1,106 @@
+//! The step that verifies that all members serve the data of the backup set.
+
+use crate::restore_etcd::restore_context::RestoreContext;
+use jiff::Timestamp;
+use kopsrun_backup::{KnownCluster, KnownClusters};
+use kopsrun_cluster::ClusterView;
+use kopsrun_step_engine::step::StepDefinition;
+use kopsrun_step_engine::wording::count_of;
+use kopsrun_step_engine::{OperationError, StepCheck};
+
+pub(super) fn step() -> StepDefinition<RestoreContext> {
+    let sentence =
+        "check that all members have the same hash, and at least as many keys as the backup set";
+    StepDefinition::new("verify", check, run)
+        .title("Verify the etcd cluster")
+        .sentence(sentence)
+}
+
+async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
+    let proof = restore.verified.get();
+    Ok(proof.cloned().map_or(StepCheck::Needed, StepCheck::Done))
+}
+
+async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
+    let (etcd, view) = restore
+        .view_if_formed()
+        .await
+        .map_err(OperationError::new)?;
+    etcd.disarm_former_members().await?;
+
+    let healthy = view.members.iter().filter(|observed| observed.healthy());
+    let members: Vec<_> = healthy.map(|observed| observed.member.clone()).collect();
+    let (revision, same) = etcd.compare_hashes(&members).await?;
+    if !same {
+        return Err(OperationError::new(format!(
+            "the members don't have the same data at revision {revision}"
+        )));
+    }
+
+    let (_, keys) = etcd.count().await?;
+    let wanted = restore
+        .set
+        .manifest
+        .snapshot
+        .as_ref()
+        .map(|s| s.summary.keys);
+    let sentence = format!(
+        "{} with the same {} at revision {revision} (the backup has {})",
+        count_of(members.len(), "member"),
+        count_of(keys, "key"),
+        wanted.unwrap_or_default()
+    );
+    // Only kopsrun has written since the restore, unless an earlier attempt started the cluster.
+    if !restore.running && wanted.is_some_and(|wanted| keys < wanted) {
+        return Err(OperationError::new(sentence));
+    }
+
+    remember(restore, &view)?;
+    etcd.check_writes().await?;
+    restore.verified.get_or_init(|| sentence);
+    Ok(())
+}
+
+/// Records the new ID of the cluster on the controller. The earlier IDs are kept, so that older
+/// backup sets are still accepted as sets of this cluster.
+fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), OperationError> {
+    let id = format!("{:x}", view.cluster_id);
+    let manifest = &restore.set.manifest;
+    // A fingerprint that was recorded since an earlier attempt is newer than that of the set.
+    let seen = restore.known.as_ref().map(|seen| &seen.fingerprint);
+    let seen = seen.filter(|print| print.etcd_cluster_id == id);
+    let print = seen.or(manifest.cluster.as_ref());
+    let mut fingerprint = print.cloned().unwrap_or_default();
+    fingerprint.etcd_cluster_id.clone_from(&id);
+
+    let mut earlier = restore
+        .known
+        .as_ref()
+        .map(|seen| seen.earlier.clone())
+        .unwrap_or_default();
+    earlier.extend(
+        restore
+            .known
+            .iter()
+            .map(|s| s.fingerprint.etcd_cluster_id.clone()),
+    );
+    earlier.extend(manifest.snapshot.iter().map(|s| s.cluster_id.clone()));
+    earlier.remove(&id);
+
+    let status = || view.members.iter().filter_map(|s| s.status.as_ref());
+    let now = KnownCluster {
+        at: Timestamp::now(),
+        fingerprint,
+        earlier,
+        revision: status().map(|s| s.revision).max().unwrap_or_default(),
+        raft_index: status().map(|s| s.raft_index).max().unwrap_or_default(),
+        etcd_version: status()
+            .map(|s| s.version.clone())
+            .next()
+            .unwrap_or_default(),
+    };
+
+    let mut known = KnownClusters::read(&restore.cx.site.backups)?;
+    known.0.insert(restore.cx.site.cluster.clone(), now);
+    Ok(known.write(&restore.cx.site.backups)?)
+}

@@ -1,0 +1,256 @@
+//! Decides what to do with each object, by comparing its version in the backup set with the live
+//! one. Does no I/O.
+
+use super::{RestoreObjectsOptions, UNFINISHED};
+use kopsrun_backup::snapshot::history::ObjectKey;
+use kopsrun_facts::settings::{items, to_text};
+use kopsrun_tools::backup::stored_objects::manifest::{
+    CreationStage, remove_fields, strip_identity,
+};
+use kopsrun_tools::backup::stored_objects::select::{CLAIMS, NAMESPACES, VOLUMES};
+use kopsrun_tools::backup::stored_objects::{ObjectRole, SnapshotObject};
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+
+/// The action for one object. The order of the variants matters: `Create` to `Rebind` write to the
+/// cluster, and the others don't.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ObjectAction {
+    Create,
+    Overwrite,
+    /// Completes an object that an interrupted run has created.
+    Finish,
+    /// Links an object that still exists to its owner, which is being restored.
+    Relink,
+    /// Removes the UID of the deleted claim from a retained volume, so that it can be bound again.
+    Rebind,
+    /// The live object has other content, and is kept for this reason.
+    Differs(&'static str),
+    Exists,
+    Skip(&'static str),
+}
+
+pub(super) struct PlannedObject {
+    pub(super) stored: SnapshotObject,
+    pub(super) live: Option<Json>,
+    /// The manifest that is sent to the API server.
+    pub(super) manifest: Json,
+    pub(super) action: ObjectAction,
+}
+
+#[derive(Default)]
+pub(super) struct ObjectDecisions {
+    /// The objects in the order in which they are created.
+    pub(super) objects: Vec<PlannedObject>,
+    /// A sentence for each claim that doesn't get its data back.
+    pub(super) losses: Vec<String>,
+    pub(super) warnings: Vec<String>,
+    /// The claims that must be bound in the end.
+    pub(super) bound_claims: BTreeSet<ObjectKey>,
+}
+
+/// Returns true if a restore has written this object, but has not applied its last patch yet.
+pub(super) fn is_unfinished(live: &Json) -> bool {
+    items(&live["metadata"]["managedFields"]).any(|entry| entry["manager"] == UNFINISHED)
+}
+
+/// Returns true if the pattern, `TYPE/NAME` or `TYPE`, matches this object.
+pub(super) fn matches_pattern(
+    pattern: &str,
+    key: &ObjectKey,
+    stored: Option<&SnapshotObject>,
+) -> bool {
+    let (kind, name) = pattern.split_once('/').unwrap_or((pattern, &key.name));
+    name == key.name
+        && (kind == key.resource || stored.is_some_and(|object| object.resource.is_called(kind)))
+}
+
+impl PlannedObject {
+    fn new(stored: SnapshotObject, live: Option<Json>, options: &RestoreObjectsOptions) -> Self {
+        let mut manifest = stored.to_manifest();
+        if stored.key.resource == "services"
+            && let Some(live) = &live
+        {
+            super::services::keep_addresses(&mut manifest, live);
+        }
+        let mut planned = Self {
+            stored,
+            live,
+            manifest,
+            action: ObjectAction::Create,
+        };
+        planned.action = planned.choose_action(options);
+        planned
+    }
+
+    fn choose_action(&self, options: &RestoreObjectsOptions) -> ObjectAction {
+        let stored = &self.stored;
+        if options
+            .skip
+            .iter()
+            .any(|pattern| matches_pattern(pattern, &stored.key, Some(stored)))
+        {
+            return ObjectAction::Skip("of --skip");
+        }
+
+        let can_overwrite = stored.role != ObjectRole::Required
+            && ![CLAIMS, VOLUMES, "pods", "jobs"].contains(&stored.key.resource.as_str());
+        match (stored.find_skip_reason(), &self.live) {
+            (Some(why), _) => ObjectAction::Skip(why),
+            (_, None) => ObjectAction::Create,
+            // Admission may have changed the object, so other content alone doesn't mean that
+            // somebody else created it.
+            (_, Some(live))
+                if is_unfinished(live)
+                    && !(options.overwrite && can_overwrite && !self.has_same_content(live)) =>
+            {
+                ObjectAction::Finish
+            }
+            (_, Some(live))
+                if stored.role == ObjectRole::Required || self.has_same_content(live) =>
+            {
+                ObjectAction::Exists
+            }
+            _ if !can_overwrite => ObjectAction::Differs("their kind is never overwritten"),
+            _ if options.overwrite => ObjectAction::Overwrite,
+            _ => ObjectAction::Differs("--overwrite replaces them"),
+        }
+    }
+
+    pub(super) fn has_same_content(&self, live: &Json) -> bool {
+        let [wanted, actual] = [&self.manifest, live].map(|object| {
+            let mut content = strip_identity(&self.stored.key.resource, object);
+            remove_fields(&mut content, "/metadata", &["finalizers"]);
+            if content["metadata"]["annotations"] == json!({}) {
+                remove_fields(&mut content, "/metadata", &["annotations"]);
+            }
+            content
+        });
+        wanted == actual
+    }
+
+    /// Returns true for the `default` service account. Kubernetes creates an empty one in each new
+    /// namespace, before the restore can.
+    pub(super) fn is_default_account(&self) -> bool {
+        self.stored.key.resource == "serviceaccounts" && self.stored.key.name == "default"
+    }
+
+    /// Returns true if this run creates the object, or an interrupted run has created it.
+    pub(super) fn is_new(&self) -> bool {
+        matches!(self.action, ObjectAction::Create | ObjectAction::Finish)
+    }
+
+    pub(super) fn object_path(&self) -> String {
+        self.stored
+            .resource
+            .object_path(self.stored.key.namespace.as_deref(), &self.stored.key.name)
+    }
+}
+
+impl ObjectDecisions {
+    /// Chooses an action for each pair in `all`: an object of the backup set, and the live object
+    /// with the same name.
+    pub(super) fn new(
+        all: Vec<(SnapshotObject, Option<Json>)>,
+        options: &RestoreObjectsOptions,
+    ) -> Self {
+        let mut objects: Vec<_> = all
+            .into_iter()
+            .map(|(stored, live)| PlannedObject::new(stored, live, options))
+            .collect();
+
+        let namespaces: BTreeSet<_> = objects
+            .iter()
+            .filter(|object| object.is_new() && object.stored.key.resource == NAMESPACES)
+            .map(|object| Some(object.stored.key.name.clone()))
+            .collect();
+        for object in objects.iter_mut().filter(|object| {
+            object.is_default_account() && matches!(object.action, ObjectAction::Differs(_))
+        }) {
+            if namespaces.contains(&object.stored.key.namespace) {
+                object.action = ObjectAction::Overwrite;
+            }
+        }
+
+        let changed = objects.iter().filter(|object| {
+            object.action == ObjectAction::Finish
+                && object
+                    .live
+                    .as_ref()
+                    .is_some_and(|live| !object.has_same_content(live))
+        });
+        let warnings = changed.map(|object| format!("{} has changed since an interrupted restore created it, and keeps that content", object.stored.key)).collect();
+        Self {
+            objects,
+            warnings,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the namespaces that the restore writes into, and whose live UID differs from the one
+    /// in the backup set.
+    pub(super) fn list_replaced_namespaces(&self) -> Vec<&str> {
+        let targets: BTreeSet<&str> = self
+            .list_changes()
+            .filter_map(|object| object.stored.key.namespace.as_deref())
+            .collect();
+        let replaced = self.objects.iter().filter(|object| {
+            let old_uid = &object.stored.body["metadata"]["uid"];
+            object.stored.key.resource == NAMESPACES
+                && object
+                    .live
+                    .as_ref()
+                    .is_some_and(|live| live["metadata"]["uid"] != *old_uid)
+        });
+        replaced
+            .map(|object| object.stored.key.name.as_str())
+            .filter(|name| targets.contains(name))
+            .collect()
+    }
+
+    /// Returns, as `resource/name`, the `live` objects that neither match the backup set nor are
+    /// owned by a workload that does. Children of a returned object are left out. In `live`, an
+    /// owner must come before its children.
+    pub(super) fn list_foreign_objects<'a>(
+        &'a self,
+        live: impl Iterator<Item = (&'a str, &'a Json)>,
+    ) -> Vec<String> {
+        let mut restored = BTreeSet::new();
+        let mut owners = BTreeSet::new();
+        for planned in &self.objects {
+            if let Some(live) = planned
+                .live
+                .as_ref()
+                .filter(|live| planned.has_same_content(live))
+            {
+                restored.insert(live["metadata"]["uid"].as_str());
+                // Only workloads count as owners: anyone can create a service account or a
+                // ConfigMap that matches the backup set.
+                if planned.stored.creation_stage() >= CreationStage::Workloads {
+                    owners.insert(live["metadata"]["uid"].as_str());
+                }
+            }
+        }
+
+        let mut foreign = Vec::new();
+        for (resource, object) in live {
+            let metadata = &object["metadata"];
+            let is_owned = items(&metadata["ownerReferences"])
+                .any(|owner| owners.contains(&owner["uid"].as_str()));
+            if !is_owned && !restored.contains(&metadata["uid"].as_str()) {
+                foreign.push(format!("{resource}/{}", to_text(&metadata["name"])));
+            }
+            if resource != "rolebindings" {
+                owners.insert(metadata["uid"].as_str());
+            }
+        }
+        foreign
+    }
+
+    /// Returns the objects that the restore writes, in the order of creation.
+    pub(super) fn list_changes(&self) -> impl Iterator<Item = &PlannedObject> {
+        self.objects
+            .iter()
+            .filter(|object| object.action <= ObjectAction::Rebind)
+    }
+}

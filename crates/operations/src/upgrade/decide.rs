@@ -1,0 +1,369 @@
+//! Decides from the state of the cluster whether and how it is upgraded. No I/O.
+
+use super::add_ons::{self, KeptAddOns};
+use super::hand_edits::{self, KubeadmOutlook};
+use super::kubernetes_change::{KubernetesChange, UpgradeTarget, VersionSupply};
+use super::{COMMAND, UpgradeFacts, UpgradeFindings, UpgradeOptions, UpgradePlan, VersionPlan};
+use super::{check_requirements, collect_facts, package_sources, plan, route};
+use crate::upgrade_etcd::{self, EtcdUpgradeFindings};
+use kopsrun_cluster::ReleaseVersion;
+use kopsrun_facts::concurrent_maintenance;
+use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, PlanStop, collect_all};
+use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::report::OperationReport;
+use kopsrun_step_engine::wording::count_of;
+use kopsrun_step_engine::{OperationError, PlanPart, RunContext, groups};
+use kopsrun_steps::provisioner::NodeProvisioner;
+use kopsrun_steps::rolling::{self, RollingContext};
+use kopsrun_steps::trial;
+use kopsrun_tools::backup::trial_start::TrialChange;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Returns everything that the steps of the upgrade need, or the reasons to refuse it.
+pub(super) fn decide(
+    cx: &RunContext,
+    cli_options: &UpgradeOptions,
+    state: &ClusterState,
+) -> PlanResult<UpgradeFindings> {
+    let mut facts = collect_facts::describe_cluster(&cx.site, cli_options, state)?;
+    let mut options = package_sources::complete_versions(&cx.site, &facts, cli_options, state)?;
+    let to = route::parse_version(&options.to)?;
+
+    // An interrupted run may have upgraded etcd already. Then etcd is not checked again: the node
+    // that the run left half-way may have a member that is down.
+    let reached = if facts.is_begun { facts.etcd } else { None };
+    let etcd = upgrade_etcd::decide_newest(cx, &options.etcd_options(), reached, state)?;
+    facts.etcd = etcd.as_ref().map(|etcd| etcd.goal).or(facts.etcd);
+
+    let plan = state.compute_once(&["upgrade_plan"], || plan(&facts, to, &options))?;
+    let drained: Vec<&str> = plan.nodes().iter().map(|node| node.name.as_str()).collect();
+    if drained.is_empty() {
+        return Err(end_without_nodes(to, etcd));
+    }
+
+    // The operator is asked after the quick checks, and before the slow ones.
+    let despite_others = options.rolling.despite_others;
+    PlanChecks::default()
+        .and(&state.refuse_rotation())
+        .and(&concurrent_maintenance::refuse(
+            &facts.others_at_work,
+            despite_others,
+        ))
+        .finish()?;
+    options.rolling.drain = cli_options
+        .rolling
+        .drain
+        .ask_about_losses(cx, &drained, state)?;
+
+    let targets = state.compute_once(&["upgrade_targets"], || {
+        collect_facts::find_targets(&cx.site, &plan, &options.rolling, state)
+    })?;
+    let upgrade = ClusterUpgrade {
+        cx,
+        state,
+        targets,
+        options,
+        facts,
+        plan,
+        to,
+    };
+    upgrade.check_all(etcd)
+}
+
+/// Returns the end of a run in which all selected nodes already have the version `to`.
+fn end_without_nodes(to: ReleaseVersion, etcd: Option<EtcdUpgradeFindings>) -> PlanStop {
+    let Some(etcd) = etcd.filter(EtcdUpgradeFindings::disturbs) else {
+        let text = "all selected nodes already run this version; nothing was changed";
+        return OperationReport::done(text).into();
+    };
+
+    let why = OperationError::new(format!(
+        "all selected nodes already run v{to}; only etcd needs an upgrade"
+    ));
+    let hint = suggest_command(
+        "pass the same releases as --programs or --image to",
+        "kopsrun etcd upgrade --to",
+    )
+    .value(&etcd.goal);
+    why.hint(hint).into()
+}
+
+/// The input that all checks of one upgrade share.
+struct ClusterUpgrade<'a> {
+    cx: &'a RunContext,
+    state: &'a ClusterState,
+    /// The options with full versions, and with the operator's consent to losses.
+    options: UpgradeOptions,
+    facts: UpgradeFacts,
+    plan: UpgradePlan,
+    /// The nodes that the plan changes, by name.
+    targets: BTreeMap<String, UpgradeTarget>,
+    to: ReleaseVersion,
+}
+
+impl ClusterUpgrade<'_> {
+    fn check_all(&self, etcd: Option<EtcdUpgradeFindings>) -> PlanResult<UpgradeFindings> {
+        let keeps_chain = check_requirements::needs_cross_certificate(&self.targets, self.state);
+        let add_ons = self.check_add_ons();
+        let supplies = collect_all(self.plan.versions.iter().map(|one| self.find_supply(one)));
+        let machines = self.check_machines();
+        let outlook = self.check_edits();
+        let pods = self.check_pods();
+        let kubespray = self.check_etcd_of_kubespray();
+        let removed_apis = self.describe_removed_apis();
+        let backup = self.find_backup();
+        PlanChecks::default()
+            .and(&keeps_chain)
+            .and(&add_ons)
+            .and(&supplies)
+            .and(&machines)
+            .and(&outlook)
+            .and(&pods)
+            .and(&kubespray)
+            .and(&backup)
+            .finish()?;
+
+        let keeps_chain = keeps_chain?;
+        let add_ons = add_ons?;
+        let supplies = supplies?;
+        let outlook = outlook?;
+        let mut notes = self.plan.notes.clone();
+        if keeps_chain {
+            notes.push(check_requirements::CHAIN_NOTE.to_owned());
+        }
+        notes.extend(add_ons.notes);
+        notes.extend(supplies.iter().flat_map(|supply| supply.notes.clone()));
+        notes.extend(machines?);
+        notes.extend(outlook.notes.iter().cloned());
+        notes.extend(pods?);
+        notes.extend(kubespray?);
+        notes.extend(removed_apis?);
+        notes.extend(backup?);
+
+        let rolls = self.build_rolls(supplies, &add_ons.skipped_phases, keeps_chain);
+        let trials = self.plan_trials(&outlook);
+        let step_files = rolls
+            .iter()
+            .map(|(change, rollout)| change.check_step_files(rollout, self.state));
+        collect_all(step_files)?;
+        Ok(UpgradeFindings {
+            notes,
+            trials: trials?,
+            etcd,
+            rolls,
+            to: self.to,
+            nodes: count_of(self.targets.len(), "node"),
+        })
+    }
+
+    /// Returns the provisioner of each control-plane node that is upgraded.
+    fn list_control_plane_provisioners(&self) -> Vec<&NodeProvisioner> {
+        let targets = self.targets.values();
+        let control_plane = targets.filter(|target| target.node.is_control_plane);
+        control_plane.map(|target| &target.provisioner).collect()
+    }
+
+    fn changes_control_plane(&self) -> bool {
+        self.targets
+            .values()
+            .any(|target| target.node.is_control_plane)
+    }
+
+    fn check_add_ons(&self) -> PlanResult<KeptAddOns> {
+        let provisioners = self.list_control_plane_provisioners();
+        if self.options.back || !provisioners.contains(&&NodeProvisioner::Kubeadm) {
+            return Ok(KeptAddOns::default());
+        }
+        let first = self.plan.versions[0].version;
+        add_ons::check(first, self.options.discard_edits, self.state)
+    }
+
+    fn find_supply(&self, one: &VersionPlan) -> PlanResult<VersionSupply> {
+        if self.options.back {
+            return Ok(VersionSupply::default());
+        }
+        let key = ["upgrade_supply", &one.version.to_string()];
+        self.state.compute_once(&key, || {
+            let change = KubernetesChange::new(one, &self.targets, false);
+            change.find_supply(self.cx, one.version == self.to, self.state)
+        })
+    }
+
+    fn check_machines(&self) -> PlanResult<Vec<String>> {
+        if self.options.back {
+            return Ok(Vec::new());
+        }
+        let route: Vec<_> = self.plan.versions.iter().map(|one| one.version).collect();
+        self.state.compute_once(&["upgrade_requirements"], || {
+            check_requirements::check(&self.cx.site, &self.targets, &route, self.state)
+        })
+    }
+
+    fn check_edits(&self) -> PlanResult<KubeadmOutlook> {
+        if self.options.back {
+            return Ok(KubeadmOutlook::default());
+        }
+        hand_edits::check(&self.targets, self.options.discard_edits, self.state)
+    }
+
+    fn check_pods(&self) -> PlanResult<Vec<String>> {
+        let nodes: Vec<_> = self.targets.values().map(|target| &target.node).collect();
+        rolling::survey_pods(&nodes, &self.options.rolling.drain, self.state)
+    }
+
+    /// Returns a note if kubespray upgrades etcd, and refuses to upgrade etcd beside it.
+    fn check_etcd_of_kubespray(&self) -> Result<Option<String>, OperationError> {
+        let mut provisioners = self.list_control_plane_provisioners().into_iter();
+        if !provisioners.any(|one| matches!(one, NodeProvisioner::Kubespray(_))) {
+            return Ok(None);
+        }
+
+        if !self.options.etcd_programs.is_empty() || !self.options.etcd_images.is_empty() {
+            return Err(OperationError::new(
+                "kubespray upgrades etcd itself and could downgrade it again",
+            )
+            .hint("run the command without --etcd-programs and --etcd-image"));
+        }
+        let note = "kubespray also upgrades etcd, to the version set in its checkout";
+        Ok(Some(note.to_owned()))
+    }
+
+    /// Returns a note for each API that clients still use and that the new version no longer serves.
+    /// Asks all API servers, because each knows only the requests that it has received.
+    fn describe_removed_apis(&self) -> PlanResult<Vec<String>> {
+        if !self.changes_control_plane() {
+            return Ok(Vec::new());
+        }
+
+        // An API server that doesn't answer is left out, because its upgrade may be its repair.
+        let hosts = groups::control_plane_hosts(&self.cx.site);
+        let answers = hosts
+            .iter()
+            .map(|host| self.state.host(host).deprecated_apis().attempt());
+        let requested = collect_all(answers)?.into_iter().flatten().flatten();
+
+        let to = self.to;
+        let removed = requested.filter(|api| api.is_missing_in(to));
+        let names: BTreeSet<_> = removed.map(|api| &api.name).collect();
+        let describe =
+            |name| format!("a client still uses the API {name}, which v{to} no longer serves");
+        Ok(names.into_iter().map(describe).collect())
+    }
+
+    /// Returns a note on the backup that a change of the control plane needs, or `None` if no backup
+    /// is required.
+    fn find_backup(&self) -> PlanResult<Option<String>> {
+        let Some(limit) = self.options.rolling.backup_age else {
+            return Ok(None);
+        };
+        // A rollback needs no recent backup: it is used when something is already broken.
+        if self.options.back || !self.changes_control_plane() {
+            return Ok(None);
+        }
+
+        let set = self.state.require_recent_backup(limit)?;
+        Ok(Some(format!("the backup {set} is recent and verified")))
+    }
+
+    /// Returns the change and the rollout of each version. `supplies` has one entry for each.
+    fn build_rolls(
+        &self,
+        supplies: Vec<VersionSupply>,
+        skipped_phases: &[String],
+        keeps_chain: bool,
+    ) -> Vec<(Arc<KubernetesChange>, Arc<RollingContext>)> {
+        let progress = Arc::default();
+        let mut rolls = Vec::new();
+        for (one, supply) in self.plan.versions.iter().zip(supplies) {
+            let change = KubernetesChange::new(one, &self.targets, self.options.back)
+                .keep_certificates(keeps_chain)
+                .with_supply(supply, skipped_phases);
+            let change = Arc::new(change);
+
+            let rollout = Arc::new(RollingContext {
+                command: COMMAND,
+                step_suffix: if one.version == self.to {
+                    String::new()
+                } else {
+                    format!("-{}", change.version)
+                },
+                cx: self.cx.clone(),
+                options: self.options.rolling.clone(),
+                change: Arc::clone(&change) as _,
+                progress: Arc::clone(&progress),
+            });
+            rolls.push((change, rollout));
+        }
+        rolls
+    }
+
+    fn plan_trials(&self, outlook: &KubeadmOutlook) -> PlanResult<PlanPart> {
+        // A trial start must not delay a node that an interrupted run left half-way.
+        if self.options.back || self.options.without_trial || self.facts.is_begun {
+            return Ok(PlanPart::default());
+        }
+
+        let trials = self
+            .plan
+            .versions
+            .iter()
+            .map(|one| self.plan_trial(one, outlook));
+        let trials = collect_all(trials)?.into_iter();
+        Ok(trials.fold(PlanPart::default(), PlanPart::followed_by))
+    }
+
+    /// Plans a trial start of the control plane, unless an API server of the cluster already runs
+    /// that version or a newer one.
+    fn plan_trial(&self, one: &VersionPlan, outlook: &KubeadmOutlook) -> PlanResult<PlanPart> {
+        let nodes = one.waves.iter().flatten();
+        let control_plane = nodes.filter(|node| node.is_control_plane);
+        let hosts: Vec<_> = control_plane.map(|node| node.host.clone()).collect();
+        let mut servers = self.facts.nodes.iter().map(|node| node.server);
+        if hosts.is_empty() || servers.any(|server| server >= Some(one.version)) {
+            return Ok(PlanPart::default());
+        }
+
+        let change = |host: &str| TrialChange {
+            version: Some(one.version),
+            manifests: outlook.manifests.get(host).cloned().unwrap_or_default(),
+            files: Vec::new(),
+        };
+        let version = format!("v{}", one.version);
+        let id = format!("trial-{version}");
+        trial::plan_trial(self.cx, &hosts, &id, &version, change, self.state)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::upgrade::refusal_tests::{make_kubespray, make_targets};
+    use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+
+    #[test]
+    fn etcd_is_not_upgraded_beside_kubespray() {
+        let cluster = TestCluster::new();
+        let targets = make_targets(make_kubespray());
+        let options = UpgradeOptions {
+            etcd_programs: vec!["/etcd-3.6.5".into()],
+            ..UpgradeOptions::default()
+        };
+
+        let text = PlantedState::new(&cluster.cx).refusal(|state| {
+            let upgrade = ClusterUpgrade {
+                cx: &cluster.cx,
+                state,
+                options: options.clone(),
+                facts: UpgradeFacts::default(),
+                plan: UpgradePlan::default(),
+                targets: targets.clone(),
+                to: ReleaseVersion::default(),
+            };
+            Ok(upgrade.check_etcd_of_kubespray()?)
+        });
+        let expected = "kubespray upgrades etcd itself and could downgrade it again";
+        assert!(text.contains(expected), "{text}");
+    }
+}

@@ -1,0 +1,106 @@
+//! Finds manual edits that `kubeadm upgrade` would undo. It rewrites the control-plane manifests
+//! and the kubelet configuration from its ConfigMaps.
+
+use super::kubernetes_change::UpgradeTarget;
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_facts::configuration::changes::SettingChange;
+use kopsrun_facts::configuration::{advise_keeping, group_by_text};
+use kopsrun_facts::encryption;
+use kopsrun_state::{ClusterState, PlanResult, collect_all};
+use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::hint::{suggest_command, suggest_options};
+use kopsrun_steps::provisioner::NodeProvisioner;
+use serde_json::Value as Json;
+use std::collections::{BTreeMap, BTreeSet};
+
+const MAX_SHOWN: usize = 30;
+/// The message of the only refusal that `apply` may resolve before it upgrades, by making the edits
+/// part of the settings.
+pub(crate) const EDITS_IN_THE_WAY: &str =
+    "kubeadm would undo changes that were made by hand on the nodes";
+
+/// A preview of the files that kubeadm will write.
+#[derive(Default)]
+pub(super) struct KubeadmOutlook {
+    /// Notes for the plan. With `discard`, they list the edits that will be lost.
+    pub(super) notes: Vec<String>,
+    /// The manifests and the kubelet configuration, by host and component.
+    pub(super) manifests: BTreeMap<String, BTreeMap<ComponentKind, Json>>,
+}
+
+/// Compares the files on the nodes with those that kubeadm will write.
+///
+/// # Errors
+/// Without `discard`: a node has edits, or its kubeadm can't render the manifests. With `discard`:
+/// Secrets or tokens depend on an edit.
+pub(super) fn check(
+    targets: &BTreeMap<String, UpgradeTarget>,
+    discard: bool,
+    state: &ClusterState,
+) -> PlanResult<KubeadmOutlook> {
+    let by_kubeadm = |target: &&UpgradeTarget| target.provisioner == NodeProvisioner::Kubeadm;
+    let targets: Vec<_> = targets.values().filter(by_kubeadm).collect();
+    let outlooks = collect_all(targets.iter().map(|target| {
+        let host = state.host(&target.node.host);
+        host.kubeadm_preview(target.node.is_control_plane)
+    }))?;
+    let nodes = || {
+        targets
+            .iter()
+            .map(|target| target.node.host.as_str())
+            .zip(&outlooks)
+    };
+
+    let mut lines = group_by_text(nodes().flat_map(|(host, node)| {
+        let texts = node
+            .unknown
+            .iter()
+            .cloned()
+            .chain(node.edits.iter().map(SettingChange::describe));
+        texts.map(move |text| (host, text))
+    }));
+    if lines.len() > MAX_SHOWN {
+        let more = lines.split_off(MAX_SHOWN).len();
+        lines.push(format!("and {more} more"));
+    }
+
+    let mut edits = outlooks.iter().flat_map(|node| &node.edits);
+    let is_vital = edits.any(|edit| {
+        edit.flag()
+            .is_some_and(|flag| flag == encryption::FLAG || flag == "service-account-issuer")
+    });
+    if !lines.is_empty() && (is_vital || !discard) {
+        lines.extend(advise_keeping(
+            nodes().map(|(host, node)| (host, &*node.edits)),
+        ));
+        let message = EDITS_IN_THE_WAY.to_owned();
+        return Err(OperationError::new(message).hints(lines)
+        .hint(suggest_command("when the inventory has them, they are kept after", "kopsrun apply"))
+        .hint(if is_vital { "without the encryption configuration or a service account issuer, Secrets or tokens would be lost: --discard-edits doesn't drop those".into() } else { suggest_options("to lose them, add", "--discard-edits") })
+        .into());
+    }
+
+    let mut notes: Vec<_> = lines
+        .iter()
+        .map(|line| format!("will be lost on {line}"))
+        .collect();
+    // Added settings are not refused: a setting that was deleted on a node looks the same as one
+    // that was added to the ConfigMap.
+    let added: BTreeSet<_> = outlooks
+        .iter()
+        .flat_map(|node| &node.added)
+        .map(String::as_str)
+        .collect();
+    if !added.is_empty() {
+        let names = added.into_iter().collect::<Vec<_>>().join(", ");
+        notes.push(format!(
+            "kubelets that lack these settings get them from the ConfigMap kubelet-config: {names}"
+        ));
+    }
+
+    let manifests = nodes().map(|(host, node)| (host.to_owned(), node.manifests.clone()));
+    Ok(KubeadmOutlook {
+        notes,
+        manifests: manifests.collect(),
+    })
+}

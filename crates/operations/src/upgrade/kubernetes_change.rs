@@ -1,0 +1,354 @@
+//! The change that `upgrade` applies to each drained node: another Kubernetes version.
+
+use super::plan::{ObservedNode, VersionPlan};
+use super::provisioner::{
+    PackageChoices, SoftwareTarget, UpgradePart, check_parts, kubespray_rollback_refusal, run_part,
+};
+use super::{follow_step, package_sources, programs, route};
+use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::kube::is_ready;
+use kopsrun_facts::connections::RunConnections;
+use kopsrun_facts::node::api;
+use kopsrun_facts::urls::hide_login;
+use kopsrun_state::{ClusterState, PlanResult, collect_all};
+use kopsrun_step_engine::groups;
+use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
+use kopsrun_step_engine::wording::list_some;
+use kopsrun_step_engine::{RunContext, SharedStep};
+use kopsrun_steps::bundle_supply::{BundleSupply, BundleVersion};
+use kopsrun_steps::provisioner::NodeProvisioner;
+use kopsrun_steps::rolling::{
+    self, ChangeResult, NodeChange, RollingContext, RollingTarget, steps,
+};
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The API path of the ConfigMap in which kubeadm stores the cluster's configuration.
+const KUBEADM: &str = "/api/v1/namespaces/kube-system/configmaps/kubeadm-config";
+
+#[derive(Clone)]
+pub(super) struct UpgradeTarget {
+    pub(super) node: RollingTarget,
+    pub(super) before: ReleaseVersion,
+    pub(super) provisioner: NodeProvisioner,
+}
+
+pub(super) struct KubernetesChange {
+    /// The version to install, such as `v1.21.0`.
+    pub(super) version: String,
+    back: bool,
+    keeps_certificates: bool,
+    waves: Vec<Vec<UpgradeTarget>>,
+    /// Workers that skip this version but have kubeadm, which must not skip it.
+    followers: Vec<UpgradeTarget>,
+    bundles: BundleSupply,
+    packages: PackageChoices,
+}
+
+/// The places from which the nodes get one version.
+#[derive(Clone, Default)]
+pub(super) struct VersionSupply {
+    bundles: BundleSupply,
+    /// By host, the repository whose directory for the version is added to its sources.
+    repositories: BTreeMap<String, String>,
+    pub(super) notes: Vec<String>,
+}
+
+impl KubernetesChange {
+    /// Creates the change for one version. `targets` has all nodes of the whole plan, by name.
+    pub(super) fn new(
+        plan: &VersionPlan,
+        targets: &BTreeMap<String, UpgradeTarget>,
+        back: bool,
+    ) -> Self {
+        let version = format!("v{}", plan.version);
+        let target = |node: &ObservedNode| {
+            let mut target = targets.get(&node.name)?.clone();
+            target.node.ready.version.clone_from(&version);
+            target.before = node.kubelet;
+            Some(target)
+        };
+        let waves = plan.waves.iter();
+        let followers = plan.skipping.iter().filter_map(target);
+        Self {
+            waves: waves
+                .map(|wave| wave.iter().filter_map(target).collect())
+                .collect(),
+            followers: followers
+                .filter(|target| target.provisioner == NodeProvisioner::Kubeadm)
+                .collect(),
+            bundles: BundleSupply::default(),
+            packages: PackageChoices::default(),
+            version,
+            back,
+            keeps_certificates: false,
+        }
+    }
+
+    pub(super) fn keep_certificates(self, keeps_certificates: bool) -> Self {
+        Self {
+            keeps_certificates,
+            ..self
+        }
+    }
+
+    /// `skipped_phases` are the phases that `kubeadm upgrade` must skip.
+    pub(super) fn with_supply(self, supply: VersionSupply, skipped_phases: &[String]) -> Self {
+        Self {
+            bundles: supply.bundles,
+            packages: PackageChoices {
+                repositories: supply.repositories,
+                skipped_phases: skipped_phases.to_vec(),
+            },
+            ..self
+        }
+    }
+
+    pub(super) fn targets(&self) -> impl Iterator<Item = &UpgradeTarget> {
+        self.waves.iter().flatten()
+    }
+
+    fn software<'a>(&'a self, rollout: &'a RollingContext, first: bool) -> SoftwareTarget<'a> {
+        SoftwareTarget {
+            cx: &rollout.cx,
+            version: &self.version,
+            first,
+            keeps_certificates: self.keeps_certificates,
+            packages: Some(&self.packages),
+        }
+    }
+
+    fn hosts_by_provisioner(&self) -> BTreeMap<&NodeProvisioner, Vec<&str>> {
+        let mut hosts: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+        for target in self.targets().chain(&self.followers) {
+            hosts
+                .entry(&target.provisioner)
+                .or_default()
+                .push(&target.node.host);
+        }
+        hosts
+    }
+
+    /// Finds the programs, bundles and package sources of this version. Refuses if a node can't get
+    /// it. `is_goal` is false for an intermediate version.
+    pub(super) fn find_supply(
+        &self,
+        cx: &RunContext,
+        is_goal: bool,
+        state: &ClusterState,
+    ) -> PlanResult<VersionSupply> {
+        programs::check(&cx.site, self, is_goal, state)?;
+        let bundles = self.find_bundles(cx, state)?;
+
+        let version = route::parse_version(&self.version)?;
+        let mut hosts = self.list_package_hosts();
+        hosts.retain(|host| bundles.for_host(host).is_none());
+        let repositories = package_sources::choose_repositories(&cx.site, &hosts, version, state)?;
+
+        let mut notes = bundles.notes();
+        if self
+            .targets()
+            .any(|target| target.before.minor != version.minor)
+        {
+            let urls: BTreeSet<_> = repositories.values().map(|url| hide_login(url)).collect();
+            notes.extend(urls.iter().map(|url| {
+                format!(
+                    "the nodes get this package source, with its key, in a file kopsrun-kubernetes-* of their own: {url}/v{}.{}",
+                    version.major, version.minor
+                )
+            }));
+        }
+        Ok(VersionSupply {
+            bundles,
+            repositories,
+            notes,
+        })
+    }
+
+    /// Finds the bundles of this version. All nodes get the images, also those that are not
+    /// selected: kubeadm updates kube-proxy and `CoreDNS` for the whole cluster.
+    fn find_bundles(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<BundleSupply> {
+        let mut hosts: Vec<String> = self
+            .targets()
+            .chain(&self.followers)
+            .map(|target| target.node.host.clone())
+            .collect();
+        if self.targets().any(|target| target.node.is_control_plane) {
+            let nodes = state.nodes()?;
+            let selected: BTreeSet<_> = hosts.iter().collect();
+            let mut others = groups::control_planes_and_workers(&cx.site);
+            others.retain(|host| {
+                !selected.contains(host)
+                    && state.find_node(&cx.site, nodes, host).is_some_and(is_ready)
+            });
+            hosts.extend(others);
+        }
+
+        BundleSupply::find(cx, &hosts, BundleVersion::Required(&self.version), state)
+    }
+
+    /// Checks the step files and hooks, so that a mistake is found before anything is changed.
+    pub(super) fn check_step_files(
+        &self,
+        rollout: &RollingContext,
+        state: &ClusterState,
+    ) -> PlanResult<()> {
+        let mut checks = Vec::new();
+        for (provisioner, hosts) in self.hosts_by_provisioner() {
+            if self.back && matches!(provisioner, NodeProvisioner::Kubespray(_)) {
+                return Err(kubespray_rollback_refusal().into());
+            }
+            checks.push(check_parts(
+                provisioner,
+                hosts[0],
+                self.software(rollout, false),
+                state,
+            ));
+            checks.push(state.check_hooks(&rollout.options.hooks, rollout.command, hosts[0]));
+        }
+        collect_all(checks).map(drop)
+    }
+
+    /// Returns the step that copies the software to all hosts, or `None` if there are no hosts.
+    pub(super) fn stage_step(&self, rollout: &Arc<RollingContext>) -> Option<SharedStep> {
+        (!self.hosts_by_provisioner().is_empty())
+            .then(|| steps::stage::step(rollout, &self.version))
+    }
+
+    /// Returns the steps of the waves, then one step for the workers that skip this version.
+    pub(super) fn steps(&self, rollout: &Arc<RollingContext>) -> Vec<SharedStep> {
+        let mut all = Vec::new();
+        let waves = self.waves.iter();
+        let waves = waves.map(|wave| wave.iter().map(|target| target.node.clone()).collect());
+        for nodes in rollout.options.join_waves(waves) {
+            let title = self.title(&list_some(rolling::names(&nodes)));
+            let what = if nodes.iter().any(|node| node.is_control_plane) {
+                format!("control plane and kubelet to {}", self.version)
+            } else {
+                format!("kubelet to {}", self.version)
+            };
+            all.push(steps::wave::step(rollout, nodes, title, &what));
+        }
+
+        if !self.followers.is_empty() {
+            let hosts = self.followers.iter().map(|target| target.node.host.clone());
+            all.push(follow_step::step(rollout, &self.version, hosts.collect()));
+        }
+        all
+    }
+
+    pub(super) fn title(&self, nodes: &str) -> String {
+        let verb = if self.back { "Roll back" } else { "Upgrade" };
+        format!("{verb} {nodes} to {}", self.version)
+    }
+}
+
+impl NodeChange for KubernetesChange {
+    fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()> {
+        Box::pin(async {
+            let part = if self.back {
+                UpgradePart::StageBack
+            } else {
+                UpgradePart::Stage
+            };
+            self.bundles.copy_packages(&rollout.cx.site).await?;
+            self.bundles.import_images(&rollout.cx.site).await?;
+            for (provisioner, hosts) in self.hosts_by_provisioner() {
+                run_part(
+                    provisioner,
+                    part,
+                    &hosts.join(","),
+                    self.software(rollout, false),
+                )
+                .await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn is_applied<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, bool> {
+        Box::pin(async {
+            if !target.is_control_plane {
+                return Ok(true);
+            }
+            // An API server that can't be asked is not done.
+            let running = api::read_version(&rollout.cx.site, &target.host).await;
+            Ok(running == Ok(ReleaseVersion::parse(&self.version)))
+        })
+    }
+
+    fn apply<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, ()> {
+        Box::pin(async {
+            let part = if self.back {
+                UpgradePart::Back
+            } else {
+                UpgradePart::Swap
+            };
+            let planned = self
+                .targets()
+                .find(|planned| planned.node.host == target.host);
+            let planned = planned.expect("the steps are made from these targets");
+            let provisioner = &planned.provisioner;
+
+            let mut first = false;
+            if target.is_control_plane && *provisioner == NodeProvisioner::Kubeadm {
+                let kube = rollout.cx.kube().await?;
+                let config_map = kube.object(KUBEADM).await?.unwrap_or_default();
+                let config = config_map["data"]["ClusterConfiguration"].as_str();
+                let line = format!("kubernetesVersion: {}", self.version);
+                first = !config.is_some_and(|text| text.lines().any(|l| l.trim() == line));
+            }
+
+            run_part(
+                provisioner,
+                part,
+                &target.host,
+                self.software(rollout, first),
+            )
+            .await
+        })
+    }
+
+    fn list_package_hosts(&self) -> Vec<&str> {
+        self.hosts_by_provisioner()
+            .remove(&NodeProvisioner::Kubeadm)
+            .unwrap_or_default()
+    }
+
+    fn is_rollback(&self) -> bool {
+        self.back
+    }
+
+    fn rollback_hint(&self, hosts: &[&str]) -> Option<OperatorHint> {
+        let host = *hosts.first()?;
+        let first = self.targets().find(|target| target.node.host == host)?;
+        if let NodeProvisioner::Kubespray(_) = first.provisioner {
+            return Some(
+                suggest_command(
+                    "kubespray can't roll back; if the node can't be repaired",
+                    "kopsrun replace-node",
+                )
+                .value(&host),
+            );
+        }
+
+        let before = format!("v{}", first.before);
+        // After an earlier attempt the node may already report the new version. Then the old
+        // version is unknown.
+        (!self.back && before != self.version).then(|| {
+            suggest_command("to roll back", "kopsrun upgrade --back --to")
+                .value(&before)
+                .words("--limit")
+                .value(&hosts.join(","))
+        })
+    }
+}

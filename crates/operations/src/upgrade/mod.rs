@@ -1,0 +1,157 @@
+//! `upgrade`: changes the Kubernetes version node by node, while the workloads keep running.
+//!
+//! The order is that of the strictest tools. First the software is copied to all machines. Then
+//! come the control-plane nodes, one at a time and the one with the etcd leader last, then one
+//! worker as a canary, then the other workers as the budgets allow. Each node must be healthy
+//! before the next one is taken out of service, and the first failure ends the run. An upgrade
+//! across several minor versions repeats this for each of them.
+
+mod add_ons;
+mod check_requirements;
+mod collect_facts;
+mod decide;
+mod follow_step;
+mod hand_edits;
+mod kubernetes_change;
+mod package_sources;
+mod plan;
+mod programs;
+mod provisioner;
+#[cfg(test)]
+mod refusal_tests;
+mod route;
+mod version_skew;
+#[cfg(test)]
+mod whole_plan_tests;
+
+pub(crate) use hand_edits::EDITS_IN_THE_WAY;
+pub use plan::{ObservedNode, UpgradeFacts, UpgradePlan, VersionPlan, plan};
+pub use version_skew::is_supported_skew;
+
+use crate::Operation;
+use crate::upgrade_etcd::{EtcdUpgradeFindings, EtcdUpgradeOptions};
+use kopsrun_cluster::ReleaseVersion;
+use kopsrun_facts::connections::RunConnections;
+use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_step_engine::report::{OperationReport, OperationStop};
+use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd, groups};
+use kopsrun_steps::rolling::{self, RollingContext, RollingOptions, steps};
+use kopsrun_steps::{change_settings, lock_cluster};
+use kubernetes_change::KubernetesChange;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// The name of the command in run records.
+pub const COMMAND: &str = "upgrade";
+
+/// Options of `upgrade`. They are stored in the run record for `resume`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UpgradeOptions {
+    /// `1.21.0`, or `1.21` for its newest patch release, with or without a `v`.
+    pub to: String,
+    /// One release of each intermediate minor version.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub via: Vec<String>,
+    /// Directories with etcd releases, as for `etcd upgrade`. etcd is upgraded to the newest of
+    /// them, before Kubernetes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub etcd_programs: Vec<PathBuf>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub etcd_images: Vec<String>,
+    /// Roll back to the programs that the nodes had before.
+    pub back: bool,
+    /// Allow kubeadm to undo changes that were made manually on the nodes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub discard_edits: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub without_trial: bool,
+    #[serde(flatten)]
+    pub rolling: RollingOptions,
+}
+
+impl UpgradeOptions {
+    fn etcd_options(&self) -> EtcdUpgradeOptions {
+        EtcdUpgradeOptions {
+            programs: self.etcd_programs.clone(),
+            images: self.etcd_images.clone(),
+            ready_timeout: self.rolling.ready_timeout,
+            ..EtcdUpgradeOptions::default()
+        }
+    }
+}
+
+pub(crate) struct UpgradeFindings {
+    notes: Vec<String>,
+    /// One trial start for each version that the control plane gets.
+    trials: PlanPart,
+    etcd: Option<EtcdUpgradeFindings>,
+    /// One entry for each version on the upgrade path. Never empty.
+    rolls: Vec<(Arc<KubernetesChange>, Arc<RollingContext>)>,
+    to: ReleaseVersion,
+    /// The number of nodes as text, such as "3 nodes".
+    nodes: String,
+}
+
+impl Operation for UpgradeOptions {
+    type Facts = UpgradeFindings;
+
+    fn refuses_new_machines(&self, _: &RunContext) -> bool {
+        true
+    }
+
+    fn list_hosts(&self) -> Option<Vec<String>> {
+        Some(self.rolling.hosts.clone())
+    }
+
+    fn command(&self) -> &'static str {
+        COMMAND
+    }
+
+    async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        let nodes = groups::control_planes_and_workers(&cx.site);
+        let mut hosts = self.rolling.hosts.clone();
+        hosts.retain(|host| nodes.contains(host));
+        change_settings::wait_for_reverts(cx, &hosts).await?;
+
+        // An unreachable API explains more than a failure of the lock would.
+        cx.kube().await?;
+        lock_cluster(cx).await
+    }
+
+    fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
+        decide::decide(cx, self, state)
+    }
+
+    fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
+        let (goal, last) = &facts.rolls[facts.rolls.len() - 1];
+
+        // All versions are staged first, so that missing software is found before any change.
+        let mut part = PlanPart::from_notes(facts.notes.clone());
+        for (change, roll) in &facts.rolls {
+            part = part.ends_with(change.stage_step(roll));
+        }
+        part = part.followed_by(facts.trials.clone());
+
+        if let Some(etcd) = &facts.etcd {
+            let gate = etcd.disturbs().then(|| steps::gate::step(last));
+            part = part.ends_with(gate).followed_by(etcd.plan_part());
+        }
+
+        for (change, roll) in &facts.rolls {
+            part = part.followed_by(PlanPart::from_steps(change.steps(roll)));
+        }
+        Ok(OperationPlan::new(goal.title(&facts.nodes), part))
+    }
+
+    async fn report(
+        &self,
+        cx: &RunContext,
+        facts: &Self::Facts,
+        ended: StepsEnd,
+    ) -> Result<OperationReport, OperationStop> {
+        let done = format!("v{} runs on {}, all healthy", facts.to, facts.nodes);
+        Ok(ended.into_report(cx, OperationReport::done(done), rolling::UNDONE))
+    }
+}

@@ -1,0 +1,274 @@
+//! Builds the overview from the state of the cluster. No I/O.
+
+use super::{
+    BackupOverview, ClusterOverview, ExpiringCertificate, KubernetesOverview, NodeLine,
+    RunningOperation, problems,
+};
+use kopsrun_cluster::kube::{Node, cordoned_by, kubelet_version, labels, ready, taints};
+use kopsrun_facts::api_route::{self, NodeRoute};
+use kopsrun_facts::backup_catalog::ListedSet;
+use kopsrun_facts::certs::list_certs::{
+    CertificateLine, CertificateListing, CertificateState, EXPIRY_WARNING_PERIOD, ExpiryLimits,
+};
+use kopsrun_facts::node;
+use kopsrun_facts::open_runs::OpenRun;
+use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::groups;
+use kopsrun_steps::create::{ClusterPresence, find_cluster};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Returns the overview, and every certificate that was read. It leaves out the `workers` that
+/// take longer than `worker_limit`.
+///
+/// All facts that may wait for a dead host are asked for in the first round. Each part that can't
+/// be read becomes a finding.
+pub(crate) fn build_overview(
+    site: &ClusterSite,
+    workers: &[String],
+    worker_limit: Option<Duration>,
+    state: &ClusterState,
+) -> PlanResult<(ClusterOverview, CertificateListing)> {
+    let etcd = state.etcd_status().attempt();
+    let kubernetes = describe_kubernetes(site, state).attempt();
+    let certificates = list_certificates(site, workers, worker_limit, state);
+    let is_rotating = state.is_rotation_under_way();
+    let backup = find_newest_backup(state).attempt();
+    let unreadable = list_unreadable_backups(state);
+    let runs = state.open_runs();
+
+    let etcd = etcd?;
+    let kubernetes = kubernetes?;
+    let (listing, workers_not_read) = certificates?;
+    let is_rotating = is_rotating?;
+    let jobs = state.scheduled_jobs().attempt()?.unwrap_or_default();
+
+    // The disks are checked only if neither etcd nor Kubernetes has answered.
+    let has_no_cluster =
+        etcd.is_err() && kubernetes.is_err() && are_machines_empty(site, &listing, state)?;
+    let mut findings = if has_no_cluster {
+        vec![problems::describe_no_cluster()]
+    } else {
+        problems::list_unread_parts(
+            site,
+            &listing,
+            kubernetes.as_ref().err(),
+            etcd.as_ref().err(),
+        )
+    };
+    findings.extend(kubernetes.iter().flat_map(problems::check_kubernetes));
+    findings.extend(problems::check_certificates(&listing, is_rotating));
+    findings.extend(etcd.iter().flat_map(problems::check_etcd));
+    findings.extend(problems::check_backups(&unreadable?, jobs));
+
+    let soon = |line: &&CertificateLine| line.is_relied_on() && line.state > CertificateState::Fine;
+    let overview = ClusterOverview {
+        has_no_cluster,
+        is_unidentified: matches!(state.expected_cluster().attempt()?, Ok(None)),
+        certificate: find_first_expiring(&listing),
+        certificates_soon: listing.certificates.iter().filter(soon).count(),
+        workers_not_read,
+        is_rotating,
+        kubernetes: kubernetes.ok(),
+        etcd: etcd.ok(),
+        backup: backup?.unwrap_or_default(),
+        jobs: jobs.to_vec(),
+        runs: runs?.iter().map(describe_run).collect(),
+        findings,
+    };
+    Ok((overview, listing))
+}
+
+/// Returns lines that describe how nodes reach the API server. Slow hosts are left out.
+pub(super) fn describe_routes(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<String>> {
+    let hosts = api_route::sample_hosts(site, api_route::SAMPLE_COUNT);
+    Ok(api_route::summarize_routes(
+        site,
+        &list_routes(&hosts, state)?,
+    ))
+}
+
+/// Returns the routes of those `hosts` that can be read. Other checks report the others.
+pub(crate) fn list_routes(
+    hosts: &BTreeSet<String>,
+    state: &ClusterState,
+) -> PlanResult<Vec<NodeRoute>> {
+    let routes = collect_all(hosts.iter().map(|host| state.host(host).route().attempt()))?;
+    Ok(routes.into_iter().flatten().cloned().collect())
+}
+
+/// Returns the certificates of servers and `workers`, and the number of workers that gave none.
+/// Only servers are listed as unread: the state of a worker's node says enough.
+fn list_certificates(
+    site: &ClusterSite,
+    workers: &[String],
+    worker_limit: Option<Duration>,
+    state: &ClusterState,
+) -> PlanResult<(CertificateListing, usize)> {
+    let limits = ExpiryLimits::warn_within(EXPIRY_WARNING_PERIOD);
+    let of_servers = state.certificate_listing(site, &groups::servers(site), &[], limits, None);
+    let of_workers = state.certificate_listing(site, workers, &[], limits, worker_limit)?;
+    let mut listing = of_servers?;
+
+    let mut not_read: BTreeSet<&String> = of_workers.unread.iter().map(|(host, _)| host).collect();
+    for line in &of_workers.certificates {
+        not_read.remove(&line.node);
+    }
+    let workers_not_read = not_read.len();
+
+    listing.certificates.extend(of_workers.certificates);
+    listing.sort();
+    Ok((listing, workers_not_read))
+}
+
+/// Returns the certificate in use that expires first, if any. `listing` must be sorted.
+fn find_first_expiring(listing: &CertificateListing) -> Option<ExpiringCertificate> {
+    let mut lines = listing.certificates.iter();
+    let line = lines.find(|line| line.is_relied_on())?;
+    Some(ExpiringCertificate {
+        node: line.node.clone(),
+        place: line.found.place.clone(),
+        days: line.days,
+    })
+}
+
+/// Returns true if every machine was read, and no cluster has been created on them.
+fn are_machines_empty(
+    site: &ClusterSite,
+    listing: &CertificateListing,
+    state: &ClusterState,
+) -> PlanResult<bool> {
+    let mut lines = listing.certificates.iter();
+    Ok(listing.unread.is_empty()
+        && !lines.any(CertificateLine::is_relied_on)
+        && site.kubeconfig.is_none()
+        && !groups::control_plane_hosts(site).is_empty()
+        && find_cluster(site, state).attempt()? == Ok(ClusterPresence::Absent))
+}
+
+fn describe_kubernetes(site: &ClusterSite, state: &ClusterState) -> PlanResult<KubernetesOverview> {
+    let nodes = state.nodes();
+    // The rest of the overview is useful even without the Leases.
+    let stalled = state.stalled_controllers_now().attempt();
+    let server = state.answering_server()?;
+    let stalled = stalled?;
+
+    let roles = InventoryRoles::new(site);
+    let describe_node = |node: &Node| {
+        let address = node::addresses(node).use_for_display().next();
+        NodeLine {
+            name: node::name(node).to_owned(),
+            ready: ready(node).to_owned(),
+            roles: roles.list_roles(node),
+            version: kubelet_version(node).use_for_display().to_owned(),
+            address: address.unwrap_or_default().to_owned(),
+            cordoned: cordoned_by(node),
+            taints: taints(node),
+        }
+    };
+
+    Ok(KubernetesOverview {
+        version: server.version.clone(),
+        through: server.through.clone(),
+        nodes: nodes?.iter().map(describe_node).collect(),
+        leases_unread: stalled.as_ref().err().map(|why| why.message.clone()),
+        stalled: stalled.unwrap_or_default().to_vec(),
+    })
+}
+
+/// The hosts of the groups that give a role.
+struct InventoryRoles<'a> {
+    site: &'a ClusterSite,
+    control_plane: Vec<String>,
+    members: Vec<String>,
+    workers: Vec<String>,
+}
+
+impl<'a> InventoryRoles<'a> {
+    fn new(site: &'a ClusterSite) -> Self {
+        Self {
+            site,
+            control_plane: groups::control_plane_hosts(site),
+            members: groups::etcd_hosts(site),
+            workers: groups::workers(site),
+        }
+    }
+
+    /// Returns the roles from the node's labels, such as `node-role.kubernetes.io/control-plane`,
+    /// and those that the inventory adds.
+    fn list_roles(&self, node: &Node) -> Vec<String> {
+        let is_among = |hosts: &[String]| {
+            let only = std::slice::from_ref(node);
+            let mut hosts = hosts.iter();
+            hosts.any(|host| node::find(self.site, only, host).is_some())
+        };
+        let keys = labels(node).use_for_display().keys();
+        let mut roles: Vec<&str> = keys
+            .filter_map(|key| key.strip_prefix("node-role.kubernetes.io/"))
+            .collect();
+
+        let has_label = roles.contains(&"control-plane") || roles.contains(&"master");
+        if !has_label && is_among(&self.control_plane) {
+            roles.push("control-plane");
+        }
+        if is_among(&self.members) {
+            // The role `etcd` alone would suggest a node that takes no pods.
+            if roles.is_empty() && is_among(&self.workers) {
+                roles.push("worker");
+            }
+            if !roles.contains(&"etcd") {
+                roles.push("etcd");
+            }
+        }
+        roles.into_iter().map(str::to_owned).collect()
+    }
+}
+
+/// Returns the newest backups of the cluster on the controller, or `None` if there are none.
+fn find_newest_backup(state: &ClusterState) -> PlanResult<Option<BackupOverview>> {
+    let catalog = state.controller_sets();
+    let Some(cluster) = state.expected_cluster()? else {
+        return Ok(None);
+    };
+    Ok(summarize_sets(&catalog?.list_sets_of(Some(cluster))))
+}
+
+/// Summarises `sets`, which are ordered from oldest to newest. Returns `None` if there are none.
+fn summarize_sets(sets: &[&ListedSet]) -> Option<BackupOverview> {
+    let newest = sets.last()?;
+    let verified = sets.iter().rfind(|set| set.verification.is_some());
+    let recoveries = sets
+        .iter()
+        .filter_map(|set| set.verification.as_ref()?.recovery);
+    Some(BackupOverview {
+        newest: newest.name.clone(),
+        taken: newest.taken,
+        verified: verified.map(|set| set.name.clone()),
+        verified_taken: verified.map(|set| set.taken),
+        etcd_only: verified.is_some_and(|set| set.lacks_api_check),
+        recovery: recoveries.max_by_key(|time| time.at),
+    })
+}
+
+/// Returns a sentence if the backup sets can't be read, and one if the scheduled jobs can't.
+pub(crate) fn list_unreadable_backups(state: &ClusterState) -> PlanResult<Vec<String>> {
+    let jobs = state.scheduled_jobs().attempt();
+    let mut unreadable = Vec::new();
+    if let Err(why) = find_newest_backup(state).attempt()? {
+        unreadable.push(format!("the backup sets can't be read: {why}"));
+    }
+    if let Err(why) = jobs? {
+        unreadable.push(format!("the scheduled jobs can't be read: {why}"));
+    }
+    Ok(unreadable)
+}
+
+fn describe_run(run: &OpenRun) -> RunningOperation {
+    RunningOperation {
+        id: run.id.clone(),
+        command: run.command_line.as_ref().unwrap_or(&run.command).clone(),
+        by: run.by.as_deref().unwrap_or("an operator").to_owned(),
+        waits: run.waits,
+    }
+}

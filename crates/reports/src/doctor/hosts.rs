@@ -1,0 +1,98 @@
+//! Checks each host by itself, and finds the hosts on which further checks can run.
+
+use super::{DoctorFinding, FindingCheck, layout, machine};
+use indexmap::IndexSet;
+use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
+use kopsrun_facts::etcd::events;
+use kopsrun_facts::machine_readings::{AccessStage, MachineReadings};
+use kopsrun_state::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
+use kopsrun_step_engine::cluster_site::ClusterSite;
+
+/// The result of [`check_hosts`]. Its hosts are in the order of the inventory.
+#[derive(Default)]
+pub(super) struct HostFindings {
+    pub(super) findings: Vec<DoctorFinding>,
+    /// The hosts on which tasks run.
+    pub(super) reachable: Vec<String>,
+    /// The hosts on which tasks run as root. On the others every further check would fail, for the
+    /// reason that is reported already.
+    pub(super) with_root: IndexSet<String>,
+    /// True if a host has a member of the etcd for events.
+    pub(super) has_events_etcd: bool,
+}
+
+impl HostFindings {
+    pub(super) fn has_root(&self, host: &str) -> bool {
+        self.with_root.contains(host)
+    }
+}
+
+/// The result of the checks of one host.
+#[derive(Default)]
+struct SingleHostFindings<'a> {
+    findings: Vec<DoctorFinding>,
+    /// `None` if no task runs on the host.
+    readings: Option<&'a MachineReadings>,
+    has_events_member: bool,
+}
+
+pub(super) fn check_hosts(site: &ClusterSite, state: &ClusterState) -> PlanResult<HostFindings> {
+    let hosts = site.inventory.hosts();
+    let checked = collect_all(hosts.iter().map(|host| check_host(state.host(host))))?;
+
+    let mut all = HostFindings::default();
+    let mut machines = Vec::new();
+    for (host, checked) in hosts.iter().zip(checked) {
+        all.findings.extend(checked.findings);
+        all.has_events_etcd |= checked.has_events_member;
+        let Some(readings) = checked.readings else {
+            continue;
+        };
+
+        all.reachable.push(host.to_string());
+        if readings.root {
+            all.with_root.insert(host.to_string());
+        }
+        machines.push((&**host, readings));
+    }
+    all.findings.extend(machine::compare_machines(&machines));
+    Ok(all)
+}
+
+fn check_host(host: ClusterHost<'_>) -> PlanResult<SingleHostFindings<'_>> {
+    let fail = |check: FindingCheck, why| SingleHostFindings {
+        findings: vec![check.fail_host(host.name, why)],
+        ..SingleHostFindings::default()
+    };
+    if let Some(fault) = host.access_fault()? {
+        let check = match fault.stage {
+            AccessStage::Inventory => FindingCheck::Inventory,
+            AccessStage::Login => FindingCheck::Ssh,
+            AccessStage::Escalation => FindingCheck::Root,
+        };
+        return Ok(fail(check, fault.why.clone()));
+    }
+
+    let instances = host.etcd_instances(EtcdClusterKind::Main).attempt();
+    let readings = match host.readings().attempt()? {
+        Ok(readings) => readings,
+        Err(why) => return Ok(fail(FindingCheck::Ssh, why)),
+    };
+    let instances = instances?;
+    let has_events_member = instances
+        .as_ref()
+        .is_ok_and(|instances| events::find_member(instances).is_some());
+
+    let mut findings = match instances {
+        // Without root, the components can't be recognised.
+        _ if !readings.root => Vec::new(),
+        Ok(instances) => layout::check_layout(host.name, instances),
+        Err(why) => vec![FindingCheck::Layout.fail_host(host.name, why)],
+    };
+    findings.extend(machine::check_machine(host.name, readings));
+    Ok(SingleHostFindings {
+        findings,
+        readings: Some(readings),
+        has_events_member,
+    })
+}

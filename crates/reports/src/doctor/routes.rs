@@ -1,0 +1,127 @@
+//! Checks the API servers, and the routes by which the nodes reach them.
+
+use super::FindingSeverity::{Bad, Warning};
+use super::{ClusterCheckup, DoctorFinding, FindingCheck};
+use crate::cluster_status::overview::list_routes;
+use kopsrun_facts::api_route::{NodeRoute, VirtualIpHolders};
+use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::groups;
+use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_steps::update_apiservers;
+
+pub(super) struct RouteSurvey {
+    /// The routes of the nodes that could be read.
+    routes: Vec<NodeRoute>,
+    /// The hosts whose API server was ready at the first probe.
+    serving: Vec<String>,
+}
+
+impl RouteSurvey {
+    pub(super) fn from_state(site: &ClusterSite, state: &ClusterState) -> PlanResult<Self> {
+        let routes = list_routes(&groups::control_planes_and_workers(site), state);
+        let hosts = groups::control_plane_hosts(site);
+        let serving = collect_all(hosts.iter().map(|host| {
+            let is_ready = state.host(host).is_api_server_ready()?;
+            Ok(is_ready.then(|| host.clone()))
+        }))?;
+        Ok(Self {
+            routes: routes?,
+            serving: serving.into_iter().flatten().collect(),
+        })
+    }
+}
+
+impl ClusterCheckup<'_> {
+    /// Checks the route from each node to the API servers, and the holders of a virtual IP.
+    pub(super) fn check_routes(&self, survey: &RouteSurvey) -> PlanResult<Vec<DoctorFinding>> {
+        let routes = survey.routes.iter();
+        let checked = collect_all(routes.map(|route| self.check_route(route, &survey.serving)))?;
+        let mut findings: Vec<_> = checked.into_iter().flatten().collect();
+
+        if let Some(holders) = VirtualIpHolders::count(self.site, &survey.routes) {
+            findings.extend(holders.unable.iter().map(|host| {
+                let message = format!("neither keepalived nor kube-vip runs here; {holders}");
+                FindingCheck::Route
+                    .on_host(host, Warning, message)
+                    .advise("set it up as on the other control-plane nodes, or start it: systemctl enable --now keepalived")
+            }));
+        }
+        Ok(findings)
+    }
+
+    /// Checks that a node's kubelet reaches an API server, and that its load balancer agrees with
+    /// the API servers in `serving`. Returns `None` if nothing is wrong.
+    fn check_route(
+        &self,
+        route: &NodeRoute,
+        serving: &[String],
+    ) -> PlanResult<Option<DoctorFinding>> {
+        let Some((address, port)) = &route.kubelet else {
+            return Ok(None);
+        };
+        let host = &route.host;
+        if !self.state.host(host).has_working_route()? {
+            let message = format!(
+                "no API server is ready at the address that the kubelet uses: {address}, port {port}"
+            );
+            let advice = suggest_command(
+                "if a control-plane node is lost",
+                "kopsrun replace-node NODE",
+            )
+            .followed_by(format!(
+                "otherwise check the network and `server:` in {}",
+                route.kubeconfig
+            ));
+            let finding = FindingCheck::Route.on_host(host, Bad, message);
+            return Ok(Some(finding.advise(advice)));
+        }
+
+        Ok(route.balancer_problem(self.site, serving).map(|message| {
+            FindingCheck::Route.on_host(host, Warning, message).advise(
+                "correct the `server` lines of nginx or haproxy on the node, then reload it",
+            )
+        }))
+    }
+
+    /// Returns a finding for each API server that is not ready at a second probe. The first one ran
+    /// together with all other checks of that host, and an API server gives etcd only two seconds.
+    pub(super) fn check_api_servers(&self, survey: &RouteSurvey) -> PlanResult<Vec<DoctorFinding>> {
+        let mut doubted = groups::control_plane_hosts(self.site);
+        doubted.retain(|host| self.hosts.has_root(host) && !survey.serving.contains(host));
+
+        let findings = collect_all(doubted.iter().map(|host| {
+            let why = self.state.host(host).why_api_server_unready()?;
+            Ok(why.map(|why| {
+                let message = format!("its API server isn't ready: {}", why.replace('\n', " "));
+                FindingCheck::Api
+                    .on_host(host, Bad, message)
+                    .advise("read its log on the host: journalctl -u kube-apiserver; for a static pod: crictl logs")
+            }))
+        }))?;
+        Ok(findings.into_iter().flatten().collect())
+    }
+
+    /// Finds the API servers that run with an outdated list of etcd members.
+    pub(super) fn check_etcd_servers(&self) -> PlanResult<Vec<DoctorFinding>> {
+        let Some(etcd) = self.overview.etcd.as_ref().filter(|etcd| !etcd.view.stale) else {
+            return Ok(Vec::new());
+        };
+        let mut hosts = groups::control_plane_hosts(self.site);
+        hosts.retain(|host| self.hosts.has_root(host));
+
+        let findings = collect_all(hosts.iter().map(|host| {
+            let is_outdated =
+                update_apiservers::is_outdated(self.site, &etcd.view, self.state.host(host));
+            // A machine that can't be read has a bad finding about its layout already.
+            Ok((is_outdated.attempt()? == Ok(true)).then(|| {
+                let message =
+                    "--etcd-servers of its API server differs from the list of etcd members";
+                FindingCheck::Api
+                    .on_host(host, Warning, message)
+                    .advise(suggest_command("update it", "kopsrun recover"))
+            }))
+        }))?;
+        Ok(findings.into_iter().flatten().collect())
+    }
+}

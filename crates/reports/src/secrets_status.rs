@@ -1,0 +1,151 @@
+//! `secrets status`: the keys that encrypt the values in etcd, and the keys of each API server.
+
+use indexmap::IndexSet;
+use kopsrun_facts::configuration::group_by_text;
+use kopsrun_facts::encryption::{NodeEncryption, REGISTRY, SECRETS, ValueCount, describe_key};
+use kopsrun_facts::encryption_faults;
+use kopsrun_state::{ClusterState, PlanResult, StateReader};
+use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::groups;
+use kopsrun_step_engine::wording::count_of;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct StoredValues {
+    pub resource: String,
+    /// `provider:name`, or `plain text`.
+    pub key: String,
+    pub values: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct ApiServerKeys {
+    pub host: String,
+    /// The keys in its encryption configuration. The first one encrypts new values.
+    pub keys: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct SecretsStatus {
+    pub stored: Vec<StoredValues>,
+    pub api_servers: Vec<ApiServerKeys>,
+    /// Problems, each with its remedy. Empty if all Secrets are encrypted with the one key with
+    /// which all API servers write.
+    pub problems: Vec<String>,
+}
+
+/// Counts the values in etcd by resource and key. Reads all values, but keeps none of them.
+///
+/// # Errors
+/// etcd or a control-plane node can't be read.
+pub async fn read_status(site: &ClusterSite) -> Result<SecretsStatus, OperationError> {
+    let mut reader = StateReader::without_run(site);
+    Ok(reader.decide(|state| build_status(site, state)).await?)
+}
+
+fn build_status(site: &ClusterSite, state: &ClusterState) -> PlanResult<SecretsStatus> {
+    let hosts = groups::control_plane_hosts(site);
+    // The scan of all values is slow, so it begins only when all nodes have been read.
+    let nodes = state.encryption_of(&hosts)?;
+    let counts = state.stored_values(REGISTRY)?;
+    let is_unfinished = state.is_rotation_unfinished(&nodes)?;
+
+    let mut found = SecretsStatus {
+        stored: select_values(counts, &nodes),
+        api_servers: nodes.iter().copied().map(list_keys).collect(),
+        problems: Vec::new(),
+    };
+    let disagreement = encryption_faults::check_nodes(&nodes).err();
+    found.problems.extend(disagreement.map(|why| why.to_line()));
+    let faults = encryption_faults::list_file_faults(&nodes);
+    found.problems.extend(group_by_text(
+        faults.iter().map(|(host, text)| (&**host, text.clone())),
+    ));
+    found.problems.extend(found.list_problems(is_unfinished));
+    Ok(found)
+}
+
+/// Returns the counts of Secrets, and of other values that are encrypted or are meant to be.
+fn select_values(counts: &[ValueCount], nodes: &[&NodeEncryption]) -> Vec<StoredValues> {
+    let files = nodes.iter().flat_map(|node| &node.file);
+    let entries = files.flat_map(|file| file.content.meant_entries());
+    let meant: Vec<_> = entries.flat_map(|entry| &entry.resources).collect();
+
+    let mut selected = BTreeMap::<_, u64>::new();
+    for count in counts {
+        if count.key.is_some() || count.resource == SECRETS || meant.contains(&&count.resource) {
+            let key = describe_key(count.key.as_ref());
+            *selected.entry((count.resource.clone(), key)).or_default() += count.values;
+        }
+    }
+
+    let rows = selected.into_iter();
+    rows.map(|((resource, key), values)| StoredValues {
+        resource,
+        key,
+        values,
+    })
+    .collect()
+}
+
+fn list_keys(node: &NodeEncryption) -> ApiServerKeys {
+    let files = node.file.iter();
+    let entries = files.flat_map(|file| file.content.meant_entries());
+    let mut keys: IndexSet<String> = entries
+        .flat_map(|entry| &entry.keys)
+        .map(|key| describe_key(Some(&key.id())))
+        .collect();
+    if keys.is_empty() {
+        keys.insert(describe_key(None));
+    }
+    ApiServerKeys {
+        host: node.host.clone(),
+        keys: keys.into_iter().collect(),
+    }
+}
+
+impl SecretsStatus {
+    fn list_problems(&self, is_unfinished: bool) -> Vec<String> {
+        let mut problems = Vec::new();
+        for server in &self.api_servers {
+            for StoredValues {
+                resource,
+                key,
+                values,
+            } in self
+                .stored
+                .iter()
+                .filter(|one| !server.keys.contains(&one.key))
+            {
+                problems.push(format!(
+                    "{} can't read {} of {resource}: it lacks {key}; add that key from another node or a backup set before its next restart",
+                    server.host,
+                    count_of(values, "value")
+                ));
+            }
+        }
+
+        let writers: IndexSet<&String> = self
+            .api_servers
+            .iter()
+            .map(|server| &server.keys[0])
+            .collect();
+        let plain = describe_key(None);
+        let is_stale = |one: &StoredValues| one.resource == SECRETS && !writers.contains(&one.key);
+        if is_unfinished || writers.len() > 1 {
+            problems.push(
+                "a rotation is not finished; to finish it: kopsrun secrets rotate".to_owned(),
+            );
+        } else if writers.contains(&plain) {
+            problems.push("Secrets are not encrypted; set `kube_encrypt_secret_data: true` in the inventory, then: kopsrun apply".to_owned());
+        } else if self.stored.iter().any(is_stale) {
+            problems.push(
+                "some Secrets have an old key or none; to write them again: kopsrun secrets rotate"
+                    .to_owned(),
+            );
+        }
+        problems
+    }
+}

@@ -1,0 +1,132 @@
+//! The facts about backup sets.
+
+use super::{ClusterState, PlanResult};
+use kopsrun_backup::snapshot::objects::count_encrypted;
+use kopsrun_backup::{ArchivedHost, BackupSet, PlainFile, ProviderKey, SetListing};
+use kopsrun_facts::backup_catalog::SetCatalog;
+use kopsrun_facts::encryption::EncryptionFile;
+use kopsrun_facts::etcd::etcd_service::EtcdService;
+use kopsrun_facts::recent_backup;
+use kopsrun_step_engine::OperationError;
+use kopsrun_tools::backup::{backup_locations, read_set_encryption, snapshot};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl ClusterState {
+    /// Returns the backup sets on the controller.
+    pub fn controller_sets(&self) -> PlanResult<&SetCatalog> {
+        self.observe(&["backup_sets", "controller"], async |reader| {
+            SetCatalog::read_controller(&reader.site.backups)
+        })
+    }
+
+    /// Returns the backup sets on the controller and in the stores.
+    pub(crate) fn all_sets(&self) -> PlanResult<&SetCatalog> {
+        self.observe(&["backup_sets", "all"], async |reader| {
+            SetCatalog::read_all(&reader.site.places()).await
+        })
+    }
+
+    /// Returns the name of a verified backup set of this cluster that is not older than `limit`,
+    /// or refuses.
+    pub fn require_recent_backup(&self, limit: Duration) -> PlanResult<String> {
+        let on_controller = self.controller_sets();
+        let cluster = self.expected_cluster()?;
+        let find_recent = |catalog: &SetCatalog| -> Result<String, OperationError> {
+            recent_backup::require_recent(catalog, cluster, limit, self.now())
+        };
+
+        // A store that is slow or down must not delay an operation that doesn't need it.
+        if let Ok(set) = find_recent(on_controller?) {
+            return Ok(set);
+        }
+        Ok(find_recent(self.all_sets()?)?)
+    }
+
+    /// Returns the backup set of this name, or refuses if there is none. A set that is only in a
+    /// store is downloaded to the controller.
+    pub fn backup_set(&self, name: &str) -> PlanResult<&BackupSet> {
+        let wanted = name.to_owned();
+        let set = self.observe_secret(&["backup_set", name], async move |reader| {
+            backup_locations::find_set(&reader.site.places(), &wanted, reader.require_run()?).await
+        })?;
+        let set = set.as_ref();
+        Ok(set.ok_or_else(|| backup_locations::describe_missing_set(name))?)
+    }
+}
+
+/// The facts that a restore of etcd takes from a set.
+impl ClusterState {
+    /// Returns the set of this name, or `None` if it is not on the controller. Downloads nothing.
+    /// The recorded [`Self::controller_sets`] has only a summary of each set.
+    pub fn controller_set(&self, name: &str) -> PlanResult<Option<&BackupSet>> {
+        let wanted = name.to_owned();
+        self.observe_secret(&["controller_set", name], async move |reader| {
+            let SetListing { sets, damaged } = kopsrun_backup::list(&reader.site.backups)?;
+            if let Some((_, error)) = damaged.iter().find(|(set, _)| *set == wanted) {
+                return Err(OperationError::new(format!(
+                    "{wanted} can't be restored: {error}"
+                )));
+            }
+            Ok(sets.into_iter().find(|set| set.manifest.set == wanted))
+        })
+        .map(Option::as_ref)
+    }
+
+    /// Returns the decrypted snapshot of the set. It can be read only if every file of the set
+    /// matches the manifest.
+    pub fn verified_snapshot(&self, set: &BackupSet) -> PlanResult<&Arc<PlainFile>> {
+        let key = ["verified_snapshot", &set.manifest.set];
+        let set = set.clone();
+        self.observe_secret(&key, async move |reader| {
+            let keys = reader.site.backup_keys.clone();
+            let opened =
+                tokio::task::spawn_blocking(move || snapshot::verify_and_open(&set, &keys));
+            let opened = opened
+                .await
+                .map_err(|why| OperationError::new(why.to_string()))?;
+            Ok(Arc::new(opened?))
+        })
+    }
+
+    /// Returns the number of objects in the snapshot that are encrypted with each key.
+    pub fn snapshot_keys(&self, set: &BackupSet) -> PlanResult<&BTreeMap<ProviderKey, u64>> {
+        let file = Arc::clone(self.verified_snapshot(set)?);
+        self.observe_secret(&["snapshot_keys", &set.manifest.set], async move |_| {
+            count_encrypted(file.path()).map_err(|why| OperationError::new(why.to_string()))
+        })
+    }
+
+    /// Returns the encryption configuration in the set, or `None` if it has no valid one.
+    pub fn archived_encryption(&self, set: &BackupSet) -> PlanResult<Option<&EncryptionFile>> {
+        let key = ["archived_encryption", &set.manifest.set];
+        let set = set.clone();
+        self.observe_secret(&key, async move |reader| {
+            let text = read_set_encryption(&reader.site, &set).await?;
+            Ok(text.and_then(|text| EncryptionFile::parse(text.expose())))
+        })
+        .map(Option::as_ref)
+    }
+
+    /// Returns the etcd service that the host had when the set was taken. Returns `None` if the set
+    /// doesn't have the host as an etcd member.
+    pub fn archived_etcd_service(
+        &self,
+        set: &BackupSet,
+        host: &str,
+    ) -> PlanResult<Option<&EtcdService>> {
+        if set.manifest.member_archive(host).is_none() {
+            return Ok(None);
+        }
+
+        let key = ["archived_etcd_service", &set.manifest.set, host];
+        let set = set.clone();
+        let host = host.to_owned();
+        self.observe_secret(&key, async move |reader| {
+            let archive = ArchivedHost::open(&set, &host, &reader.site.backup_keys)?;
+            EtcdService::read(&archive).await
+        })
+        .map(Option::as_ref)
+    }
+}

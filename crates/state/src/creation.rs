@@ -1,0 +1,41 @@
+//! The facts about the machines of a cluster that is being created.
+
+use super::{ClusterHost, PlanResult};
+use kopsrun_facts::creation::CreationState;
+use kopsrun_facts::name_resolution::{self, PodResolver};
+use kopsrun_facts::nginx;
+
+impl<'a> ClusterHost<'a> {
+    /// Returns the machine's traces of any cluster, and its progress in the creation of one.
+    pub fn creation_state(self) -> PlanResult<&'a CreationState> {
+        self.observe(&["creation_state"], async |remote| {
+            CreationState::read(remote).await
+        })
+    }
+
+    /// Returns true if the machine has an nginx configuration that is not that of a local load
+    /// balancer.
+    pub fn has_other_nginx(self) -> PlanResult<bool> {
+        self.observe(&["has_other_nginx"], async |remote| {
+            nginx::has_other_nginx(remote).await
+        })
+        .copied()
+    }
+
+    pub fn can_resolve(self, name: &str) -> PlanResult<bool> {
+        let asked = name.to_owned();
+        self.observe(&["can_resolve", name], async move |remote| {
+            name_resolution::can_resolve(remote, &asked).await
+        })
+        .copied()
+    }
+
+    /// Returns the name servers in `file` or, if that is empty, in the file that kubeadm would
+    /// choose.
+    pub fn pod_resolver(self, file: &str) -> PlanResult<&'a PodResolver> {
+        let path = file.to_owned();
+        self.observe(&["pod_resolver", file], async move |remote| {
+            PodResolver::read(remote, &path).await
+        })
+    }
+}

@@ -1,0 +1,73 @@
+//! The facts that say which cluster this is, and what the controller remembers of it.
+
+use super::{ClusterState, PlanOutcome, PlanResult, collect_all};
+use kopsrun_backup::{ClusterFingerprint, KnownCluster};
+use kopsrun_facts::cluster_identity;
+use kopsrun_journal::RunSummary;
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::groups;
+use kopsrun_step_engine::run_identity::RunIdentity;
+
+impl ClusterState {
+    /// Returns the identity of the cluster: live if it answers, otherwise as this controller last
+    /// saw it. Returns `None` if it doesn't answer and was never seen.
+    pub fn expected_cluster(&self) -> PlanResult<Option<&KnownCluster>> {
+        self.observe(&["expected_cluster"], async |reader| {
+            reader.identify_cluster().await
+        })
+        .map(Option::as_ref)
+    }
+
+    /// Returns the CAs and the etcd cluster ID on each etcd host that has any. A host that is
+    /// unreachable is left out.
+    pub fn disk_fingerprints(&self, site: &ClusterSite) -> PlanResult<Vec<ClusterFingerprint>> {
+        let hosts = groups::require_etcd_hosts(site)?;
+        let prints = collect_all(hosts.iter().map(|name| {
+            let print = self.host(name).observe(&["fingerprint"], async |remote| {
+                Ok(cluster_identity::read_disk(remote).await)
+            });
+            print.attempt()
+        }))?;
+
+        let prints = prints.into_iter().flatten().cloned();
+        Ok(prints
+            .filter(|print| *print != ClusterFingerprint::default())
+            .collect())
+    }
+
+    /// Returns the cluster that is on the disks as this controller last saw it, or `None` if it
+    /// never did. Unlike [`Self::expected_cluster`], it doesn't wait for etcd.
+    pub fn last_seen_cluster(&self, site: &ClusterSite) -> PlanResult<Option<&KnownCluster>> {
+        let disks = self.disk_fingerprints(site)?;
+        self.observe(&["last_seen_cluster"], async move |reader| {
+            cluster_identity::last_seen(&reader.site, &disks)
+        })
+        .map(Option::as_ref)
+    }
+
+    /// Returns the identity by which run records are matched with this cluster.
+    pub fn run_identity(&self) -> PlanResult<&RunIdentity> {
+        self.observe(&["run_identity"], async |reader| {
+            Ok(RunIdentity::read_from_hosts(&reader.site).await)
+        })
+    }
+
+    /// Returns the runs on this cluster, the oldest first. Their records are on the controller, so
+    /// a report has none. Unlike [`Self::open_runs`], it doesn't wait for etcd to identify the
+    /// cluster.
+    pub fn cluster_runs(&self) -> PlanResult<&[RunSummary]> {
+        if self.is_recorded() {
+            return Ok(&[]);
+        }
+
+        let identity = self.run_identity()?.clone();
+        self.read_input(&["cluster_runs"], move |reader| {
+            Ok(cluster_identity::cluster_runs(
+                &reader.site,
+                None,
+                &identity,
+            ))
+        })
+        .map(Vec::as_slice)
+    }
+}

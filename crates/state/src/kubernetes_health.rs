@@ -1,0 +1,86 @@
+//! The facts about the health of Kubernetes and its applications, which reports show.
+
+use super::{ClusterState, PlanResult};
+use kopsrun_facts::api_extensions::{self, UnavailableApi, WebhookService};
+use kopsrun_facts::attachments::AttachmentAge;
+use kopsrun_facts::workloads::WorkloadSet;
+use kopsrun_facts::{api_requests, controllers};
+use serde::{Deserialize, Serialize};
+
+/// The API server that has answered.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct AnsweringServer {
+    pub version: String,
+    /// The host through which it was reached, or `None` if kopsrun used a local kubeconfig.
+    pub through: Option<String>,
+}
+
+impl ClusterState {
+    /// Returns the API server that answers. Unlike [`Self::api_host`], it sends a request, after
+    /// which the client may be on another host.
+    pub fn answering_server(&self) -> PlanResult<&AnsweringServer> {
+        self.observe(&["answering_server"], async |reader| {
+            let server = reader.ask_kube(async |kube| {
+                Ok(AnsweringServer {
+                    version: kube.version().await?,
+                    through: kube.host(),
+                })
+            });
+            server.await
+        })
+    }
+
+    /// Returns the control-plane components whose leader doesn't renew its Lease. Unlike
+    /// [`Self::stalled_controllers`], it doesn't wait long enough for a new leader to be elected.
+    pub fn stalled_controllers_now(&self) -> PlanResult<&[String]> {
+        self.observe(&["stalled_controllers_now"], async |reader| {
+            let stalled = reader.ask_kube(async |kube| controllers::find_stalled_now(kube).await);
+            Ok(stalled.await?.into_iter().map(str::to_owned).collect())
+        })
+        .map(Vec::as_slice)
+    }
+
+    /// Returns a sentence for each workload that has fewer Ready pods than desired.
+    pub fn short_workloads(&self) -> PlanResult<&[String]> {
+        // The closure takes the nodes from the state, so they must have been read before it runs.
+        self.nodes()?;
+        self.observe(&["short_workloads"], async |reader| {
+            let nodes = reader.state.nodes()?;
+            let workloads = WorkloadSet::read(reader.kube().await?, nodes, None).await?;
+            Ok(workloads.find_short().into_values().collect())
+        })
+        .map(Vec::as_slice)
+    }
+
+    pub fn webhook_services(&self) -> PlanResult<&[WebhookService]> {
+        self.observe(&["webhook_services"], async |reader| {
+            api_extensions::list_webhook_services(reader.kube().await?).await
+        })
+        .map(Vec::as_slice)
+    }
+
+    /// Returns the API server's error if the dry run of a pod fails because a webhook can't be
+    /// called. Returns `None` for any other result.
+    pub fn webhook_call_failure(&self) -> PlanResult<Option<&str>> {
+        self.observe(&["webhook_call_failure"], async |reader| {
+            let rejection = api_requests::admit_pod(reader.kube().await?).await.err();
+            Ok(rejection.filter(|why| why.contains("failed calling webhook")))
+        })
+        .map(Option::as_deref)
+    }
+
+    pub fn unavailable_apis(&self) -> PlanResult<&[UnavailableApi]> {
+        self.observe(&["unavailable_apis"], async |reader| {
+            api_extensions::list_unavailable_apis(reader.kube().await?).await
+        })
+        .map(Vec::as_slice)
+    }
+
+    /// Returns the age of each VolumeAttachment. [`Self::attachments`] has their volumes instead.
+    pub fn attachment_ages(&self) -> PlanResult<&[AttachmentAge]> {
+        self.observe(&["attachment_ages"], async |reader| {
+            AttachmentAge::read_all(reader.kube().await?).await
+        })
+        .map(Vec::as_slice)
+    }
+}

@@ -1,0 +1,206 @@
+//! Finds out if the inventory's machines hold a cluster. It reads their disks and asks no API
+//! server, because a cluster that is down still exists.
+
+use kopsrun_facts::creation::{CreationState, DIR};
+use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
+use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::groups;
+
+/// The state of the cluster on the inventory's machines.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ClusterPresence {
+    /// Every machine was asked, and none has a trace of Kubernetes or etcd.
+    Absent,
+    /// The machines carry the mark of an unfinished creation, which `build_steps` finishes.
+    /// `origin` identifies the seed with which the creation began, and is `None` without a seed.
+    HalfMade {
+        init_host: String,
+        origin: Option<String>,
+    },
+    /// A cluster exists, running or down. An example of `evidence`:
+    /// "node1 has /etc/kubernetes/pki/ca.crt".
+    Exists { evidence: String },
+}
+
+/// Finds out if the inventory's machines hold a cluster.
+///
+/// # Errors
+/// An unreachable machine may hold the cluster, or the machines don't belong to the same cluster.
+pub fn find_cluster(site: &ClusterSite, state: &ClusterState) -> PlanResult<ClusterPresence> {
+    // Ask the control plane first: if a cluster exists, there is no need to wait for its workers.
+    // One machine is enough to show that, so the unreachable ones are left out.
+    let servers = list_control_planes(site);
+    let answers = servers
+        .iter()
+        .map(|host| state.host(host).creation_state().cloned().attempt());
+    let reachable: Vec<_> = collect_all(answers)?.into_iter().flatten().collect();
+    match classify(&reachable, &servers) {
+        Ok(found @ ClusterPresence::Exists { .. }) => Ok(found),
+        _ => Ok(classify(&list_machines(site, state)?, &servers)?),
+    }
+}
+
+/// Returns the control-plane hosts, followed by the hosts that are only etcd members.
+fn list_control_planes(site: &ClusterSite) -> Vec<String> {
+    let mut control_plane_hosts = groups::control_plane_hosts(site);
+    let mut members = groups::require_etcd_hosts(site).unwrap_or_default();
+    members.retain(|member| !control_plane_hosts.contains(member));
+    control_plane_hosts.extend(members);
+    control_plane_hosts
+}
+
+/// Returns the state of all nodes and etcd members of the inventory. Refuses if one is unreachable.
+fn list_machines(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<CreationState>> {
+    let mut hosts = list_control_planes(site);
+    let mut workers = groups::workers(site);
+    workers.retain(|worker| !hosts.contains(worker));
+    hosts.extend(workers);
+
+    let machines = hosts
+        .iter()
+        .map(|host| state.host(host).creation_state().cloned());
+    collect_all(machines).map_refusals(|why| {
+        why.hint("a cluster is created only when all machines are reachable, because any of them may hold an existing one")
+    })
+}
+
+fn describe_trace(machine: &CreationState) -> String {
+    let trace = machine.traces.first().map_or("", String::as_str);
+    format!("{} has {trace}", machine.host)
+}
+
+fn refuse_machine(machine: &CreationState, why: &str) -> OperationError {
+    OperationError::new(format!("{}, {why}", describe_trace(machine)))
+        .hint("if the machine belongs to another cluster, remove it from the inventory")
+        .hint(format!(
+            "if its data is no longer needed, reinstall it, or run on it: {}",
+            super::RESET
+        ))
+}
+
+/// Finds out what the `machines` hold. `servers` are the hosts of the control plane and of etcd.
+fn classify(
+    machines: &[CreationState],
+    servers: &[String],
+) -> Result<ClusterPresence, OperationError> {
+    let is_server = |machine: &CreationState| servers.contains(&machine.host);
+    let used = || machines.iter().filter(|machine| !machine.traces.is_empty());
+    let Some(any) = used().next() else {
+        return Ok(ClusterPresence::Absent);
+    };
+
+    // A mark counts only while the machine of `kubeadm init`, which it names, has it too.
+    let begun = used().filter_map(CreationState::mark).find_map(|mark| {
+        let init = machines.iter().find(|machine| {
+            is_server(machine)
+                && machine.host == mark.init_host
+                && machine.machine_id() == mark.init_machine
+                && machine.mark().as_ref() == Some(&mark)
+        })?;
+        Some((init, mark))
+    });
+    let Some((init, mark)) = begun else {
+        return match used().find(|machine| is_server(machine) && machine.mark().is_none()) {
+            Some(server) => Ok(ClusterPresence::Exists {
+                evidence: describe_trace(server),
+            }),
+            None => Err(refuse_machine(
+                any,
+                "but the control plane of its cluster is not on the inventory's machines",
+            )),
+        };
+    };
+
+    // Skip these checks for a verified cluster: some of its marks may be removed already.
+    if !init.is_verified() {
+        if let Some(other) = used().find(|machine| machine.mark().as_ref() != Some(&mark)) {
+            let why = format!(
+                "but is not part of the cluster that was begun on {}",
+                init.host
+            );
+            return Err(refuse_machine(other, &why).hint(format!(
+                "if you have completed that cluster yourself, run on all its machines: rm -r {DIR}"
+            )));
+        }
+
+        let has_run = |machine: &&CreationState| machine.has_kubelet() || machine.has_etcd_data();
+        let mut others = used().filter(|machine| machine.host != init.host);
+        if let Some(other) = others.find(has_run)
+            && !init.has_joined()
+        {
+            let why = format!("but {} no longer has the cluster that it joined", init.host);
+            return Err(refuse_machine(other, &why));
+        }
+    }
+
+    Ok(ClusterPresence::HalfMade {
+        init_host: mark.init_host,
+        origin: mark.origin,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MARK: &str = r#"mark {"init_host":"cp2","init_machine":"id-cp2","origin":null}"#;
+    const NODE: &str = "trace /etc/kubernetes/kubelet.conf";
+    const DATA: &str = "trace /var/lib/etcd/member";
+
+    /// Classifies the machines cp1, cp2 and w1, given the lines of their states in that order.
+    fn classify_lines(lines: [&[&str]; 3]) -> Result<ClusterPresence, OperationError> {
+        let machines = ["cp1", "cp2", "w1"]
+            .into_iter()
+            .zip(lines)
+            .map(|(host, lines)| {
+                CreationState::parse(host, &format!("id id-{host}\n{}", lines.join("\n")))
+            });
+        let servers = ["cp1", "cp2"].map(str::to_owned);
+        classify(&machines.collect::<Vec<_>>(), &servers)
+    }
+
+    #[test]
+    fn only_machines_without_any_trace_are_empty() {
+        assert_eq!(classify_lines([&[], &[], &[]]), Ok(ClusterPresence::Absent));
+        // After `kubeadm reset`.
+        let reset = classify_lines([&[MARK], &[MARK, "joined", "verified"], &[]]);
+        assert_eq!(reset, Ok(ClusterPresence::Absent));
+        let evidence = "cp2 has /var/lib/etcd/member".to_owned();
+        let down = classify_lines([&[], &[DATA], &[]]);
+        assert_eq!(down, Ok(ClusterPresence::Exists { evidence }));
+        assert!(classify_lines([&[], &[], &[NODE]]).is_err());
+    }
+
+    #[test]
+    fn a_half_made_cluster_is_known_by_its_marks_only() {
+        let half = Ok(ClusterPresence::HalfMade {
+            init_host: "cp2".to_owned(),
+            origin: None,
+        });
+        assert_eq!(classify_lines([&[MARK], &[MARK, DATA], &[]]), half);
+        let joined: &[&str] = &[MARK, NODE, "joined"];
+        assert_eq!(classify_lines([&[MARK, DATA], joined, &[MARK, NODE]]), half);
+        assert_eq!(
+            classify_lines([&[NODE], &[MARK, NODE, "joined", "verified"], &[NODE]]),
+            half
+        );
+        // A worker can't make a cluster look unfinished.
+        let claimed = classify_lines([&[NODE], &[NODE], &[MARK, NODE]]);
+        assert!(matches!(claimed, Ok(ClusterPresence::Exists { .. })));
+    }
+
+    #[test]
+    fn machines_that_do_not_belong_together_are_refused() {
+        let joined: &[&str] = &[MARK, NODE, "joined"];
+        let foreign = classify_lines([&[DATA], joined, &[]]).expect_err("foreign data");
+        assert!(foreign.message.starts_with("cp1 has"), "{foreign}");
+        // The machine of `kubeadm init` was reinstalled, replaced or reset.
+        for init in [&[][..], &[MARK, "id other"], &[MARK, "joined"]] {
+            assert!(
+                classify_lines([&[MARK, DATA], init, &[]]).is_err(),
+                "{init:?}"
+            );
+        }
+    }
+}

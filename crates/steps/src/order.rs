@@ -1,0 +1,178 @@
+//! The order of the steps of `add-node` and `replace-node`. Adding a node is treated as a
+//! replacement without an old node.
+
+use kopsrun_step_engine::PlanPart;
+
+/// The location of the new node relative to the old one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum NodePlacement {
+    /// Another host, so both nodes can be in the cluster at once. Also used without an old node.
+    #[default]
+    OtherHost,
+    /// Another machine under the same name.
+    NewMachine,
+    /// The old node's own machine.
+    SameMachine,
+}
+
+/// The steps for the Kubernetes node. Each part may be empty.
+#[derive(Default)]
+pub struct NodeParts {
+    pub placement: NodePlacement,
+    /// Waits until the old node is known to be dead. No change may precede it.
+    pub wait: PlanPart,
+    pub before_hook: PlanPart,
+    /// Moves clients away from the old API server.
+    pub move_clients: PlanPart,
+    /// Installs the software on the machine, without affecting the cluster.
+    pub prepare: PlanPart,
+    /// Starts the kubelet early. Empty unless the etcd member is a static pod, which needs it.
+    pub start_kubelet: PlanPart,
+    /// Joins the node, checks that it works, and lets it take pods.
+    pub admit: PlanPart,
+    /// Drains, stops and deletes the old node.
+    pub leave: PlanPart,
+    /// Adds the new API server to the nodes' load balancers.
+    pub balancers: PlanPart,
+    pub keepalived: PlanPart,
+    pub after_hook: PlanPart,
+}
+
+/// The steps for the host's etcd member. For a worker node, at most the host key is confirmed.
+#[derive(Default)]
+pub struct MemberParts {
+    /// The notes about etcd, and the confirmation of a new host key.
+    pub opening: PlanPart,
+    /// The steps that change the member, in the order that `membership::plan` has chosen.
+    pub change: PlanPart,
+    /// True if an earlier run has made the new member a voter.
+    pub is_voter: bool,
+    /// The steps that change the member of the etcd cluster for events.
+    pub events: PlanPart,
+    /// Configures the API servers to use the new member.
+    pub api_servers: PlanPart,
+}
+
+pub fn order_steps(node: &NodeParts, member: &MemberParts) -> PlanPart {
+    let NodeParts {
+        prepare,
+        start_kubelet,
+        admit,
+        leave,
+        balancers,
+        ..
+    } = node;
+    let (before_member, after_member) = match node.placement {
+        // The capacity never drops: the old node leaves last.
+        NodePlacement::OtherHost => (vec![prepare, start_kubelet], vec![admit, balancers, leave]),
+        NodePlacement::NewMachine if start_kubelet.steps.is_empty() => {
+            (vec![prepare], vec![leave, admit, balancers])
+        }
+        // The member needs the new kubelet, which has the old node's name, so that leaves first.
+        NodePlacement::NewMachine => (vec![prepare, leave, start_kubelet], vec![admit, balancers]),
+        // Leaving wipes the machine, so it must come before the preparation.
+        NodePlacement::SameMachine => (
+            vec![],
+            vec![leave, prepare, start_kubelet, admit, balancers],
+        ),
+    };
+
+    let mut until_voter = PlanPart::concat([&node.before_hook, &node.move_clients])
+        .followed_by(PlanPart::concat(before_member))
+        .followed_by(member.change.clone());
+    // The quorum already depends on the new member, so its kubelet must stay whatever fails.
+    if member.is_voter {
+        until_voter = until_voter.without_undo();
+    }
+
+    PlanPart::concat([&member.opening, &node.wait, &until_voter, &member.events])
+        .followed_by(PlanPart::concat(after_member))
+        .followed_by(PlanPart::concat([
+            &member.api_servers,
+            &node.keepalived,
+            &node.after_hook,
+        ]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_step_engine::OperationError;
+    use kopsrun_step_engine::step::StepDefinition;
+    use std::sync::Arc;
+
+    fn part(id: &str) -> PlanPart {
+        async fn do_nothing(_: &()) -> Result<String, OperationError> {
+            Ok(String::new())
+        }
+        let step = StepDefinition::once(id, do_nothing).undo(do_nothing);
+        PlanPart::from_steps([step.bind_context(&Arc::new(()))])
+    }
+
+    /// Returns the ids of the steps in order. Steps that can't be undone end in `!`.
+    fn list_steps(placement: NodePlacement, has_etcd_pod: bool, is_voter: bool) -> String {
+        let node = NodeParts {
+            placement,
+            move_clients: part("clients"),
+            prepare: part("prepare"),
+            start_kubelet: if has_etcd_pod {
+                part("kubelet")
+            } else {
+                PlanPart::default()
+            },
+            admit: part("admit"),
+            leave: part("leave"),
+            balancers: part("balancers"),
+            after_hook: part("hook"),
+            ..NodeParts::default()
+        };
+        let member = MemberParts {
+            change: part("member"),
+            is_voter,
+            api_servers: part("servers"),
+            ..MemberParts::default()
+        };
+
+        let steps = order_steps(&node, &member).steps;
+        let names = steps.iter().map(|step| {
+            format!(
+                "{}{}",
+                step.id(),
+                if step.undo().is_some() { "" } else { "!" }
+            )
+        });
+        names.collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn order_follows_the_placement() {
+        use NodePlacement::{NewMachine, OtherHost, SameMachine};
+        for (placement, has_etcd_pod, order) in [
+            (
+                OtherHost,
+                true,
+                "prepare kubelet member admit balancers leave",
+            ),
+            (NewMachine, false, "prepare member leave admit balancers"),
+            (
+                NewMachine,
+                true,
+                "prepare leave kubelet member admit balancers",
+            ),
+            (SameMachine, false, "member leave prepare admit balancers"),
+        ] {
+            assert_eq!(
+                list_steps(placement, has_etcd_pod, false),
+                format!("clients {order} servers hook")
+            );
+        }
+    }
+
+    #[test]
+    fn kubelet_of_a_voter_is_never_undone() {
+        assert_eq!(
+            list_steps(NodePlacement::OtherHost, true, true),
+            "clients! prepare! kubelet! member! admit balancers leave servers hook"
+        );
+    }
+}

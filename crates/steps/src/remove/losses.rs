@@ -1,0 +1,370 @@
+//! The losses of applications when a node leaves: pods that no other node can take, and data that
+//! is stored on the node's machine.
+
+use super::{RemoveFacts, RemoveGoal, RemoveOptions};
+use crate::drain::{PodSurvey, advise_downtime};
+use kopsrun_cluster::kube::{Node, Pod, controller, node_of};
+use kopsrun_facts::node::{self, selector::HOSTNAME};
+use kopsrun_facts::placement::{PodPlacement, StrandedPod};
+use kopsrun_facts::pod_census::PodCensus;
+use kopsrun_facts::volumes::{ClaimedVolumes, LocalVolume, list_host_paths};
+use kopsrun_facts::workloads::{is_bound_to_node, pod_label};
+use kopsrun_state::{ClusterHost, ClusterState, PlanChecks, PlanResult};
+use kopsrun_step_engine::hint::{quote_value, suggest_command, suggest_options};
+use kopsrun_step_engine::wording::list_some;
+use kopsrun_step_engine::{OperationError, PlanEffects};
+
+#[derive(Debug, Clone, Default)]
+pub struct NodeLosses {
+    pub(super) stranded: Vec<StrandedPod>,
+    /// The volumes with data on the node's machine. Empty for a drain.
+    pub(super) volumes: Vec<LocalVolume>,
+    /// Volumes that have a VolumeAttachment for the node.
+    pub(super) attachments: Vec<String>,
+    /// The side effects of the evictions, one sentence each.
+    pub(super) side_effects: Vec<String>,
+    /// The hostPath volumes of DaemonSet pods. Every node has its own, so they need no consent.
+    pub(super) daemon_volumes: Vec<String>,
+    /// The node's static pods that are not part of Kubernetes itself.
+    pub(super) static_pods: Vec<String>,
+}
+
+fn is_of_kind(pod: &Pod, wanted: &str) -> bool {
+    controller(pod).is_some_and(|(kind, _)| kind == wanted)
+}
+
+/// Finds the files and directories on the machine with data of pods that may have run there. This
+/// includes pods that an earlier drain has moved away, and workloads that have no pod now.
+fn find_left_behind(
+    machine: ClusterHost<'_>,
+    state: &ClusterState,
+) -> PlanResult<Vec<LocalVolume>> {
+    let census = state.pod_census();
+    let idle = state.idle_templates();
+    PlanChecks::default().and(&census).and(&idle).finish()?;
+    let pods: Vec<_> = census?.with_host_data.iter().chain(idle?).collect();
+
+    let mut candidates = state.volumes()?.list_unpinned(&pods);
+    let paths: Vec<_> = candidates.iter().map(|(path, _)| *path).collect();
+    let with_data = machine.list_with_data(&paths)?;
+    candidates.retain(|(path, _)| with_data.contains(path));
+    Ok(candidates.into_iter().map(|(_, volume)| volume).collect())
+}
+
+/// Returns an uncordoned node called `name`, with the labels, taints and capacity of `like`.
+fn rename_node(like: Option<&Node>, name: &str) -> Node {
+    let mut node = like.cloned().unwrap_or_default();
+    node.metadata.name = Some(name.to_owned());
+    node.metadata
+        .labels
+        .get_or_insert_default()
+        .insert(HOSTNAME.to_owned(), name.to_lowercase());
+    node.spec.get_or_insert_default().unschedulable = None;
+    node
+}
+
+/// Returns the node that will take the place of the node `name`, unless it has joined already.
+fn imagine_successor(options: &RemoveOptions, name: &str, nodes: &[Node]) -> Option<Node> {
+    let host = options.successor.as_ref()?;
+    if nodes
+        .iter()
+        .any(|node| node::name(node).eq_ignore_ascii_case(host))
+    {
+        return None;
+    }
+    let own = nodes.iter().find(|node| node::name(node) == name);
+    Some(rename_node(own, host))
+}
+
+impl NodeLosses {
+    /// Returns the losses if the node `name` leaves. `machine` is its own machine, if the node is
+    /// removed and that is reachable.
+    pub(super) fn from_state(
+        options: &RemoveOptions,
+        name: &str,
+        machine: Option<ClusterHost<'_>>,
+        nodes: &[Node],
+        survey: &PodSurvey,
+        state: &ClusterState,
+    ) -> PlanResult<Self> {
+        let evicted = survey.list_leaving();
+        let is_removal = options.goal == RemoveGoal::Remove;
+        if evicted.is_empty() && !is_removal {
+            return Ok(Self::default());
+        }
+
+        // The census and the search read all pods of the cluster, so they are left out if possible.
+        let no_pods = PodCensus::default();
+        let census = if evicted.is_empty() {
+            Ok(&no_pods)
+        } else {
+            state.pod_census()
+        };
+        let left_behind = match machine {
+            Some(machine) if !comes_back(options) => find_left_behind(machine, state),
+            _ => Ok(Vec::new()),
+        };
+        let attachments = if is_removal {
+            state.attachments(name)
+        } else {
+            Ok(&[][..])
+        };
+        let volumes = state.volumes();
+        let checks = PlanChecks::default().and(&volumes).and(&census);
+        checks.and(&left_behind).and(&attachments).finish()?;
+
+        let volumes = volumes?;
+        let own_pods = if is_removal {
+            state.pods_on(name, "")?
+        } else {
+            &[]
+        };
+        let successor = imagine_successor(options, name, nodes);
+        let placement = PodPlacement::new(nodes.iter().chain(&successor), census?, volumes);
+
+        let mut losses = Self::find(
+            options, name, nodes, own_pods, volumes, &placement, &evicted,
+        );
+        losses.attachments = attachments?.to_vec();
+        losses.side_effects = survey.describe_side_effects(volumes);
+        losses.add_volumes(left_behind?);
+        Ok(losses)
+    }
+
+    /// Finds the stranded pods and the volumes. `pods` includes at least those of the node `name`, and
+    /// `evicted` are those that leave it.
+    pub(super) fn find(
+        options: &RemoveOptions,
+        name: &str,
+        nodes: &[Node],
+        pods: &[Pod],
+        volumes: &ClaimedVolumes,
+        placement: &PodPlacement<'_>,
+        evicted: &[Pod],
+    ) -> Self {
+        let own = nodes.iter().find(|one| node::name(one) == name);
+        let mut losses = Self {
+            stranded: placement.find_stranded(evicted, name, options.goal == RemoveGoal::Drain),
+            ..Self::default()
+        };
+
+        if options.goal == RemoveGoal::Remove {
+            // An earlier run may have deleted the node.
+            let own = own.cloned().unwrap_or_else(|| rename_node(None, name));
+            losses.volumes = volumes.find_local(&own, nodes, evicted);
+
+            let is_of_system = |pod: &Pod| {
+                let class = pod
+                    .spec
+                    .as_ref()
+                    .and_then(|spec| spec.priority_class_name.as_deref());
+                pod.metadata.namespace.as_deref() == Some("kube-system")
+                    || class == Some("system-node-critical")
+            };
+            let mut staying: Vec<_> = pods
+                .iter()
+                .filter(|pod| node_of(pod) == Some(name) && !is_of_system(pod))
+                .collect();
+            staying.retain(|pod| is_bound_to_node(pod));
+            losses.daemon_volumes = list_host_paths(&staying)
+                .into_iter()
+                .map(|(_, volume)| volume.description)
+                .collect();
+            staying.retain(|pod| is_of_kind(pod, "Node"));
+            losses.static_pods = staying.into_iter().map(pod_label).collect();
+        }
+        losses
+    }
+
+    /// Adds the volumes that pods have left behind on the machine, without claims and workloads.
+    /// These pods run on other nodes, so they keep their claims and have to stay Ready.
+    fn add_volumes(&mut self, left_behind: Vec<LocalVolume>) {
+        for volume in left_behind {
+            if !self.volumes.iter().any(|known| known.name == volume.name) {
+                self.volumes.push(LocalVolume {
+                    claim: None,
+                    workloads: Default::default(),
+                    ..volume
+                });
+            }
+        }
+    }
+
+    fn list_volumes(&self) -> String {
+        list_some(self.volumes.iter().map(|volume| &volume.description))
+    }
+}
+
+/// Returns true if the node is replaced by one with the same name.
+pub(super) fn comes_back(options: &RemoveOptions) -> bool {
+    options.replaced && options.successor.is_none()
+}
+
+impl RemoveFacts {
+    /// Returns true if the machine's disks leave the cluster, or are already lost.
+    fn loses_disks(&self, options: &RemoveOptions) -> bool {
+        !comes_back(options) || self.machine_is_gone()
+    }
+
+    /// Returns the pods that stay Pending for another reason than a lost volume.
+    fn list_stranded(&self, options: &RemoveOptions) -> Vec<&StrandedPod> {
+        let loses_data = |pod: &StrandedPod| {
+            self.loses_disks(options)
+                && self
+                    .at_stake
+                    .volumes
+                    .iter()
+                    .any(|volume| volume.workloads.contains(&pod.workload))
+        };
+        self.at_stake
+            .stranded
+            .iter()
+            .filter(|pod| !loses_data(pod))
+            .collect()
+    }
+
+    /// Refuses losses that the operator has not agreed to. Data that is already lost needs no
+    /// consent, but a machine that is only powered off, or has a new address, still has its disks.
+    pub(super) fn check_volumes(&self, options: &RemoveOptions) -> Result<(), OperationError> {
+        let node = &self.node;
+        let at_stake = &self.at_stake;
+        let has_disks = self.there && (!self.other_machine || self.former_address.is_some());
+        if !at_stake.volumes.is_empty()
+            && self.loses_disks(options)
+            && has_disks
+            && !options.abandon_volumes
+        {
+            return Err(OperationError::new(format!(
+                "these volumes have their data on the machine of {node}, which leaves the cluster: {}",
+                at_stake.list_volumes()
+            ))
+            .hint(suggest_options("copy the data that you need; then, to give the volumes up", "--abandon-volumes")));
+        }
+        Ok(())
+    }
+
+    /// Refuses if pods would stay Pending, and the operator has not agreed to that.
+    pub(super) fn check_downtime(&self, options: &RemoveOptions) -> Result<(), OperationError> {
+        let node = &self.node;
+        let stranded = self.list_stranded(options);
+        if stranded.is_empty()
+            || comes_back(options)
+            || self.machine_is_gone()
+            || options.drain.allow_downtime
+        {
+            return Ok(());
+        }
+        Err(OperationError::new(format!(
+            "no other node can take these pods of {node}: {}",
+            list_some(stranded.iter().map(|pod| &pod.description))
+        ))
+        .hint(suggest_command(
+            "add or uncordon a node that they can run on; to check the nodes",
+            "kopsrun status",
+        ))
+        .hint(advise_downtime()))
+    }
+
+    pub(super) fn describe_losses(&self, options: &RemoveOptions) -> Vec<String> {
+        let node = &self.node;
+        let at_stake = &self.at_stake;
+        let mut notes = Vec::new();
+
+        let stranded = self.list_stranded(options);
+        if !stranded.is_empty() {
+            let until = if comes_back(options) {
+                " until the node is back"
+            } else {
+                ""
+            };
+            notes.push(format!(
+                "DOWNTIME: no other node can take these pods, so they are Pending{until}: {}",
+                list_some(stranded.iter().map(|pod| &pod.description))
+            ));
+        }
+
+        if !at_stake.volumes.is_empty() {
+            let fate = if self.loses_disks(options) {
+                format!("LOST: the data of these volumes, which are on the old machine of {node}")
+            } else {
+                format!("these volumes keep their data on the machine of {node}")
+            };
+            notes.push(format!("{fate}: {}", at_stake.list_volumes()));
+        }
+
+        notes.extend(at_stake.side_effects.iter().cloned());
+        if !at_stake.daemon_volumes.is_empty() && self.loses_disks(options) {
+            notes.push(format!(
+                "LOST with the machine: what DaemonSet and static pods keep in {}",
+                list_some(&at_stake.daemon_volumes)
+            ));
+        }
+        if !at_stake.static_pods.is_empty() {
+            notes.push(format!("these static pods end with the node, and kubeadm reset deletes their manifests: {}", list_some(&at_stake.static_pods)));
+        }
+        if !at_stake.attachments.is_empty() {
+            notes.push(format!(
+                "volumes attached to {node}: {}",
+                list_some(&at_stake.attachments)
+            ));
+        }
+        notes
+    }
+
+    pub(super) fn list_effects(&self, options: &RemoveOptions) -> PlanEffects {
+        let node = &self.node;
+        let at_stake = &self.at_stake;
+        let mut effects = PlanEffects::default();
+
+        if !comes_back(options) {
+            effects.stranded_workloads = at_stake
+                .stranded
+                .iter()
+                .map(|pod| pod.workload.clone())
+                .collect();
+        }
+        if options.goal == RemoveGoal::Drain {
+            return effects;
+        }
+
+        if !comes_back(options) {
+            effects.removed_nodes.push(node.clone());
+            effects.retired_hosts.push(options.node.clone());
+        }
+
+        if self.loses_disks(options) {
+            for volume in &at_stake.volumes {
+                effects
+                    .stranded_workloads
+                    .extend(volume.workloads.iter().cloned());
+                let alternative = volume.claim.iter().map(|(namespace, name)| {
+                    let namespace = quote_value(namespace);
+                    let name = quote_value(name);
+                    format!(", or start without it: kubectl delete pvc -n {namespace} {name} --wait=false, then delete its pods; without a provisioner, also create a new PersistentVolume")
+                });
+                let alternative: String = alternative.collect();
+                let what = &volume.description;
+                effects.left_to_do.push(format!(
+                    "{what} has lost its data: restore that from the application's backup{alternative}"
+                ));
+            }
+        }
+
+        if self.machine_is_gone() && !at_stake.attachments.is_empty() {
+            effects.left_to_do.push(format!(
+                "check that {} got detached from the old machine: kubectl get volumeattachment",
+                list_some(&at_stake.attachments)
+            ));
+        }
+        if self.unreachable.is_some() || self.former_address.is_some() {
+            effects.left_to_do.push(advise_wiping(node));
+        }
+        effects
+    }
+}
+
+pub fn advise_wiping(host: &str) -> String {
+    format!(
+        "wipe the old machine of {host} before it is powered on again: it still has its credentials, and would rejoin the cluster"
+    )
+}

@@ -1,0 +1,407 @@
+//! Changes all nodes, a few at a time, while the workloads keep running. It is used by `upgrade`,
+//! `patch` and changes of settings. Each node is drained and then goes through [`Reconfigure`].
+
+#[cfg(any(test, feature = "test-support"))]
+pub mod findings_for_tests;
+mod preflight;
+mod sliding_window;
+pub mod steps;
+mod survey_pods;
+
+pub use survey_pods::survey_pods;
+
+use crate::probe_pod::PodProbe;
+use crate::reconfigure::Reconfigure;
+use crate::{drain, maintenance_cordon, readiness};
+use futures::future::LocalBoxFuture;
+use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_facts::connections::RunConnections;
+use kopsrun_facts::node::disruption_budget::{BudgetNode, BudgetShare, DisruptionLimit};
+use kopsrun_facts::{node, package_manager};
+use kopsrun_health::window::WeeklyHours;
+use kopsrun_state::{PlanOutcome, PlanResult, PlanStop, collect_all};
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::fan_out::try_join_hosts;
+use kopsrun_step_engine::hint::OperatorHint;
+use kopsrun_step_engine::hooks::HookFiles;
+use kopsrun_step_engine::wording::format_duration;
+use kopsrun_step_engine::{OperationError, RunContext, WaitControl, groups};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// Options that all rolling changes share.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RollingOptions {
+    /// The selected hosts of the inventory.
+    pub hosts: Vec<String>,
+
+    pub drain: drain::DrainSettings,
+    pub budget: DisruptionLimit,
+    pub hooks: HookFiles,
+    /// The maximum age of the latest verified backup, or `None` if no backup is required.
+    pub backup_age: Option<Duration>,
+    /// The time that a changed node is back in service before its health is checked again.
+    pub soak: Duration,
+    /// The pause between nodes.
+    pub pause: Duration,
+    /// The maximum time that a node may take to become healthy.
+    pub ready_timeout: readiness::ReadyTimeout,
+    /// The maintenance window: the hours in which work on a node may start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub window: Option<WeeklyHours>,
+    /// A Prometheus URL and a query. No node is started while the query returns a result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gate: Option<(String, String)>,
+    pub confirm_each: bool,
+    pub despite_others: bool,
+}
+
+/// The estimated time for one node: a drain with the default grace period, a restart, and checks.
+const MINUTES_PER_NODE: u64 = 3;
+
+impl RollingOptions {
+    /// Returns the result of `check` for each of the hosts. If it refuses some, the refusal ends with
+    /// the `--limit` that leaves them out.
+    pub fn check_hosts<'a, T>(
+        &self,
+        site: &ClusterSite,
+        hosts: &[&'a str],
+        check: impl Fn(&'a str) -> PlanResult<T>,
+    ) -> PlanResult<Vec<T>> {
+        let mut refused = Vec::new();
+        let results = collect_all(hosts.iter().map(|&host| {
+            let result = check(host);
+            if matches!(result, Err(PlanStop::Refused(_))) {
+                refused.push(host);
+            }
+            result
+        }));
+
+        results.attempt()?.map_err(|why| {
+            let limit = groups::advise_limit(
+                "repair the host, or exclude it",
+                site,
+                &self.hosts,
+                &refused,
+            );
+            why.hint(limit).into()
+        })
+    }
+
+    /// Returns the nodes of each step. Waves of several workers are joined into one step, in which
+    /// a node starts as soon as the budget allows. With a pause or a confirmation the waves stay
+    /// apart, because both need a moment in which no node is being changed.
+    pub fn join_waves(
+        &self,
+        waves: impl IntoIterator<Item = Vec<RollingTarget>>,
+    ) -> Vec<Vec<RollingTarget>> {
+        let may_join = self.pause.is_zero() && !self.confirm_each;
+        let mut steps: Vec<Vec<RollingTarget>> = Vec::new();
+        for wave in waves {
+            let are_workers = wave.iter().all(|target| !target.is_control_plane);
+            match steps.last_mut() {
+                Some(last) if may_join && are_workers && last.len() > 1 => last.extend(wave),
+                _ => steps.push(wave),
+            }
+        }
+        steps
+    }
+
+    /// Returns a note with the estimated time, or `None` for fewer than two waves. `waves` is their
+    /// number before [`Self::join_waves`].
+    pub fn estimate_time(&self, waves: usize) -> Option<String> {
+        let per_wave = (MINUTES_PER_NODE * 60) as f64 + self.soak.as_secs_f64();
+        let pauses = waves.checked_sub(1).filter(|pauses| *pauses > 0)?;
+        let seconds = per_wave * waves as f64 + self.pause.as_secs_f64() * pauses as f64;
+        Some(format!(
+            "estimated time: {} for {waves} waves, if a node takes {MINUTES_PER_NODE} minutes",
+            format_duration(seconds)
+        ))
+    }
+}
+
+/// A machine that a rolling change is applied to.
+#[derive(Clone)]
+pub struct RollingTarget {
+    /// The node's name in Kubernetes.
+    pub name: String,
+    /// The host's name in the inventory.
+    pub host: String,
+    /// False for a host that only runs etcd, and for a node whose pods stay where they are.
+    pub is_node: bool,
+    pub is_control_plane: bool,
+    /// The conditions that the node must meet after the change.
+    pub ready: readiness::ReadinessConditions,
+}
+
+pub fn names(targets: &[RollingTarget]) -> Vec<&str> {
+    targets.iter().map(|target| target.name.as_str()).collect()
+}
+
+pub type ChangeResult<'a, T> = LocalBoxFuture<'a, Result<T, OperationError>>;
+
+/// Says whether a machine does its work, or is taken out of service for a change.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum NodeAvailability {
+    InService,
+    OutOfService,
+}
+
+/// The change that is applied to the machines. Each method may be called more than once.
+pub trait NodeChange: Send + Sync {
+    /// Puts everything that the change needs on all machines. Changes nothing that is running.
+    fn stage<'a>(&'a self, rollout: &'a RollingContext) -> ChangeResult<'a, ()>;
+
+    fn is_applied<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, bool>;
+
+    /// Applies the change to a node that is already drained.
+    fn apply<'a>(
+        &'a self,
+        rollout: &'a RollingContext,
+        target: &'a RollingTarget,
+    ) -> ChangeResult<'a, ()>;
+
+    /// Lists the hosts on which the change needs the package manager.
+    fn list_package_hosts(&self) -> Vec<&str> {
+        Vec::new()
+    }
+
+    /// Records that the machine goes out of service, or is back in service.
+    fn note_service(
+        &self,
+        _rollout: &RollingContext,
+        _host: &str,
+        _availability: NodeAvailability,
+    ) -> Result<(), OperationError> {
+        Ok(())
+    }
+
+    /// Lists the components that the change restarts on a host, or `None` if anything may stop.
+    fn list_restarts(&self, _host: &str) -> Option<Vec<ComponentKind>> {
+        None
+    }
+
+    /// Returns true if the change failed on the host and was rolled back there.
+    fn has_rolled_back(&self, _host: &str) -> bool {
+        false
+    }
+
+    /// Returns true if the change is a rollback, which is meant for nodes that don't work.
+    fn is_rollback(&self) -> bool {
+        false
+    }
+
+    /// Returns a hint for the hosts on which the change failed.
+    fn rollback_hint(&self, _hosts: &[&str]) -> Option<OperatorHint> {
+        None
+    }
+}
+
+pub struct RollingContext {
+    pub command: &'static str,
+    /// The suffix of the step ids. It tells the changes apart if a plan has several.
+    pub step_suffix: String,
+    pub cx: RunContext,
+    pub options: RollingOptions,
+    pub change: Arc<dyn NodeChange>,
+    /// Shared by all changes of one run.
+    pub progress: Arc<RolloutProgress>,
+}
+
+#[derive(Default)]
+pub struct RolloutProgress {
+    /// True if a test pod worked before the first node was started. Unset until then.
+    probe_worked: OnceLock<bool>,
+    /// For each drained node, the workloads that had pods on it and were not yet seen to recover.
+    moved: tokio::sync::Mutex<BTreeMap<String, BTreeSet<String>>>,
+    /// The names of the workers that were changed and verified, and not started again since.
+    finished: tokio::sync::Mutex<BTreeSet<String>>,
+}
+
+impl RollingContext {
+    /// Waits until the package managers are free. This runs before a download and before a drain,
+    /// so that no node is out of service only to wait for apt.
+    async fn wait_for_package_managers(
+        &self,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Result<(), OperationError> {
+        let mut hosts = self.change.list_package_hosts();
+        hosts.retain(|host| is_selected(host));
+        let waits = hosts.into_iter().map(async |host| {
+            package_manager::wait_until_free(&self.cx.site.host(host).await?, self.cx.wait()).await
+        });
+        try_join_hosts(waits.collect::<Vec<_>>()).await.map(drop)
+    }
+
+    async fn probe<'a>(&'a self, wait: WaitControl<'a>) -> Result<PodProbe<'a>, OperationError> {
+        Ok(PodProbe {
+            site: &self.cx.site,
+            kube: self.cx.kube().await?,
+            wait,
+        })
+    }
+
+    /// Verifies that a test pod works on the host's node, if one worked on other nodes before.
+    pub(crate) async fn verify_pods(
+        &self,
+        host: &str,
+        limit: Duration,
+    ) -> Result<(), OperationError> {
+        let worked = self.progress.probe_worked.get().copied();
+        let probe = self.probe(self.cx.wait().uninterruptible()).await?;
+        probe.verify_node(host, limit, worked).await
+    }
+
+    /// Prepares the restart of the target's components. Once started, it finishes even if the
+    /// operator stops the run.
+    fn reconfigure<'a>(&'a self, target: &'a RollingTarget) -> Reconfigure<'a> {
+        let is_member = groups::is_member(&self.cx.site, &target.host);
+        let restarts = [
+            is_member.then_some(ComponentKind::Etcd),
+            target.is_control_plane.then_some(ComponentKind::ApiServer),
+        ];
+        Reconfigure {
+            restarts: self
+                .change
+                .list_restarts(&target.host)
+                .unwrap_or_else(|| restarts.into_iter().flatten().collect()),
+            limit: self.options.ready_timeout.0,
+            wait: self.cx.wait().uninterruptible(),
+            ..Reconfigure::new(&self.cx, &target.host)
+        }
+    }
+
+    async fn is_half_done(&self, name: &str) -> Result<bool, OperationError> {
+        let node = self.cx.kube().await?.node(name).await?;
+        Ok(maintenance_cordon::has_half_done_node(
+            &self.cx.site,
+            node.as_slice(),
+        ))
+    }
+
+    async fn is_held(&self, name: &str) -> Result<bool, OperationError> {
+        let node = self.cx.kube().await?.node(name).await?;
+        Ok(node.is_some_and(|node| maintenance_cordon::is_held(&node)))
+    }
+}
+
+/// The message that describes the cluster after a rolling change was undone.
+pub const UNDONE: &str = "completed nodes keep the change, the others are unchanged";
+
+/// Returns the nodes that the budget counts: all except those of the hosts in `servers`.
+pub fn budget_nodes(
+    site: &ClusterSite,
+    nodes: &[Node],
+    servers: &[String],
+    waiting: &[&str],
+) -> Vec<BudgetNode> {
+    let servers = servers
+        .iter()
+        .filter_map(|host| node::find(site, nodes, host));
+    let servers: Vec<_> = servers.map(node::name).collect();
+    let waiting: BTreeSet<_> = waiting.iter().copied().collect();
+
+    nodes
+        .iter()
+        .filter(|node| !servers.contains(&node::name(node)))
+        .map(|node| BudgetNode {
+            name: node::name(node).to_owned(),
+            zone: node::zone(node),
+            serves: node::takes_pods(node),
+            waits: waiting.contains(node::name(node)),
+        })
+        .collect()
+}
+
+/// Splits the waiting workers into waves. The first is a single canary node, unless the change
+/// `is_tried` on a worker already. The other waves are as large as the budget allows.
+pub fn worker_waves(
+    mut workers: Vec<BudgetNode>,
+    budget: DisruptionLimit,
+    is_tried: bool,
+) -> Result<Vec<Vec<String>>, OperationError> {
+    let single_node = DisruptionLimit {
+        total: BudgetShare::Nodes(1),
+        ..budget
+    };
+    let first = if is_tried {
+        None
+    } else {
+        // This is `None` if other nodes are out of service. `waves` checks the budget for them.
+        single_node.wave(&workers).into_iter().next()
+    };
+
+    for worker in workers
+        .iter_mut()
+        .filter(|worker| Some(&worker.name) == first.as_ref())
+    {
+        worker.serves = true;
+        worker.waits = false;
+    }
+
+    Ok(first
+        .into_iter()
+        .map(|name| vec![name])
+        .chain(budget.waves(workers)?)
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rolling::findings_for_tests::make_target;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+
+    #[test]
+    fn canary_and_control_plane_keep_their_own_steps() {
+        let cluster = TestCluster::new();
+        let sizes = |options: &RollingOptions| {
+            let waves = [
+                "node1",
+                "node4",
+                "node5 node6",
+                "node7 node8",
+                "node9",
+                "node2",
+            ];
+            let waves = waves.map(|wave| {
+                wave.split(' ')
+                    .map(|host| make_target(&cluster, host))
+                    .collect()
+            });
+            options
+                .join_waves(waves)
+                .iter()
+                .map(Vec::len)
+                .collect::<Vec<_>>()
+        };
+
+        let mut options = RollingOptions::default();
+        assert_eq!(sizes(&options), [1, 1, 5, 1]);
+        options.confirm_each = true;
+        assert_eq!(sizes(&options), [1, 1, 2, 2, 1, 1]);
+        options.confirm_each = false;
+        options.pause = Duration::from_secs(1);
+        assert_eq!(sizes(&options), [1, 1, 2, 2, 1, 1]);
+    }
+
+    #[test]
+    fn the_estimate_counts_soak_times_and_pauses() {
+        let options = RollingOptions {
+            soak: Duration::from_secs(60),
+            pause: Duration::from_secs(600),
+            ..RollingOptions::default()
+        };
+        let note = options.estimate_time(11).expect("a note");
+        assert!(note.contains(": 2 h 24 min for 11 waves"), "{note}");
+        assert_eq!(options.estimate_time(1), None);
+    }
+}

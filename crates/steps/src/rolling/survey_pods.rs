@@ -1,0 +1,54 @@
+//! Decides whether the pods on some nodes allow these nodes to be drained. No I/O.
+
+use super::RollingTarget;
+use crate::drain::{self, DrainSettings, PodSurvey};
+use crate::maintenance_cordon;
+use kopsrun_cluster::kube::Pod;
+use kopsrun_state::{ClusterState, PlanChecks, PlanResult};
+use kopsrun_step_engine::wording::list_some;
+
+/// Refuses losses that nobody has agreed to, and pods that the cluster couldn't start again.
+/// Returns notes on what will delay the drains, on their side effects, and on downtime.
+pub fn survey_pods(
+    targets: &[&RollingTarget],
+    settings: &DrainSettings,
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
+    let names: Vec<_> = targets.iter().map(|target| target.name.as_str()).collect();
+    let leaving = state.leaving_pods(&names, &settings.selector)?;
+
+    let losses = leaving.fragile.list_losses(settings.allowed_losses());
+    PlanChecks::default()
+        .and(&drain::refuse_losses(&losses))
+        .and(&check_successors_unless_begun(
+            &leaving.samples,
+            settings,
+            state,
+        ))
+        .finish()?;
+
+    let mut survey = PodSurvey::default();
+    survey.evict.clone_from(&leaving.samples);
+    let mut notes: Vec<String> = survey.blocking_budgets(state.budgets()?).collect();
+    notes.extend(survey.describe_side_effects(state.volumes()?));
+    if !leaving.stranded.is_empty() {
+        notes.push(format!(
+            "DOWNTIME: no other node can take these pods, so they are Pending until their node is back: {}",
+            list_some(&leaving.stranded)
+        ));
+    }
+    Ok(notes)
+}
+
+/// Skips the check if an earlier run has left a node out of service. That node goes first, and its
+/// change may repair the cluster.
+fn check_successors_unless_begun(
+    pods: &[Pod],
+    settings: &DrainSettings,
+    state: &ClusterState,
+) -> PlanResult<()> {
+    if maintenance_cordon::is_rollout_begun(state.nodes()?, state)? {
+        return Ok(());
+    }
+    drain::check_successors(pods, settings, state)
+}

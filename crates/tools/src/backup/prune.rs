@@ -1,0 +1,211 @@
+//! `backup prune`: removes the sets that the retention policy doesn't keep, in each location
+//! separately. It never removes another cluster's sets, and never too many verified ones.
+
+use kopsrun_backup::retention::{PruneCandidate, RetentionDecision, RetentionPolicy, plan};
+use kopsrun_backup::{BackupError, BackupSet, KnownCluster, store};
+use kopsrun_facts::backup_catalog::{self, LocationListing};
+use kopsrun_facts::cluster_identity;
+use kopsrun_journal::LockHolder;
+use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::hint::{suggest_command, suggest_options};
+use kopsrun_step_engine::run_identity::lock_machines;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The decision for each set with a snapshot in one location, the oldest first.
+pub struct PrunePlan {
+    pub location_listing: LocationListing,
+    /// One decision for each set with a snapshot.
+    fates: Vec<RetentionDecision>,
+    /// The sets that don't belong to this cluster, each with its name and the reason.
+    pub foreign: Vec<(String, String)>,
+}
+
+impl PrunePlan {
+    /// Returns the sets that the policy applies to, each with its decision.
+    pub fn sets(&self) -> impl Iterator<Item = (&BackupSet, &RetentionDecision)> {
+        sets_with_snapshot(&self.location_listing).zip(&self.fates)
+    }
+
+    pub fn sets_to_remove(&self) -> impl Iterator<Item = &BackupSet> {
+        let gone = self
+            .sets()
+            .filter(|(_, fate)| **fate == RetentionDecision::Remove);
+        gone.map(|(set, _)| set)
+    }
+}
+
+/// Decides on the sets of all locations. Also returns the errors of the locations that can't be
+/// read, from which nothing is removed. Sets with only certificates are ignored: they are small,
+/// and no drill verifies them.
+pub async fn plan_prune(
+    site: &ClusterSite,
+    policy: &RetentionPolicy,
+) -> Result<(Vec<PrunePlan>, Vec<OperationError>), OperationError> {
+    if (RetentionPolicy {
+        verified: 0,
+        ..*policy
+    }) == RetentionPolicy::default()
+    {
+        return Err(
+            OperationError::new("no retention policy was given").hint(suggest_options(
+                "for example",
+                "--keep-last 3 --keep-daily 7 --keep-weekly 4 --keep-monthly 12",
+            )),
+        );
+    }
+
+    let meant = cluster_identity::expected_cluster(site).await?.ok_or_else(|| {
+        OperationError::new("can't tell which backup sets belong to this cluster: it is unreachable and unknown to this controller")
+            .hint(suggest_command("when the cluster is reachable, a new backup records its identity", "kopsrun backup create"))
+    })?;
+
+    let (listings, mut closed) = backup_catalog::list_locations(&site.places()).await?;
+    let mut plans = Vec::new();
+    for listing in listings {
+        match decide_on_intact_sets(site, listing, policy, &meant).await {
+            Ok(plan) => plans.push(plan),
+            Err(why) => closed.push(why),
+        }
+    }
+    Ok((plans, closed))
+}
+
+/// Decides on the sets of one location. Older sets are removed because verified ones stay, so those
+/// are read again first: their files may have changed since the drill.
+async fn decide_on_intact_sets(
+    site: &ClusterSite,
+    mut listing: LocationListing,
+    policy: &RetentionPolicy,
+    meant: &KnownCluster,
+) -> Result<PrunePlan, OperationError> {
+    let here = || Arc::new(store::DirectoryStore::new(site.backups.path.clone())) as _;
+    let place = listing.store.clone().unwrap_or_else(here);
+    let mut intact = BTreeSet::new();
+
+    loop {
+        let plan = decide(listing, policy, meant);
+        if plan.sets_to_remove().next().is_none() {
+            return Ok(plan);
+        }
+
+        let unread = plan
+            .sets()
+            .find(|(set, fate)| fate.is_kept_as_verified() && !intact.contains(&set.manifest.set));
+        let Some((set, _)) = unread else {
+            return Ok(plan);
+        };
+
+        let name = set.manifest.set.clone();
+        let path = set.dir.clone();
+        let wrong = store::check(place.as_ref(), set).await;
+        let wrong =
+            wrong.map_err(|why| OperationError::new(format!("{}: {name}: {why}", place.name())))?;
+        listing = plan.location_listing;
+        if wrong.is_empty() {
+            intact.insert(name);
+        } else {
+            let reason = wrong.join("; ");
+            listing.found.sets.retain(|set| set.manifest.set != name);
+            listing
+                .found
+                .damaged
+                .push((name, BackupError::Damaged { path, reason }));
+        }
+    }
+}
+
+fn decide(
+    location_listing: LocationListing,
+    policy: &RetentionPolicy,
+    meant: &KnownCluster,
+) -> PrunePlan {
+    let mut foreign = Vec::new();
+    let mut candidates = Vec::new();
+    for set in sets_with_snapshot(&location_listing) {
+        let whose = cluster_identity::check_same_cluster(set, meant);
+        candidates.push(PruneCandidate {
+            taken: set.manifest.taken,
+            verified: set.read_verification().is_some(),
+            complete: set.manifest.is_complete(),
+            ours: whose.is_ok(),
+        });
+        foreign.extend(whose.err().map(|why| (set.manifest.set.clone(), why)));
+    }
+    PrunePlan {
+        fates: plan(&candidates, policy),
+        foreign,
+        location_listing,
+    }
+}
+
+fn sets_with_snapshot(listing: &LocationListing) -> impl Iterator<Item = &BackupSet> {
+    let sets = listing.found.sets.iter();
+    sets.filter(|set| set.manifest.snapshot.is_some())
+}
+
+/// The sets that were removed from one location, and those that it refused to remove.
+#[derive(Debug, Default)]
+pub struct PruneResult {
+    pub place: String,
+    pub names: Vec<String>,
+    pub refused: Vec<String>,
+}
+
+/// Removes the sets as planned, the oldest first. A set that a store refuses to remove stays, and
+/// doesn't stop the other removals.
+pub async fn remove(
+    site: &ClusterSite,
+    all: &[PrunePlan],
+    holder: &LockHolder,
+) -> Result<Vec<PruneResult>, OperationError> {
+    // Hold the lock, so that nothing is restored from a set while it is being removed.
+    let _lock = lock_machines(site, holder).await.map_err(|error| {
+        OperationError::new(error.to_string()).hint("wait for that run to finish, or stop it")
+    })?;
+
+    let mut result = Vec::new();
+    for pruning in all {
+        let mut removed = PruneResult {
+            place: pruning.location_listing.place().to_owned(),
+            ..PruneResult::default()
+        };
+        for set in pruning.sets_to_remove() {
+            let name = &set.manifest.set;
+            let gone = match &pruning.location_listing.store {
+                None => set.remove(),
+                Some(store) => store::remove(store.as_ref(), name, &site.backups).await,
+            };
+            match gone {
+                Ok(()) => removed.names.push(name.clone()),
+                Err(why) => removed.refused.push(format!("{name}: {why}")),
+            }
+        }
+        result.push(removed);
+    }
+    Ok(result)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+
+    #[tokio::test]
+    async fn nothing_is_pruned_for_a_cluster_that_cannot_be_identified() {
+        let cluster = TestCluster::with_unreachable_hosts();
+        let policy = RetentionPolicy {
+            last: 3,
+            ..RetentionPolicy::default()
+        };
+
+        let plans = plan_prune(&cluster.cx.site, &policy).await;
+        let why = plans.map(drop).expect_err("an unknown cluster");
+        assert!(
+            why.message
+                .starts_with("can't tell which backup sets belong to this cluster"),
+            "{why}"
+        );
+    }
+}
