@@ -100,8 +100,9 @@ fn every_fault_is_found_and_named() {
     let text = finish(narrow.env("COLUMNS", "100"));
     text.says(2, &["BAD", "node6", "hint", " bad, "]);
     assert!(text.stderr.contains("waiting for SSH on "), "{text}");
-    // A single word, such as a path of this test, may be longer.
-    let is_wide = |line: &&str| line.chars().count() > 100 && line.trim().contains(' ');
+    // A single word, such as a path of this test, may be longer. So may a command: it must be pasted.
+    let can_wrap = |line: &str| line.contains(' ') && !line.starts_with("kopsrun ");
+    let is_wide = |line: &&str| line.chars().count() > 100 && can_wrap(line.trim());
     assert_eq!(text.stdout.lines().find(is_wide), None, "{text}");
 }
 
