@@ -122,8 +122,22 @@ pub fn fill_database(lab: &TestLab) {
     lab.run(&["sh", "node1", "bash", "-c", fill]);
 }
 
-fn space_is_won_back(lab: &TestLab) {
+/// Fills the database while another run has the cluster lock. No lock can be taken then, but the
+/// one that is held must count.
+fn a_held_lock_counts_in_a_full_database(lab: &TestLab) {
+    let granted = lab.run(&["etcdctl", "node1", "lease", "grant", "600"]);
+    let lease = granted.split(' ').nth(1).expect("an ID");
+    let lock = ["put", "/kopsrun/lock", "another run", "--lease", lease];
+    lab.run(&[&["etcdctl", "node1"][..], &lock].concat());
     fill_database(lab);
+
+    lab.kopsrun(&["etcd", "compact", "--keep", "0", "--yes"])
+        .says(6, &["the cluster is locked by another run"]);
+    lab.run(&["etcdctl", "node1", "lease", "revoke", lease]);
+}
+
+fn space_is_won_back(lab: &TestLab) {
+    a_held_lock_counts_in_a_full_database(lab);
     lab.kopsrun(&["etcd", "status"])
         .says(2, &["ALARM: NOSPACE"]);
     lab.kopsrun(&["etcd", "disarm", "--yes"])
