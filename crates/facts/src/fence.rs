@@ -32,6 +32,37 @@ pub struct DeviceReading {
     pub power: PowerState,
 }
 
+/// The answer of a fence device. It has no tag, so a report has a [`DeviceReading`] as it is.
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum DeviceAnswer {
+    Reading(DeviceReading),
+    OtherMachine(UuidMismatch),
+}
+
+/// The proof that a host's fence device controls another machine.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct UuidMismatch {
+    host: String,
+    device: String,
+    found: String,
+    expected: String,
+}
+
+impl From<UuidMismatch> for OperationError {
+    fn from(mismatch: UuidMismatch) -> Self {
+        let UuidMismatch {
+            host,
+            device,
+            found,
+            expected,
+        } = mismatch;
+        Self::new(format!("{host}: {device} belongs to another machine: its UUID is {found}, but {host} has {expected}"))
+            .hint("correct the address in `fence`")
+            .hint("if the address is right and the kubelet reports a wrong UUID, put the machine's UUID into `fence`, with the key: uuid")
+    }
+}
+
 fn read_variable(site: &ClusterSite, host: &str) -> Result<Option<Json>, OperationError> {
     if !site.inventory.has_host(host) {
         return Ok(None);
@@ -140,14 +171,14 @@ impl HostPower {
     }
 
     /// Asks the device for the machine's UUID and state.
-    ///
-    /// # Errors
-    /// The device doesn't answer, or belongs to another machine.
-    pub async fn read_device(&self) -> Result<DeviceReading, OperationError> {
-        Ok(DeviceReading {
-            name: self.device_name().to_owned(),
-            is_identified: self.compare_uuid().await?,
-            power: self.read_state().await?,
+    pub async fn read_device(&self) -> Result<DeviceAnswer, OperationError> {
+        Ok(match self.compare_uuid(self.read_uuid().await?) {
+            Ok(is_identified) => DeviceAnswer::Reading(DeviceReading {
+                name: self.device_name().to_owned(),
+                is_identified,
+                power: self.read_state().await?,
+            }),
+            Err(mismatch) => DeviceAnswer::OtherMachine(mismatch),
         })
     }
 
@@ -188,29 +219,30 @@ impl HostPower {
             .map_err(|error| self.describe_error(&error))
     }
 
-    /// Checks by UUID that the device controls the host's machine. Returns false if the device or
-    /// the node has no UUID to compare.
-    ///
-    /// # Errors
-    /// The device doesn't answer, or belongs to another machine.
-    pub async fn compare_uuid(&self) -> Result<bool, OperationError> {
-        let host = &self.host;
-        let device = self.device_name();
-        let found = self
-            .device
+    /// Returns the UUID of the device's machine, or `None` if the device tells none.
+    pub async fn read_uuid(&self) -> Result<Option<String>, OperationError> {
+        self.device
             .control
             .read_uuid()
             .await
-            .map_err(|error| self.describe_error(&error))?;
+            .map_err(|error| self.describe_error(&error))
+    }
+
+    /// Checks that `found`, the result of [`Self::read_uuid`], is the UUID of the host's machine.
+    /// Returns false if the device or the node has no UUID to compare.
+    pub fn compare_uuid(&self, found: Option<String>) -> Result<bool, UuidMismatch> {
         // If a UUID is configured, a device that reports none counts as another machine.
         let found = found.or_else(|| self.device.uuid.as_ref().map(|_| "none".to_owned()));
 
         match found.zip(self.device.uuid.as_ref().or(self.node_uuid.as_ref())) {
             None => Ok(false),
             Some((found, expected)) if is_same_uuid(&found, expected) => Ok(true),
-            Some((found, expected)) => Err(OperationError::new(format!("{host}: {device} belongs to another machine: its UUID is {found}, but {host} has {expected:.40}"))
-                .hint("correct the address in `fence`")
-                .hint("if the address is right and the kubelet reports a wrong UUID, put the machine's UUID into `fence`, with the key: uuid")),
+            Some((found, expected)) => Err(UuidMismatch {
+                host: self.host.clone(),
+                device: self.device_name().to_owned(),
+                found,
+                expected: format!("{expected:.40}"),
+            }),
         }
     }
 }

@@ -6,7 +6,7 @@ use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
 use kopsrun_cluster::kube::Node;
 use kopsrun_cluster::machine::MachineModel;
-use kopsrun_facts::fence::{DeviceReading, HostPower};
+use kopsrun_facts::fence::{DeviceAnswer, DeviceReading, HostPower};
 use kopsrun_facts::kubelet_setup::KubeletSetup;
 use kopsrun_facts::restart_mark::RestartMark;
 use kopsrun_facts::{host, kubelet, machine, node};
@@ -242,14 +242,22 @@ impl<'a> ClusterHost<'a> {
         .copied()
     }
 
-    /// Returns what the host's fence device reports. `node` gives the UUID that it must have.
+    /// Returns what the host's fence device reports. Refuses if the device controls another machine.
+    /// `node` gives the UUID that it must have.
     pub fn fence_device(self, node: Option<&Node>) -> PlanResult<&'a DeviceReading> {
         let key = ["fence_device", node.map_or("no node", node::name)];
         let node = node.cloned();
-        self.observe_by_name(&key, async move |reader, host| {
+        let answer = self.observe_by_name(&key, async move |reader, host| {
             let power = HostPower::require(&reader.site, host, node.as_ref())?;
             let _permit = reader.report.fence_permits.acquire().await;
             power.read_device().await
-        })
+        })?;
+
+        match answer {
+            DeviceAnswer::Reading(reading) => Ok(reading),
+            DeviceAnswer::OtherMachine(mismatch) => {
+                Err(OperationError::from(mismatch.clone()).into())
+            }
+        }
     }
 }

@@ -2,6 +2,8 @@
 
 use super::{ClusterState, PlanResult};
 use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::intents::NodeIntent;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -11,12 +13,13 @@ struct ObservedIntent<T> {
     exists: bool,
     /// It is not recorded, because it may have the annotations of a node.
     #[serde(skip, default = "Option::default")]
-    content: Option<T>,
+    content: Option<NodeIntent<T>>,
 }
 
 impl ClusterState {
     /// Returns the intent `file` that an unfinished run has saved about `node`, on any controller.
-    /// `node_of` returns the node that an intent is about.
+    /// `node_of` returns the node that an intent is about. Refuses if this run is resumed after
+    /// another one has finished its work.
     pub fn node_intent<T: DeserializeOwned + 'static>(
         &self,
         file: &'static str,
@@ -28,15 +31,25 @@ impl ClusterState {
             let cx = reader.require_run()?;
             let content = cx.find_node_intent(file, &name, node_of).await?;
             Ok(ObservedIntent {
-                exists: content.is_some(),
-                content,
+                exists: !matches!(content, NodeIntent::Absent),
+                content: Some(content),
             })
         })?;
 
-        if intent.exists && intent.content.is_none() {
-            let text = format!("a run on {node} is unfinished, and a report lacks its details");
-            return Err(OperationError::new(text).into());
+        match &intent.content {
+            Some(NodeIntent::Unfinished(content)) => Ok(Some(content)),
+            Some(NodeIntent::Overtaken) => {
+                let text = format!(
+                    "another run has replaced, added or removed {node} since this one stopped; nothing was changed"
+                );
+                let hint = suggest_command("see how the cluster is now", "kopsrun status");
+                Err(OperationError::new(text).hint(hint).into())
+            }
+            None if intent.exists => {
+                let text = format!("a run on {node} is unfinished, and a report lacks its details");
+                Err(OperationError::new(text).into())
+            }
+            Some(NodeIntent::Absent) | None => Ok(None),
         }
-        Ok(intent.content.as_ref())
     }
 }

@@ -20,7 +20,7 @@ use kopsrun_facts::manifests::{ManifestText, read_manifests};
 use kopsrun_facts::spec::ClusterSpec;
 use kopsrun_facts::{machine, settings};
 use kopsrun_step_engine::OperationError;
-use kopsrun_tools::sign_certs;
+use kopsrun_tools::sign_certs::CertificateWithNames;
 use serde_json::{Value as Json, json};
 
 impl ClusterState {
@@ -182,12 +182,11 @@ impl<'a> ClusterHost<'a> {
         path: &str,
         names: &[String],
     ) -> PlanResult<&'a FileUpdate> {
+        let files = self.files_at(&[CertificateWithNames::find_directory(path)])?;
+        let certificate = CertificateWithNames::new(self.name, path, files, names)?;
+
         let key = ["certificate_with_names", path, &names.join(" ")];
-        let file = path.to_owned();
-        let names = names.to_vec();
-        self.observe_secret(&key, async move |remote| {
-            sign_certs::sign_with_names(remote, &file, &names).await
-        })
+        self.observe_secret(&key, async move |remote| certificate.sign_on(remote).await)
     }
 
     /// Returns true if the file changed after the component's process started.

@@ -6,7 +6,6 @@
 //! run record has all intents. It is used if etcd is unreachable, or had no quorum at that time.
 
 use crate::cluster_site::ClusterSite;
-use crate::hint::suggest_command;
 use crate::report::OperationStop;
 use crate::{OperationError, RunContext, overtaken, run_identity};
 use jiff::{SignedDuration, Timestamp};
@@ -26,6 +25,14 @@ use std::sync::Arc;
 pub const ADD_NODE: &str = "add-node";
 pub const REPLACE_NODE: &str = "replace-node";
 pub(crate) const NODE_JOINS: [&str; 2] = [ADD_NODE, REPLACE_NODE];
+
+/// The work that earlier runs have left on a node.
+pub enum NodeIntent<T> {
+    Absent,
+    Unfinished(T),
+    /// This run is resumed, but another one has finished its work.
+    Overtaken,
+}
 
 /// The time for which other controllers use an intent in etcd. After it, only the controller that
 /// has the run record does, because no other can dismiss that run.
@@ -144,14 +151,13 @@ impl RunContext {
     /// written. `node_of` returns the node that an intent is about.
     ///
     /// # Errors
-    /// Fails if [`Self::find_intent`] does, if etcd does not answer, or if this run is resumed
-    /// after another one has overtaken it.
+    /// Fails if [`Self::find_intent`] does, or if etcd does not answer.
     pub async fn find_node_intent<T: DeserializeOwned>(
         &self,
         file: &str,
         node: &str,
         node_of: impl Fn(&T) -> &str,
-    ) -> Result<Option<T>, OperationError> {
+    ) -> Result<NodeIntent<T>, OperationError> {
         let mut store = self.intents.lock().await;
         let key = intent_key(file, node);
 
@@ -181,24 +187,26 @@ impl RunContext {
             };
 
             if is_valid && node_of(&shared.intent) == node {
-                return Ok(Some(shared.intent));
+                return Ok(NodeIntent::Unfinished(shared.intent));
             }
         }
 
         let Some((run, intent)) =
             self.find_intent(&NODE_JOINS, file, |intent| node_of(intent) == node)?
         else {
-            return Ok(None);
+            return Ok(NodeIntent::Absent);
         };
 
         // If the intent was saved in etcd and is gone now, another run has finished the work.
         let is_over =
             store.etcd.is_some() && self.site.runs.entry(&run.meta.id).join(SHARED).exists();
-        if is_over && run.meta.id == self.run.id() {
-            return Err(OperationError::new(format!("another run has replaced, added or removed {node} since this one stopped; nothing was changed"))
-                .hint(suggest_command("see how the cluster is now", "kopsrun status")));
-        }
-        Ok((!is_over).then_some(intent))
+        Ok(if !is_over {
+            NodeIntent::Unfinished(intent)
+        } else if run.meta.id == self.run.id() {
+            NodeIntent::Overtaken
+        } else {
+            NodeIntent::Absent
+        })
     }
 
     /// Marks all intents about `node` for deletion from etcd when this run is done.

@@ -2,12 +2,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use kopsrun_backup::find_certificates::find_authorities;
+use kopsrun_backup::find_certificates::{AuthorityWithKey, HostFile, find_authorities};
 use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::pki::reissue::{IssuedCertificate, UnsignedCertificate};
 use kopsrun_cluster::quote;
 use kopsrun_facts::configuration::update::FileUpdate;
 use kopsrun_step_engine::{OperationError, host_files};
+use std::collections::BTreeMap;
 
 /// Signs the SHA-256 hash of `bytes` with the private key at the path `key` on `remote`. Returns an
 /// empty signature if that key can't sign.
@@ -52,56 +53,84 @@ pub async fn sign(
     })
 }
 
-/// Signs the certificate at `path` again with these additional names. Its key, its other names and
-/// its expiry date are kept. Returns the update of the file, and writes nothing.
+/// A certificate with additional names, before it is signed. Its key, its other names and its
+/// expiry date are kept.
+pub struct CertificateWithNames {
+    path: String,
+    file: HostFile,
+    unsigned: UnsignedCertificate,
+    signer: AuthorityWithKey,
+}
+
+impl CertificateWithNames {
+    /// Returns the directory that must have the certificate at `path`, its CA and the CA's key.
+    pub fn find_directory(path: &str) -> &str {
+        path.rsplit_once('/').map_or("", |parts| parts.0)
+    }
+
+    /// Refuses if the certificate at `path` can't get these names. `files` are those of
+    /// [`Self::find_directory`] on `host`.
+    pub fn new(
+        host: &str,
+        path: &str,
+        files: &BTreeMap<String, HostFile>,
+        names: &[String],
+    ) -> Result<Self, OperationError> {
+        let refusal =
+            |why: &str| OperationError::new(format!("{host}: {path} can't get more names: {why}"));
+        let no_certificate = || refusal("it is no regular file with a certificate");
+
+        let file = files.get(path).ok_or_else(no_certificate)?;
+        let chain = IssuedCertificate::read_all(file.bytes.expose());
+        let old = chain.first().ok_or_else(no_certificate)?;
+        let signer = find_authorities(files)
+            .into_iter()
+            .find(|ca| old.signed_by(&ca.issued));
+        let signer = signer.ok_or_else(|| refusal("the key of its CA is not beside it"))?;
+
+        // The "other host" is the same one here: it keeps its key, and no name is replaced.
+        let keep_name = str::to_owned;
+        let validity = [old.not_before, old.not_after];
+        let unsigned = old.issue_for_other_host(
+            &signer.issued,
+            &old.public_key(),
+            &keep_name,
+            names,
+            validity,
+        );
+        Ok(Self {
+            path: path.to_owned(),
+            file: file.clone(),
+            unsigned: unsigned.map_err(|why| refusal(&why))?,
+            signer,
+        })
+    }
+
+    /// Signs the certificate on `remote`. Returns the update of its file, and writes nothing.
+    pub async fn sign_on(&self, remote: &RemoteHost) -> Result<FileUpdate, OperationError> {
+        let signer = &self.signer;
+        let new = sign(remote, &signer.key, &self.unsigned, &signer.issued).await?;
+
+        // The file may have a chain after the certificate.
+        let old_chain = IssuedCertificate::read_all(self.file.bytes.expose());
+        let chain = std::iter::once(&new).chain(old_chain.iter().skip(1));
+        let text: String = chain.map(IssuedCertificate::pem).collect();
+        Ok(FileUpdate::new(
+            &self.path,
+            Some(&self.file),
+            Some(text.as_bytes()),
+        ))
+    }
+}
+
+/// Signs the certificate at `path` again with these additional names. Returns the update of the
+/// file, and writes nothing.
 pub async fn sign_with_names(
     remote: &RemoteHost,
     path: &str,
     names: &[String],
 ) -> Result<FileUpdate, OperationError> {
-    let refusal = |why: &str| {
-        OperationError::new(format!(
-            "{}: {path} can't get more names: {why}",
-            remote.name
-        ))
-    };
-
-    let files =
-        host_files::files(remote, &[path.rsplit_once('/').map_or("", |parts| parts.0)]).await?;
-    let mut chain = files
-        .get(path)
-        .map(|file| IssuedCertificate::read_all(file.bytes.expose()))
-        .unwrap_or_default();
-    let old = chain
-        .first_mut()
-        .ok_or_else(|| refusal("it is no regular file with a certificate"))?;
-    let signer = find_authorities(&files)
-        .into_iter()
-        .find(|ca| old.signed_by(&ca.issued));
-    let signer = signer.ok_or_else(|| refusal("the key of its CA is not beside it"))?;
-
-    // The "other host" is the same one here: it keeps its key, and no name is replaced.
-    let keep_name = str::to_owned;
-    let validity = [old.not_before, old.not_after];
-    let unsigned = old.issue_for_other_host(
-        &signer.issued,
-        &old.public_key(),
-        &keep_name,
-        names,
-        validity,
-    );
-    *old = sign(
-        remote,
-        &signer.key,
-        &unsigned.map_err(|why| refusal(&why))?,
-        &signer.issued,
-    )
-    .await?;
-
-    let text: String = chain.iter().map(IssuedCertificate::pem).collect();
-    Ok(FileUpdate::new(
-        path,
-        files.get(path),
-        Some(text.as_bytes()),
-    ))
+    let files = host_files::files(remote, &[CertificateWithNames::find_directory(path)]).await?;
+    let certificate = CertificateWithNames::new(&remote.name, path, &files, names)?;
+    certificate.sign_on(remote).await
 }

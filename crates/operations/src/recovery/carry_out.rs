@@ -1,5 +1,6 @@
 //! Assesses the cluster and runs the first resulting action, repeatedly, until no action is left.
 
+use super::new_writes::check_log_ends;
 use super::{RecoverOptions, RecoveryAction, RecoveryPlan, assess, certificates};
 use crate::OperationRequest;
 use crate::child_run::{self, ChildRun};
@@ -8,7 +9,6 @@ use crate::recover_etcd::select_survivor::{LogEnd, list_log_ends};
 use crate::recover_etcd::{self, RecoverEtcdOptions};
 use crate::renew_certs;
 use crate::replace_node::ReplaceOptions;
-use crate::restore_etcd::decide::find_earlier_intent;
 use crate::start_etcd::StartEtcdOptions;
 use crate::update_etcd_servers::EtcdServersOptions;
 use futures::future::{join_all, try_join_all};
@@ -255,63 +255,24 @@ impl RecoverOptions {
         }
 
         let mut reader = StateReader::new(cx);
-        let mut now = BTreeMap::new();
-        let mut unread = BTreeMap::new();
-        for (host, end) in reader
+        let now = reader
             .decide(|state| list_log_ends(&cx.site, state))
-            .await?
-        {
-            match end {
-                Ok(end) => {
-                    now.insert(host, end);
-                }
-                Err(why) => {
-                    unread.insert(host, why);
-                }
-            }
-        }
+            .await?;
 
         let Some(then) = read_intent::<BTreeMap<String, LogEnd>>(&cx.site, cx.run.id(), LOG_ENDS)?
         else {
-            return Ok(cx
-                .run
-                .write_file(LOG_ENDS, serde_json::json!(now).to_string().as_bytes())?);
+            let readable: BTreeMap<_, _> = now
+                .iter()
+                .filter_map(|(host, end)| Some((host, end.as_ref().ok()?)))
+                .collect();
+            let text = serde_json::json!(readable).to_string();
+            return Ok(cx.run.write_file(LOG_ENDS, text.as_bytes())?);
         };
 
-        // Ignore a host that was already unreadable when the run began: the operator accepted that.
-        unread.retain(|host, _| then.contains_key(host) && Some(host) != self.from.as_ref());
-        if let Some((host, why)) = unread.pop_first() {
-            let why = format!(
-                "{host} may have newer etcd data than when this run began, and they can't be read: {why}"
-            );
-            return Err(OperationError::new(why)
-                .hint(suggest_command(
-                    "try again, or see what a new recovery would keep",
-                    "kopsrun recover --plan",
-                ))
-                .into());
-        }
-
-        // Ignore the data that an interrupted restore of this set has written itself.
-        let begun = reader.decide(|state| Ok(find_earlier_intent(state)?.cloned()));
-        let begun = begun.await?.filter(|begun| begun.set == set);
-        let restored = begun.map(|begun| begun.cluster_id());
-        now.retain(|host, end| Some(end.cluster) != restored && Some(host) != self.from.as_ref());
-        let has_grown = |(host, end): &(&String, &LogEnd)| {
-            then.get(*host)
-                .is_none_or(|before| before.cluster != end.cluster || before.index < end.index)
-        };
-        let Some((host, _)) = now.iter().find(has_grown) else {
-            return Ok(());
-        };
-        let why =
-            format!("this run can't be resumed: {host} has newer etcd data than when it began");
-        Err(OperationError::new(why)
-            .hint(suggest_command(
-                "see what a new recovery would keep",
-                "kopsrun recover --plan",
-            ))
-            .into())
+        let survivor = self.from.as_deref();
+        Ok(reader
+            .decide(|state| check_log_ends(&then, &now, survivor, set, state))
+            .await?)
     }
 
     fn recover_etcd_options(&self, from: Option<String>) -> RecoverEtcdOptions {

@@ -5,6 +5,7 @@
 mod carry_out;
 mod certificates;
 mod fence_hosts;
+mod new_writes;
 mod nodes;
 #[cfg(test)]
 mod tests;

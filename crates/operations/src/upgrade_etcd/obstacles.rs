@@ -147,7 +147,12 @@ fn check_program(host: &RestoreHost, state: &ClusterState) -> PlanResult<Vec<Str
             "{name}: etcd's image can be changed only in a script of its own: move `docker run` into a script, and the settings into its --env-file"
         )]);
     }
-    if host.service.image().is_some() {
+    if let Some(image) = host.service.image() {
+        if host.service.is_in_docker()
+            && let Err(why) = require_docker_script(host, image)
+        {
+            return Ok(vec![why.to_line()]);
+        }
         return Ok(Vec::new());
     }
 
@@ -171,6 +176,21 @@ fn check_program(host: &RestoreHost, state: &ClusterState) -> PlanResult<Vec<Str
         )
     };
     Ok(reasons.iter().map(advise).collect())
+}
+
+/// Returns the script that runs the member with Docker. Refuses if `image` can't be replaced in it.
+pub(super) fn require_docker_script<'a>(
+    host: &'a RestoreHost,
+    image: &str,
+) -> Result<&'a str, OperationError> {
+    match host.service.instance.state.file(&host.program) {
+        Some(script) if script.contains(image) => Ok(script),
+        _ => Err(OperationError::new(format!(
+            "{}: {} doesn't name the image {image} in one piece",
+            host.name, host.program
+        ))
+        .hint("write the whole image name into that script, without a variable")),
+    }
 }
 
 /// Returns the reason why etcd `goal` would not start with the next manifest that kubeadm writes,
@@ -200,4 +220,31 @@ fn check_kubeadm(
     Ok(removed.map(|flag| {
         format!("the new etcd no longer supports {flag}: change etcd's extraArgs in the ConfigMap kubeadm-config")
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::upgrade_etcd::whole_plan_tests::make_member;
+    use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+
+    #[test]
+    fn a_script_must_name_its_image_without_a_variable() {
+        let cluster = TestCluster::new();
+        let list_problems = |script: &str| {
+            let mut host = make_member(1).host;
+            host.program = "/usr/local/bin/etcd".to_owned();
+            let component = &mut host.service.instance.state;
+            component.config.image = Some("etcd:v3.5.21".to_owned());
+            component.script = Some(host.program.clone());
+            component.files = vec![(host.program.clone(), script.to_owned())];
+            PlantedState::new(&cluster.cx).result(|state| check_program(&host, state))
+        };
+
+        assert!(list_problems("docker run etcd:v3.5.21").is_empty());
+        let text = list_problems("docker run etcd:$TAG").concat();
+        let expected = "/usr/local/bin/etcd doesn't name the image etcd:v3.5.21 in one piece";
+        assert!(text.contains(expected), "{text}");
+    }
 }

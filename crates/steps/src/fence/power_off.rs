@@ -44,7 +44,7 @@ pub(super) async fn run(fence: &HostFence) -> Result<String, OperationError> {
         check_live_quorum(&fence.cx, host).await?;
     }
 
-    let is_identified = power.compare_uuid().await?;
+    let is_identified = power.compare_uuid(power.read_uuid().await?)?;
     let may_hit_other = !is_identified && power.read_state().await? != PowerState::Stopped;
     let witnesses = if may_hit_other {
         fence.find_witnesses().await?

@@ -1,6 +1,7 @@
 //! Copies a release to all hosts before the first member is stopped.
 
 use super::{PROGRAMS, ReleaseStep};
+use crate::upgrade_etcd::obstacles::require_docker_script;
 use futures::future::try_join_all;
 use kopsrun_facts::etcd::member_host::RestoreHost;
 use kopsrun_safe_types::foreign::JoinName;
@@ -47,7 +48,7 @@ async fn stage_release(
         // The script that calls Docker takes the place of the binary, so that it is installed,
         // saved and rolled back like one.
         release_step.run_tag(host, "unpack", &version).await?;
-        let script = replace_image(host, old, new)?;
+        let script = require_docker_script(host, old)?.replace(old, new);
         remote
             .write(
                 &format!("{dir}/etcd"),
@@ -68,40 +69,4 @@ async fn stage_release(
             .await?;
     }
     Ok(())
-}
-
-/// Returns the script that runs the member with Docker, with the image `new` in place of `old`.
-fn replace_image(host: &RestoreHost, old: &str, new: &str) -> Result<String, OperationError> {
-    match host.service.instance.state.file(&host.program) {
-        Some(script) if script.contains(old) => Ok(script.replace(old, new)),
-        _ => Err(OperationError::new(format!(
-            "{}: {} doesn't name the image {old} in one piece",
-            host.name, host.program
-        ))
-        .hint("write the whole image name into that script, without a variable")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::upgrade_etcd::whole_plan_tests::make_member;
-
-    #[test]
-    fn a_script_must_name_its_image_without_a_variable() {
-        let replace = |script: &str| {
-            let mut host = make_member(1).host;
-            host.program = "/usr/local/bin/etcd".to_owned();
-            host.service.instance.state.files = vec![(host.program.clone(), script.to_owned())];
-            replace_image(&host, "etcd:v3.5.21", "etcd:v3.5.32")
-        };
-
-        let script = replace("docker run etcd:v3.5.21").expect("a script");
-        assert_eq!(script, "docker run etcd:v3.5.32");
-        let refusal = replace("docker run etcd:$TAG").expect_err("a variable");
-        assert_eq!(
-            refusal.message,
-            "node1: /usr/local/bin/etcd doesn't name the image etcd:v3.5.21 in one piece"
-        );
-    }
 }
