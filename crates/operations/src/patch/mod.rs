@@ -16,6 +16,7 @@ use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::wording::{count_of, list_some};
 use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use kopsrun_steps::change_settings;
 use kopsrun_steps::lock_cluster;
 use kopsrun_steps::rolling::{self, RollingContext, RollingOptions, RollingTarget, steps};
 use serde::{Deserialize, Serialize};
@@ -89,6 +90,9 @@ impl Operation for PatchOptions {
     }
 
     async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        // A revert survives a reboot, and would restart components while the next node is down.
+        change_settings::wait_for_reverts(cx, &self.rolling.hosts).await?;
+
         // An unreachable API explains more than a failure of the lock would.
         cx.kube().await?;
         lock_cluster(cx).await

@@ -18,7 +18,8 @@ use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::wording::count_of;
-use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd};
+use kopsrun_step_engine::{OperationPlan, PlanPart, RunContext, StepsEnd, groups};
+use kopsrun_steps::change_settings;
 use kopsrun_steps::lock_cluster;
 use kopsrun_steps::readiness;
 use serde::{Deserialize, Serialize};
@@ -183,6 +184,9 @@ impl Operation for EtcdUpgradeOptions {
     }
 
     async fn prepare(&self, cx: &RunContext) -> Result<(), OperationStop> {
+        // A revert may restart a member while another one is down. It also skips a file that the
+        // upgrade has edited, so the unconfirmed settings would stay.
+        change_settings::wait_for_reverts(cx, &groups::etcd_hosts(&cx.site)).await?;
         lock_cluster(cx).await
     }
 

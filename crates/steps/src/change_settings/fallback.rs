@@ -3,11 +3,11 @@
 //!
 //! OpenShift has such a fallback: <https://github.com/openshift/enhancements/pull/833>.
 
+use futures::future::join_all;
 use indexmap::IndexMap;
 use kopsrun_cluster::RemoteHost;
 use kopsrun_facts::configuration::update::FileUpdate;
 use kopsrun_language::value::Value;
-use kopsrun_step_engine::fan_out::join_hosts;
 use kopsrun_step_engine::tagged_playbook::vars;
 use kopsrun_step_engine::{OperationError, RunContext, groups};
 use serde_json::json;
@@ -79,8 +79,9 @@ pub async fn wait_for_reverts(cx: &RunContext, hosts: &[String]) -> Result<(), O
         Ok(())
     });
 
+    // The pool limits the connections. With a limit here too, dead hosts would time out in turns.
     let waits: Vec<_> = waits.collect();
-    join_hosts(waits).await.into_iter().collect()
+    join_all(waits).await.into_iter().collect()
 }
 
 impl<'a> PendingChange<'a> {
