@@ -199,9 +199,12 @@ fn draw(
         report.field("route", LineTone::Plain, route);
     }
 
-    let lock = overview.etcd.as_ref().and_then(|etcd| etcd.lock.as_ref());
-    if let Some(holder) = lock {
+    let etcd = overview.etcd.as_ref();
+    if let Some(holder) = etcd.and_then(|etcd| etcd.lock.as_ref()) {
         report.field("locked", LineTone::ATTENTION, &format!("by {holder}"));
+    } else if etcd.is_some_and(|etcd| etcd.is_lock_unknown) {
+        let text = "unknown: the cluster lock can't be read";
+        report.field("locked", LineTone::ATTENTION, text);
     }
     for run in &overview.runs {
         if run.waits {

@@ -1,10 +1,10 @@
 //! The clients of a run. Each is opened when it is first needed, and then shared by the reader and
 //! the steps. So a plan holds no connection.
 
-use crate::etcd::{connect_hosts, events, status};
+use crate::etcd::{events, status};
 use crate::node;
+use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::kube::KubeClient;
-use kopsrun_cluster::{ClusterView, EtcdCluster};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::run_context::RunClients;
 use kopsrun_step_engine::{OperationError, RunContext, groups};
@@ -28,18 +28,6 @@ fn add_more_etcd_hosts(clients: &RunClients, mut hosts: Vec<String>) -> Vec<Stri
     hosts
 }
 
-/// Reads the members of etcd, and opens its client if necessary.
-pub async fn read_etcd_view(
-    clients: &RunClients,
-    site: &ClusterSite,
-) -> Result<ClusterView, OperationError> {
-    if let Some(etcd) = clients.etcd.get() {
-        return status::after_election(etcd).await;
-    }
-    let (early, etcd) = tokio::join!(status::EarlyView::read(site), open_etcd(clients, site));
-    status::read_view(etcd?, early).await
-}
-
 pub async fn open_etcd<'a>(
     clients: &'a RunClients,
     site: &ClusterSite,
@@ -58,8 +46,7 @@ pub async fn open_events_etcd<'a>(
 ) -> Result<Option<&'a Arc<EtcdCluster>>, OperationError> {
     let open = || async {
         let hosts = add_more_etcd_hosts(clients, groups::etcd_hosts(site));
-        let (remotes, _) = connect_hosts(site, hosts).await;
-        let etcd = Box::pin(events::open_through(&remotes)).await?;
+        let etcd = Box::pin(events::open_through_hosts(site, hosts)).await?;
         Ok::<_, OperationError>(etcd.map(Arc::new))
     };
     Ok(clients.events_etcd.get_or_try_init(open).await?.as_ref())

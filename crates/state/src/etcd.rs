@@ -1,7 +1,7 @@
 //! The facts about etcd.
 
 use super::recording::{EtcdView, hide_health_reasons};
-use super::{ClusterState, PlanResult, StateReader};
+use super::{ClusterState, PlanOutcome, PlanResult, StateReader};
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::{ClusterView, EtcdCluster};
 use kopsrun_facts::etcd::corruption::{self, DataAgreement};
@@ -136,12 +136,12 @@ impl ClusterState {
         .map(Option::as_deref)
     }
 
-    /// Returns the holder of the cluster lock, or `None` if there is none or it can't be read.
+    /// Returns the holder of the cluster lock, or `None` if there is none.
     fn lock_holder(&self) -> PlanResult<Option<&LockHolder>> {
         self.etcd()?;
         let held = self.observe(&["lock_holder"], async |reader| {
             let holder = status::read_lock_holder(reader.etcd().await?, reader.state.etcd()?);
-            Ok(holder.await.map(HeldEtcdLock))
+            Ok(holder.await?.map(HeldEtcdLock))
         })?;
         Ok(held.as_ref().map(|held| &held.0))
     }
@@ -153,14 +153,9 @@ impl ClusterState {
 
         let access = self.etcd_access(EtcdClusterKind::Main);
         let other_clusters = self.other_etcd_clusters();
-        let lock = self.lock_holder();
+        let lock = self.lock_holder().attempt();
         let split = split?.or(other_clusters?).map(str::to_owned);
-        Ok(EtcdStatus::new(
-            view.clone(),
-            access?,
-            split,
-            lock?.cloned(),
-        ))
+        Ok(EtcdStatus::new(view.clone(), access?, split, lock?))
     }
 
     /// Returns the members that answer through the reachable `hosts`, and their quorum if they have
@@ -205,5 +200,21 @@ impl ClusterState {
         self.observe(&["etcd_data"], async |reader| {
             DataAgreement::read(reader.etcd().await?, reader.state.etcd()?).await
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PlantedState;
+
+    #[test]
+    fn an_unreadable_lock_is_unknown_and_refuses_nothing() {
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let mut state = PlantedState::new(&cluster.cx);
+        assert!(!state.result(ClusterState::etcd_status).is_lock_unknown);
+
+        state.plant_failure(&["lock_holder"]);
+        assert!(state.result(ClusterState::etcd_status).is_lock_unknown);
     }
 }

@@ -5,9 +5,10 @@ use super::known::{FactKey, FactKind, ObservedFact, WantedFact};
 use super::report_reader::ReportAttempts;
 use super::{ClusterState, PlanResult};
 use futures::future::{join, join_all};
-use kopsrun_cluster::EtcdCluster;
 use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::{ClusterView, EtcdCluster};
 use kopsrun_facts::connections;
+use kopsrun_facts::etcd::status::{self, EarlyView};
 use kopsrun_facts::node::KubeOpenFailure;
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::cluster_site::{ClusterSite, RecordedFacts};
@@ -177,13 +178,20 @@ impl StateReader {
         open().await
     }
 
-    pub(super) async fn read_etcd_view(
-        &self,
-    ) -> Result<kopsrun_cluster::ClusterView, OperationError> {
+    pub(super) async fn read_etcd_view(&self) -> Result<ClusterView, OperationError> {
         if self.state.is_for_report() {
             return Box::pin(self.view_etcd_once()).await.cloned();
         }
-        Box::pin(connections::read_etcd_view(&self.clients, &self.site)).await
+        Box::pin(self.view_etcd()).await
+    }
+
+    /// Reads the members of etcd, and opens its client if that was not tried yet.
+    pub(super) async fn view_etcd(&self) -> Result<ClusterView, OperationError> {
+        if self.clients.etcd.initialized() || self.etcd_attempt.initialized() {
+            return status::after_election(self.etcd().await?).await;
+        }
+        let (early, etcd) = tokio::join!(EarlyView::read(&self.site), self.etcd());
+        status::read_view(etcd?, early).await
     }
 
     /// Returns `None` if the cluster has no etcd for events.
@@ -273,6 +281,16 @@ mod tests {
 
         assert_eq!(block_on(reader.decide(plan)).expect("a sum"), 3);
         assert_eq!(calls.get(), 3);
+    }
+
+    #[tokio::test]
+    async fn a_failed_view_counts_as_the_attempt_to_open_etcd() {
+        let cluster = TestCluster::with_unreachable_hosts();
+        let reader = StateReader::new(&cluster.cx);
+
+        let why = reader.read_etcd_view().await.expect_err("no host answers");
+
+        assert_eq!(reader.etcd_attempt.get(), Some(&Err(why)));
     }
 
     #[test]

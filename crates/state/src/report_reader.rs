@@ -6,7 +6,7 @@ use kopsrun_backup::KnownCluster;
 use kopsrun_cluster::ClusterView;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_facts::cluster_identity;
-use kopsrun_facts::etcd::status::{self, EarlyView};
+use kopsrun_facts::etcd::status;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::fan_out::HOSTS_AT_ONCE;
 use kopsrun_step_engine::{OperationError, groups};
@@ -73,12 +73,8 @@ impl StateReader {
     /// Returns the members of etcd. A report reads them once, so that it waits for a dead member
     /// only once.
     pub(super) async fn view_etcd_once(&self) -> Result<&ClusterView, OperationError> {
-        let read_view = async {
-            let (early, etcd) = tokio::join!(EarlyView::read(&self.site), self.etcd());
-            status::read_view(etcd?, early).await
-        };
         let read_and_notify = || async {
-            let view = read_view.await;
+            let view = self.view_etcd().await;
             let has_quorum = view.as_ref().is_ok_and(|view| view.voters().has_quorum());
             if !has_quorum && !groups::etcd_hosts(&self.site).is_empty() {
                 self.report.etcd_down.cancel();

@@ -19,7 +19,8 @@ pub async fn retaint(
     name: &str,
     change: impl Fn(&[NodeTaint]) -> Result<Vec<NodeTaint>, OperationError>,
 ) -> Result<Vec<NodeTaint>, OperationError> {
-    let mut last = OperationError::new(format!("the taints of {name} keep being overwritten"));
+    let overwritten = OperationError::new(format!("the taints of {name} keep being overwritten"));
+    let mut write_failure = None;
     for _ in 0..MAX_ATTEMPTS {
         let gone = || OperationError::new(format!("the node {name} no longer exists"));
         let node = kube.node(name).await?.ok_or_else(gone)?;
@@ -28,10 +29,11 @@ pub async fn retaint(
         if after == before {
             return Ok(after);
         }
-        match kube.taint(&node, &after).await {
-            Ok(()) => engine::pause("the taints to settle", TAINT_LIMIT).await,
-            Err(error) => last = error.into(),
+
+        write_failure = kube.taint(&node, &after).await.err();
+        if write_failure.is_none() {
+            engine::pause("the taints to settle", TAINT_LIMIT).await;
         }
     }
-    Err(last)
+    Err(write_failure.map_or(overwritten, OperationError::from))
 }

@@ -272,6 +272,9 @@ fn draw(status: &EtcdStatus, with_addresses: bool, completer: &HintCompleter) ->
             LineTone::ATTENTION,
             &format!("cluster lock held by {holder}"),
         );
+    } else if status.is_lock_unknown {
+        let text = "the cluster lock can't be read: another run may hold it";
+        report.line(LineTone::ATTENTION, text);
     }
     report
 }

@@ -5,7 +5,7 @@
 //! replacement of a main member.
 
 use crate::etcd::etcd_service::read_instances;
-use crate::etcd::status;
+use crate::etcd::{connect_hosts, status};
 use futures::future::{LocalBoxFuture, join_all};
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstance, EtcdInstances};
 use kopsrun_cluster::{EtcdCluster, RemoteHost};
@@ -39,17 +39,34 @@ pub fn find_member(instances: &EtcdInstances) -> Option<&EtcdInstance> {
     })
 }
 
-/// Connects to the etcd for events. Returns `None` if none of these hosts has a member of it.
-pub async fn open_through(remotes: &[RemoteHost]) -> Result<Option<EtcdCluster>, OperationError> {
+/// Connects to the etcd for events. Returns `None` if no host that answers has a member of it. One
+/// answer is enough for that, because a dead host must not block its own removal.
+///
+/// # Errors
+/// None of `hosts` can be read, or none gives access to that etcd.
+pub(crate) async fn open_through_hosts(
+    site: &ClusterSite,
+    hosts: Vec<String>,
+) -> Result<Option<EtcdCluster>, OperationError> {
+    let (remotes, mut unread) = connect_hosts(site, hosts).await;
     let remotes: Vec<RemoteHost> = remotes.iter().map(select_host).collect();
     let per_host = join_all(remotes.iter().map(|remote| read_instances(remote))).await;
-    if per_host
-        .iter()
-        .flatten()
-        .all(|instances| find_member(instances).is_none())
-    {
+
+    let mut answers = Vec::new();
+    for (remote, result) in remotes.iter().zip(per_host) {
+        match result {
+            Ok(instances) => answers.push(instances),
+            Err(why) => unread.push((remote.name.clone(), why)),
+        }
+    }
+    if answers.is_empty() && !unread.is_empty() {
+        let text = "no etcd host can be read, so it is unknown whether there is an etcd for events";
+        return Err(OperationError::new(text).with_causes(&unread));
+    }
+    if answers.iter().all(|answer| find_member(answer).is_none()) {
         return Ok(None);
     }
+
     let etcd = status::open_through(&remotes).await;
     Ok(Some(etcd.map_err(|error| label_failure(error.into()))?))
 }
@@ -128,5 +145,24 @@ impl OperationStep for EventsStep {
 
     fn undo(&self) -> Option<LocalBoxFuture<'_, Result<String, OperationError>>> {
         self.step.undo()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+
+    #[tokio::test]
+    async fn without_any_answer_the_etcd_for_events_is_unknown() {
+        let cluster = TestCluster::with_unreachable_hosts();
+        let site = &cluster.cx.site;
+
+        let opened = open_through_hosts(site, vec!["node1".to_owned()]).await;
+        let text = opened.map(drop).expect_err("no answer").to_line();
+        assert!(text.contains("no etcd host can be read"), "{text}");
+
+        let without_hosts = open_through_hosts(site, Vec::new()).await;
+        assert!(matches!(without_hosts, Ok(None)));
     }
 }

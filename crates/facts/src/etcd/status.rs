@@ -25,8 +25,11 @@ pub struct EtcdStatus {
     pub view: ClusterView,
     /// Hosts of the group through which the cluster can't be reached, and why.
     pub closed: Vec<(String, String)>,
-    /// The holder of the cluster lock.
+    /// The holder of the cluster lock, or `None` if it is free or unknown.
     pub lock: Option<LockHolder>,
+    /// True if the cluster lock could not be read, so that it may have a holder.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_lock_unknown: bool,
     /// The database size in bytes at which etcd accepts no more writes.
     #[serde(default)]
     pub quota: i64,
@@ -56,14 +59,15 @@ impl EtcdStatus {
         mut view: ClusterView,
         access: &EtcdAccess,
         split: Option<String>,
-        lock: Option<LockHolder>,
+        lock: Result<Option<&LockHolder>, OperationError>,
     ) -> Self {
         view.members
             .sort_by_cached_key(|seen| seen.member.label().to_owned());
         Self {
             view,
             closed: access.list_closed(),
-            lock,
+            is_lock_unknown: lock.is_err(),
+            lock: lock.unwrap_or_default().cloned(),
             quota: access.quota,
             split,
         }
@@ -164,13 +168,21 @@ pub async fn read_view(
     }
 }
 
-/// Returns the holder of the cluster lock, or `None` if there is none or it can't be read.
-pub async fn read_lock_holder(etcd: &EtcdCluster, view: &ClusterView) -> Option<LockHolder> {
+/// Returns the holder of the cluster lock, or `None` if there is none.
+pub async fn read_lock_holder(
+    etcd: &EtcdCluster,
+    view: &ClusterView,
+) -> Result<Option<LockHolder>, OperationError> {
     // Without a quorum nobody can hold the lock, and the request would be slow.
     if view.stale {
-        return None;
+        return Ok(None);
     }
-    serde_json::from_str(&holder(etcd).await.ok()??).ok()
+    let Some(held) = holder(etcd).await? else {
+        return Ok(None);
+    };
+    serde_json::from_str(&held)
+        .map(Some)
+        .map_err(|_| OperationError::new("the cluster lock has a value in an unknown format"))
 }
 
 /// Reads a view through a new client. A step that waits for a member needs that: the run's client

@@ -529,3 +529,51 @@ fn names(watched: &WatchedNode) -> Vec<&str> {
         .chain(addresses)
         .collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_step_engine::test_cluster::{TestCluster, view_of};
+    use serde_json::json;
+
+    fn make_node(name: &str, address: &str) -> Node {
+        let node = json!({
+            "metadata": { "name": name },
+            "status": { "addresses": [{ "type": "InternalIP", "address": address }] },
+        });
+        serde_json::from_value(node).expect("a node")
+    }
+
+    #[test]
+    fn a_node_with_another_name_than_its_etcd_host_counts_as_a_member() {
+        let cluster = TestCluster::new();
+        let site = &cluster.cx.site;
+        let nodes = [
+            make_node("server-b", "10.0.0.2"),
+            make_node("worker-a", "10.0.0.4"),
+        ];
+        let hosts = map_etcd_hosts(site, &nodes);
+        // A rule that selects by label gives no host to a node whose name is not in the inventory.
+        let [server, worker] = nodes.each_ref().map(|one| WatchedNode {
+            name: node::name(one).to_owned(),
+            host: None,
+            etcd_host: hosts.get(node::name(one)).cloned(),
+            rule: 0,
+            node: Some(one.clone()),
+            is_contested: false,
+        });
+
+        let alerts = FiringAlerts::new(Duration::ZERO);
+        let prober = NodeProber::new(site.clone(), Arc::default(), None, alerts, false);
+        let view = view_of("+++");
+        let find_id = |watched: &WatchedNode, etcd: Option<&ClusterView>| {
+            let member = prober.member(watched, etcd);
+            member.map(|found| found.map(|seen| seen.member.id))
+        };
+
+        assert_eq!(find_id(&server, Some(&view)), Ok(Some(2)));
+        assert_eq!(find_id(&worker, Some(&view)), Ok(None));
+        assert!(find_id(&server, None).is_err(), "the member is unknown");
+        assert_eq!(find_id(&worker, None), Ok(None));
+    }
+}

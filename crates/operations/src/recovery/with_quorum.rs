@@ -261,19 +261,40 @@ impl DisasterFacts<'_> {
         }
     }
 
+    /// Returns true if an API server has an outdated list for events. If the etcd for events can't
+    /// be read, notes that once. The caller names the hosts that can't be read.
+    fn has_outdated_events_lists(
+        &self,
+        hosts: &[String],
+        plan: &mut RecoveryPlan,
+    ) -> PlanResult<bool> {
+        for name in hosts {
+            if self.state.host(name).machine().attempt()?.is_err() {
+                continue;
+            }
+            let answer = update_apiservers::has_outdated_events_list(self.site, name, self.state);
+            match answer.attempt()? {
+                Ok(false) => {}
+                Ok(true) => return Ok(true),
+                Err(why) => {
+                    let note = format!("--etcd-servers-overrides was not checked: {why}");
+                    plan.notes.push(note);
+                    break;
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// Plans to update the API servers if one of them runs with other etcd members than `view` has.
     fn plan_for_api_servers(&self, view: &ClusterView, plan: &mut RecoveryPlan) -> PlanResult<()> {
         let hosts = groups::control_plane_hosts(self.site);
-        let needs_update = |name: &String| -> PlanResult<bool> {
-            if update_apiservers::is_outdated(self.site, view, self.state.host(name))? {
-                return Ok(true);
-            }
-            update_apiservers::has_outdated_events_list(self.site, name, self.state)
-        };
         // A host that can't be read must not keep the recovery from ending.
-        let answers = collect_all(hosts.iter().map(|name| needs_update(name).attempt()))?;
+        let answers = collect_all(hosts.iter().map(|name| {
+            update_apiservers::is_outdated(self.site, view, self.state.host(name)).attempt()
+        }))?;
 
-        if answers.contains(&Ok(true)) {
+        if answers.contains(&Ok(true)) || self.has_outdated_events_lists(&hosts, plan)? {
             plan.actions.push(RecoveryAction::UpdateEtcdServers);
         }
         for (name, answer) in hosts.iter().zip(answers) {
