@@ -108,8 +108,36 @@ pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, Cli
     })
 }
 
-/// Draws the findings in at most [`MAX_LINES`] lines. Hints are dropped before problems, and every
-/// check is shortened before any check is left out.
+/// The most that is drawn of one check.
+#[derive(Clone, Copy)]
+struct CheckLimits {
+    bad_causes: usize,
+    warning_causes: usize,
+    hints: usize,
+}
+
+impl CheckLimits {
+    const fn new(bad_causes: usize, warning_causes: usize, hints: usize) -> Self {
+        Self {
+            bad_causes,
+            warning_causes,
+            hints,
+        }
+    }
+}
+
+/// The ways to shorten the findings, in the order in which they are tried.
+const SHORTENINGS: [CheckLimits; 6] = [
+    CheckLimits::new(10, 10, 3),
+    CheckLimits::new(10, 10, 1),
+    CheckLimits::new(10, 1, 1),
+    CheckLimits::new(10, 10, 0),
+    CheckLimits::new(3, 3, 0),
+    CheckLimits::new(1, 1, 0),
+];
+
+/// Draws the findings in at most [`MAX_LINES`] lines. Warnings are shortened before the last hints
+/// are dropped, hints before bad findings, and every check before any check is left out.
 fn draw_short(findings: &[DoctorFinding]) -> ReportText {
     let mut report = draw(findings, false);
     if report.lines.len() <= MAX_LINES {
@@ -126,8 +154,8 @@ fn draw_short(findings: &[DoctorFinding]) -> ReportText {
         .iter()
         .filter(|finding| finding.severity > FindingSeverity::Fine);
     let problems: Vec<_> = problems.cloned().collect();
-    for (most_causes, most_hints) in [(10, 3), (10, 1), (10, 0), (3, 0), (1, 0)] {
-        report = draw_checks(&problems, false, most_causes, most_hints);
+    for limits in SHORTENINGS {
+        report = draw_checks(&problems, false, limits);
         if report.lines.len() <= room {
             break;
         }
@@ -137,20 +165,16 @@ fn draw_short(findings: &[DoctorFinding]) -> ReportText {
 }
 
 fn draw(findings: &[DoctorFinding], with_passed: bool) -> ReportText {
-    let mut report = draw_checks(findings, with_passed, usize::MAX, usize::MAX);
+    let limits = CheckLimits::new(usize::MAX, usize::MAX, usize::MAX);
+    let mut report = draw_checks(findings, with_passed, limits);
     report.gap();
     report.line(LineTone::Plain, &summarize(findings));
     report
 }
 
 /// Draws each cause once, with all hosts that have it, and the hints below the causes of each
-/// check. `most_causes` and `most_hints` are limits per check.
-fn draw_checks(
-    findings: &[DoctorFinding],
-    with_passed: bool,
-    most_causes: usize,
-    most_hints: usize,
-) -> ReportText {
+/// check.
+fn draw_checks(findings: &[DoctorFinding], with_passed: bool, limits: CheckLimits) -> ReportText {
     let mut checks: IndexMap<(&str, bool, FindingSeverity), Vec<&DoctorFinding>> = IndexMap::new();
     for finding in findings {
         if with_passed
@@ -171,6 +195,10 @@ fn draw_checks(
     let mut report = ReportText::default();
     let mut advice_given = BTreeSet::new();
     for ((check, is_of_cluster, state), same_check) in checks {
+        let most_causes = match state {
+            FindingSeverity::Bad => limits.bad_causes,
+            _ => limits.warning_causes,
+        };
         let (tone, state) = match state {
             FindingSeverity::Fine => (LineTone::Good, "ok"),
             FindingSeverity::Warning => (LineTone::ATTENTION, "warning"),
@@ -199,7 +227,7 @@ fn draw_checks(
         }
 
         let hints = deduplicate_hints(same_check.iter().flat_map(|finding| &finding.advice));
-        for hint in hints.into_iter().take(most_hints) {
+        for hint in hints.into_iter().take(limits.hints) {
             let lead = format!("{:STATE_WIDTH$}{:<check_width$}", "", "hint");
             if advice_given.insert(hint.clone()) {
                 report.paragraph(vec![(LineTone::Dim, lead)], LineTone::Plain, &hint);
@@ -248,6 +276,31 @@ mod tests {
             text.contains("and 1990 more") && text.contains("disk"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn many_warnings_hide_no_hint_of_a_bad_finding() {
+        let finding = |number: usize, check, severity| DoctorFinding {
+            subject: FindingSubject::Host(format!("w{number}")),
+            check,
+            severity,
+            message: format!("{number} s behind"),
+            advice: vec![format!("repair w{number}").into()],
+        };
+        let mut findings = vec![finding(99, FindingCheck::Root, FindingSeverity::Bad)];
+        for check in [
+            FindingCheck::Clock,
+            FindingCheck::Disk,
+            FindingCheck::Fence,
+            FindingCheck::Inventory,
+            FindingCheck::Ssh,
+        ] {
+            findings.extend((0..20).map(|number| finding(number, check, FindingSeverity::Warning)));
+        }
+
+        let text = draw_short(&findings).paint(AnsiPainter { on: false });
+
+        assert!(text.contains("repair w99"), "{text}");
     }
 
     #[test]
