@@ -207,7 +207,8 @@ fn private_key_block(pem: &[u8]) -> Option<Pem> {
     blocks.find(|block| block.label.ends_with("PRIVATE KEY"))
 }
 
-/// Returns the certificate, key and kubeconfig files that are empty or truncated, as after a full disk.
+/// Returns the certificate, key and kubeconfig files that are empty, truncated or overwritten, as
+/// after a full disk or a crash.
 pub fn damaged_files(files: &BTreeMap<String, HostFile>) -> impl Iterator<Item = &String> {
     let is_damaged = |path: &str, content: &[u8]| {
         let text = String::from_utf8_lossy(content);
@@ -215,7 +216,12 @@ pub fn damaged_files(files: &BTreeMap<String, HostFile>) -> impl Iterator<Item =
         let is_cut_off = text.matches("-----BEGIN ").count() > text.matches("-----END ").count();
         let is_unreadable = text.starts_with("-----BEGIN CERTIFICATE-----")
             && CertificateInfo::all(content).is_empty();
-        has_name.contains(&true) && (text.trim().is_empty() || is_cut_off || is_unreadable)
+        // A certificate in DER has no such line either, but it is no valid UTF-8.
+        let is_overwritten = path.ends_with(".crt")
+            && str::from_utf8(content).is_ok()
+            && !text.contains("-----BEGIN ");
+        has_name.contains(&true)
+            && (text.trim().is_empty() || is_cut_off || is_unreadable || is_overwritten)
     };
     let damaged = files
         .iter()

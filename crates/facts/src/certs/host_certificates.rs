@@ -295,6 +295,7 @@ mod tests {
             ("/ca.crt", &ca.pem),
             ("/ca.key", &ca.key),
             ("/empty.crt", ""),
+            ("/garbage.crt", "garbage"),
             ("/other.crt", &other.pem),
             ("/other.key", &admin.key),
         ]);
@@ -304,7 +305,7 @@ mod tests {
         let keys = summary.files.iter().map(|file| file.certificates[0].key);
         assert!(keys.eq([KeyState::Match, KeyState::Match, KeyState::Mismatch]));
         assert_eq!(summary.authorities[0].key_path, "/ca.key");
-        assert_eq!(summary.damaged, ["/empty.crt"]);
+        assert_eq!(summary.damaged, ["/empty.crt", "/garbage.crt"]);
 
         let record = serde_json::to_string(&summary).expect("JSON");
         for hidden in ["BEGIN", "LS0t", "\"der\"", "root"] {
