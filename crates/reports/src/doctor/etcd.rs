@@ -160,7 +160,7 @@ fn check_failed_members(site: &ClusterSite, view: &ClusterView) -> Vec<DoctorFin
         let label = seen.member.label();
         let host = find_member_host(site, view, seen.member.id);
         let start = suggest_command(
-            "start it on its host: systemctl restart etcd; if its machine or data is lost",
+            "start it on its host: systemctl restart etcd (a static pod: see crictl logs); if its machine or data is lost",
             "kopsrun replace-node",
         );
         let start = match &host {
