@@ -1,7 +1,7 @@
 //! Hints: advice for the operator, in which a suggested command is an argv and not a sentence.
 //!
 //! ```
-//! use kopsrun_operations::hint::suggest_command;
+//! use kopsrun_step_engine::hint::suggest_command;
 //!
 //! let hint = suggest_command("to rebuild it", "kopsrun replace-node")
 //!     .value("node3")
