@@ -455,6 +455,14 @@ proptest::proptest! {
 }
 
 #[test]
+fn a_huge_text_is_not_split_into_characters() {
+    let templar = templar(&json!({}));
+    let why = templar.render_text("{{ ('a' * 1000001) | join(', ') }}");
+    let why = why.expect_err("too many characters").to_string();
+    assert!(why.contains("a list was expected"), "{why}");
+}
+
+#[test]
 fn hostile_templates_end() {
     let samples: [&[u8]; 4] = [
         b"{% for x in items if x > 1 %}{{ loop.index }}: {{ x | default('a', true) | upper }}{% else %}none{% endfor %}",

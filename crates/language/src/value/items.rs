@@ -3,6 +3,10 @@
 use super::{Key, OperatorText, Value, ValueError, read};
 use indexmap::IndexMap;
 
+/// The most characters that a text is split into. Each becomes a value of its own, so a chain of
+/// `join` filters on a text would otherwise take minutes and gigabytes.
+const MAX_CHARACTERS: usize = 1_000_000;
+
 impl Value {
     /// Python's `len()`; None where there is none.
     pub fn length(&self) -> Option<usize> {
@@ -25,6 +29,9 @@ impl Value {
         match self {
             Self::Undefined(missing) if missing.lenient => Ok(Vec::new()),
             Self::Undefined(missing) => Err(ValueError::undefined(missing)),
+            Self::Str(_) if self.length() > Some(MAX_CHARACTERS) => Err(ValueError::new(format!(
+                "a list was expected, but this is a text of more than {MAX_CHARACTERS} characters"
+            ))),
             Self::Str(text) => Ok(text
                 .text
                 .chars()
