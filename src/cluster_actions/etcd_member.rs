@@ -250,13 +250,8 @@ async fn carry_out(
     let holder = serde_json::to_string(&holder).map_err(|error| error.to_string())?;
     let lock = match ClusterLock::take(Arc::clone(etcd), holder, |_| false).await {
         Ok(lock) => Some(lock),
-        Err(LeaseError::Etcd(_)) if todo.may_skip_lock(before) => {
-            // A run that took the lock before the alarm still holds it.
-            if let Some(held) = crate::cluster::holder(etcd).await.map_err(text)? {
-                return Err(LockHolder::describe_holder(&held));
-            }
-            None
-        }
+        Err(LeaseError::DatabaseFull(_)) if todo.may_skip_lock(before) => None,
+        Err(LeaseError::Held(held)) => return Err(LockHolder::describe_holder(&held)),
         Err(error) => return Err(format!("the cluster lock could not be taken: {error}")),
     };
     let has_lock = lock.is_some();

@@ -112,6 +112,11 @@ impl EtcdError {
         matches!(self, Self::Denied(_)) || answers.into_iter().any(has_answer)
     }
 
+    /// Returns true if etcd refused a write because of the NOSPACE alarm.
+    pub fn is_database_full(&self) -> bool {
+        self.message_contains("database space exceeded")
+    }
+
     pub(crate) fn message_contains(&self, words: &str) -> bool {
         matches!(self, Self::Call { message, .. } if message.to_ascii_lowercase().contains(words))
     }

@@ -115,9 +115,6 @@ impl OperationError {
     }
 }
 
-/// The words with which etcd refuses a write under the NOSPACE alarm.
-const DATABASE_FULL: &str = "database space exceeded";
-
 impl From<kopsrun_cluster::EtcdError> for OperationError {
     fn from(error: kopsrun_cluster::EtcdError) -> Self {
         let failure = Self::new(error.to_string());
@@ -129,7 +126,7 @@ impl From<kopsrun_cluster::EtcdError> for OperationError {
                 "as etcd's root, for each member's client certificate: etcdctl user add CN --no-password && etcdctl user grant-role CN root",
             ),
             // Under the NOSPACE alarm, even taking the cluster lock fails.
-            _ if failure.message.contains(DATABASE_FULL) => {
+            _ if error.is_database_full() => {
                 failure.hint(suggest_command("clear the NOSPACE alarm first", "kopsrun recover"))
             }
             _ => failure,

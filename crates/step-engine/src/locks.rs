@@ -6,8 +6,8 @@
 use crate::hint::suggest_command;
 use crate::report::OperationStop;
 use crate::run_identity::RunIdentity;
-use crate::{DATABASE_FULL, OperationError, RunContext};
-use kopsrun_cluster::{ClusterLock, EtcdCluster, LeaseError, holder};
+use crate::{OperationError, RunContext};
+use kopsrun_cluster::{ClusterLock, EtcdCluster, LeaseError};
 use kopsrun_journal::{EventSink, FileLock, LockError, LockHolder, is_dead};
 use std::sync::Arc;
 
@@ -54,18 +54,8 @@ impl RunContext {
                 holder.run == self.run.id() || is_dead(&self.site.runs, &holder.run)
             })
         };
-        let mut taken = ClusterLock::take(Arc::clone(etcd), value.clone(), is_stale).await;
 
-        // A full database grants no lease, so the lock's key was not looked at. Some changes go on
-        // without the lock then, but none may run beside a run that took it earlier.
-        if matches!(&taken, Err(LeaseError::Etcd(error)) if error.to_string().contains(DATABASE_FULL))
-            && let Ok(Some(held)) = holder(etcd).await
-            && !is_stale(&held)
-        {
-            taken = Err(LeaseError::Held(held));
-        }
-
-        match taken {
+        match ClusterLock::take(Arc::clone(etcd), value.clone(), is_stale).await {
             Ok(lease) => {
                 *self.lease.lock().await = Some(lease);
                 Ok(value)
@@ -74,7 +64,13 @@ impl RunContext {
                 OperationError::new(LockHolder::describe_holder(&held))
                     .hint("if that run has died, its lock expires after 30 s"),
             )),
-            Err(LeaseError::Etcd(error)) => Err(OperationError::from(error).into()),
+            Err(error @ LeaseError::Unreadable(_)) => Err(OperationStop::Locked(
+                OperationError::new(error.to_string())
+                    .hint(suggest_command("check the members", "kopsrun etcd status")),
+            )),
+            Err(LeaseError::DatabaseFull(error) | LeaseError::Etcd(error)) => {
+                Err(OperationError::from(error).into())
+            }
         }
     }
 

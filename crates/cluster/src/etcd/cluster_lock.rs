@@ -27,6 +27,12 @@ pub enum LeaseError {
     /// Another run holds the lock. This is the value that it wrote.
     #[error("the cluster is locked: {0}")]
     Held(String),
+    /// The database is full, so the lock can't be taken. No other run holds it.
+    #[error(transparent)]
+    DatabaseFull(EtcdError),
+    /// The database is full, and it is unknown whether another run holds the lock.
+    #[error("etcd's database is full, and the cluster lock can't be read: {0}")]
+    Unreadable(EtcdError),
     #[error(transparent)]
     Etcd(#[from] EtcdError),
 }
@@ -36,8 +42,27 @@ impl ClusterLock {
     /// run of this controller, the lock is taken over at once.
     ///
     /// # Errors
-    /// Another run holds the lock, or etcd has no quorum or is unreachable.
+    /// Another run holds the lock, or etcd is full, has no quorum or is unreachable.
     pub async fn take(
+        etcd: Arc<EtcdCluster>,
+        value: String,
+        ours: impl Fn(&str) -> bool,
+    ) -> Result<Self, LeaseError> {
+        let full = match Self::try_take(Arc::clone(&etcd), value, &ours).await {
+            Err(LeaseError::Etcd(error)) if error.is_database_full() => error,
+            taken => return taken,
+        };
+
+        // A full database refuses the write without a look at the key. Some changes go on without
+        // the lock then, but none may run beside a run that took it earlier.
+        Err(match holder(&etcd).await {
+            Ok(Some(held)) if !ours(&held) => LeaseError::Held(held),
+            Ok(_) => LeaseError::DatabaseFull(full),
+            Err(error) => LeaseError::Unreadable(error),
+        })
+    }
+
+    async fn try_take(
         etcd: Arc<EtcdCluster>,
         value: String,
         ours: impl Fn(&str) -> bool,
@@ -92,6 +117,24 @@ impl ClusterLock {
 impl Drop for ClusterLock {
     fn drop(&mut self) {
         self.renewal.abort();
+    }
+}
+
+impl EtcdCluster {
+    /// Deletes the lock if it came with a snapshot of `revision`. A set that an operation takes has
+    /// the lock of that operation. A lock that was taken after the restore stays.
+    ///
+    /// # Errors
+    /// etcd is unreachable, has no quorum, or refuses the request.
+    pub async fn delete_restored_lock(&self, revision: i64) -> Result<(), EtcdError> {
+        self.call_any_member("delete the old lock", CALL_LIMIT, |mut client| async move {
+            let txn = Txn::new()
+                .when([Compare::mod_revision(KEY, CompareOp::Less, revision + 1)])
+                .and_then([TxnOp::delete(KEY, None)]);
+            client.txn(txn).await
+        })
+        .await
+        .map(drop)
     }
 }
 
