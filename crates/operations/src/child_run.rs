@@ -70,6 +70,7 @@ impl ChildRun<'_> {
     fn describe_run(&self, parent: &RunMeta, mode: RunMode) -> RunMeta {
         let mut arguments = match self.request {
             OperationRequest::AddNode(options) => options.nodes.clone(),
+            OperationRequest::Rebuild(options) => vec![options.set.clone()],
             OperationRequest::RemoveNode(options) => vec![options.node.clone()],
             OperationRequest::ReplaceNode(options) => vec![options.node.clone()],
             OperationRequest::RestoreEtcd(options) => vec![options.set.clone()],

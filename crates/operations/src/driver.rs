@@ -8,7 +8,7 @@ use kopsrun_journal::{EventSink, RunEnd, RunEvent};
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, StateReader};
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::{
-    self as engine, OperationError, OperationPlan, RunContext, StepsEnd, overtaken, shown_plan,
+    OperationError, OperationPlan, RunContext, StepsEnd, overtaken, playbook_path, shown_plan,
 };
 use kopsrun_steps::outcome::{self, ClusterWatch, NOT_WATCHED};
 use tracing::Instrument;
@@ -37,8 +37,8 @@ async fn show_recorded_plan<O: Operation>(
     operation: &O,
     cx: &RunContext,
 ) -> Result<OperationReport, OperationStop> {
-    let planning = Box::pin(plan_from_report(operation, cx));
-    let (facts, plan) = cx.read_before_steps(planning).await?;
+    let planning = Box::pin(make_plan(operation, cx));
+    let (facts, plan, _) = cx.read_before_steps(planning).await?;
     show_plan::<O>(cx, &plan, vec![FROM_REPORT.to_owned()])?;
 
     if plan.part.planned.is_empty() {
@@ -53,7 +53,7 @@ async fn execute_locked<O: Operation>(
 ) -> Result<OperationReport, OperationStop> {
     let plan_and_show = async {
         addresses::observe(&cx.site, None).await;
-        let planning = Box::pin(plan_from_cluster(operation, cx));
+        let planning = Box::pin(make_plan(operation, cx));
         let (facts, plan, watch) = planning.instrument(tracing::debug_span!("observe")).await?;
 
         let mut routes = Vec::new();
@@ -82,7 +82,8 @@ async fn execute_locked<O: Operation>(
         cx.write_intents(&plan.part.intents).await?;
     }
 
-    let ended = engine::run(&plan.part.steps, cx, &cx.site.hint_completer, &cx.stop).await?;
+    let ended =
+        kopsrun_step_engine::run(&plan.part.steps, cx, &cx.site.hint_completer, &cx.stop).await?;
     let is_done = ended.is_done() && !cx.mode.plan_only;
 
     let mut report = Box::pin(operation.report(cx, &facts, ended)).await?;
@@ -108,7 +109,7 @@ async fn execute_locked<O: Operation>(
 /// unfinished work. They also precede the baseline, in which a dead node must not count as Ready.
 async fn run_first_waits(cx: &RunContext, plan: &OperationPlan) -> Result<(), OperationStop> {
     let waits = &plan.part.first_waits;
-    let ended = engine::run(waits, cx, &cx.site.hint_completer, &cx.stop).await?;
+    let ended = kopsrun_step_engine::run(waits, cx, &cx.site.hint_completer, &cx.stop).await?;
     match ended.failure {
         None => Ok(()),
         Some((_, why)) if ended.end == RunEnd::Interrupted => {
@@ -118,60 +119,46 @@ async fn run_first_waits(cx: &RunContext, plan: &OperationPlan) -> Result<(), Op
     }
 }
 
-/// Reads the facts that the operation asks for, and makes its plan. The watch is `None` if the
-/// operation doesn't watch, nothing will be changed, or Kubernetes is absent or unreachable.
-async fn plan_from_cluster<'a, O: Operation>(
+/// Reads the facts that the operation asks for, and makes its plan. With a report, it reaches no host.
+///
+/// The watch is `None` with a report, and if the operation doesn't watch, nothing will be changed,
+/// or Kubernetes is absent or unreachable.
+async fn make_plan<'a, O: Operation>(
     operation: &O,
     cx: &'a RunContext,
 ) -> Result<(O::Facts, OperationPlan, Option<ClusterWatch<'a>>), OperationStop> {
-    Box::pin(operation.prepare(cx)).await?;
+    let is_live = cx.site.recording.is_none();
+    if is_live {
+        Box::pin(operation.prepare(cx)).await?;
+    }
+
     let mut reader = StateReader::new(cx);
-    let (facts, mut plan) = Box::pin(make_plan(operation, cx, &mut reader)).await?;
+    let facts = Box::pin(reader.decide(|state| operation.decide(cx, state))).await?;
+    let facts = Box::pin(operation.preview_children(cx, facts)).await?;
+    let mut plan = operation.plan(cx, &facts)?;
     if !needs_watch::<O>(cx, &plan) {
         return Ok((facts, plan, None));
     }
 
-    let watch = Box::pin(begin_watch(cx, &mut plan)).await;
+    let mut watch = None;
+    let has_kubernetes = if is_live {
+        watch = Box::pin(begin_watch(cx, &mut plan)).await;
+        watch.is_some()
+    } else {
+        let answer = reader.decide(|state| state.has_kubernetes().attempt());
+        answer.await? == Ok(true)
+    };
     if let Some(watch) = &watch {
         reader.use_kube(watch.kube());
+    }
+
+    if has_kubernetes {
         let dead_nodes = &plan.part.effects.dead_nodes;
         reader
             .decide(|state| check_machines(operation, cx, dead_nodes, state))
             .await?;
     }
     Ok((facts, plan, watch))
-}
-
-/// Makes the same plan as [`plan_from_cluster`] from the facts of a report. It reaches no host.
-async fn plan_from_report<O: Operation>(
-    operation: &O,
-    cx: &RunContext,
-) -> Result<(O::Facts, OperationPlan), OperationStop> {
-    let mut reader = StateReader::new(cx);
-    let (facts, plan) = Box::pin(make_plan(operation, cx, &mut reader)).await?;
-    if !needs_watch::<O>(cx, &plan) {
-        return Ok((facts, plan));
-    }
-
-    let answer = reader.decide(|state| state.has_kubernetes().attempt());
-    if answer.await? == Ok(true) {
-        let dead_nodes = &plan.part.effects.dead_nodes;
-        reader
-            .decide(|state| check_machines(operation, cx, dead_nodes, state))
-            .await?;
-    }
-    Ok((facts, plan))
-}
-
-async fn make_plan<O: Operation>(
-    operation: &O,
-    cx: &RunContext,
-    reader: &mut StateReader,
-) -> Result<(O::Facts, OperationPlan), OperationStop> {
-    let facts = reader.decide(|state| operation.decide(cx, state)).await?;
-    let facts = Box::pin(operation.preview_children(cx, facts)).await?;
-    let plan = operation.plan(cx, &facts)?;
-    Ok((facts, plan))
 }
 
 fn needs_watch<O: Operation>(cx: &RunContext, plan: &OperationPlan) -> bool {
@@ -218,12 +205,7 @@ pub(crate) async fn preview<O: Operation>(
     cx: &RunContext,
 ) -> Result<Vec<String>, OperationStop> {
     let cx = cx.for_preview();
-    let (facts, plan) = if cx.site.recording.is_some() {
-        Box::pin(plan_from_report(operation, &cx)).await?
-    } else {
-        let (facts, plan, _) = Box::pin(plan_from_cluster(operation, &cx)).await?;
-        (facts, plan)
-    };
+    let (facts, plan, _) = Box::pin(make_plan(operation, &cx)).await?;
 
     if plan.part.planned.is_empty() {
         let report = Box::pin(operation.report(&cx, &facts, StepsEnd::DONE)).await?;
@@ -244,7 +226,7 @@ fn show_plan<O: Operation>(
     }
     let mut notes = plan.part.notes.clone();
     if changes_hosts::<O>(plan) {
-        notes.extend(engine::playbook_path::plan_notes(&cx.site, &cx.run)?);
+        notes.extend(playbook_path::plan_notes(&cx.site, &cx.run)?);
     }
     notes.extend(last_notes);
 

@@ -8,6 +8,7 @@ use kopsrun_step_engine::test_cluster::TestCluster;
 use kopsrun_step_engine::{OperationError, RunContext};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use tokio::runtime::{Builder, Handle};
 
 const RECORDINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/vectors/states");
@@ -78,11 +79,10 @@ impl PlantedState {
     fn decide<T>(&mut self, rule: impl Fn(&ClusterState) -> PlanResult<T>) -> PlanResult<T> {
         self.reader.state.computed.get_mut().clear();
         loop {
-            let result = rule(&self.reader.state);
-            let wanted = self.reader.state.wanted.take();
-            if wanted.is_empty() {
-                return result;
-            }
+            let wanted = match self.reader.run_round(&rule) {
+                ControlFlow::Break(result) => return result,
+                ControlFlow::Continue(wanted) => wanted,
+            };
 
             for (key, fact) in wanted {
                 let is_live = !fact.kind.is_on_controller() && !self.reader.state.is_recorded();

@@ -9,7 +9,7 @@ use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::{ClusterView, EtcdCluster};
 use kopsrun_facts::connections;
 use kopsrun_facts::etcd::status::{self, EarlyView};
-use kopsrun_facts::node::KubeOpenFailure;
+use kopsrun_facts::node::{self, KubeOpenFailure};
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::cluster_site::{ClusterSite, RecordedFacts};
 use kopsrun_step_engine::fan_out::join_hosts;
@@ -17,6 +17,7 @@ use kopsrun_step_engine::run_context::RunClients;
 use kopsrun_step_engine::{OperationError, RunContext};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
@@ -76,25 +77,37 @@ impl StateReader {
     ) -> PlanResult<T> {
         // An earlier plan may have computed the same things with other options.
         self.state.computed.get_mut().clear();
-        loop {
-            self.state.wanted.get_mut().clear();
-            let result = plan(&self.state);
-            let wanted = self.state.wanted.take();
-            let messages = self.state.messages.take();
+        let result = loop {
+            let wanted = match self.run_round(&plan) {
+                ControlFlow::Break(result) => break result,
+                ControlFlow::Continue(wanted) => wanted,
+            };
+            self.read_facts(wanted).await?;
+        };
 
-            // A result counts only if the plan has seen all that it asked for.
-            if !wanted.is_empty() {
-                drop(result);
-                self.read_facts(wanted).await?;
-                continue;
+        if let Some(cx) = &self.run {
+            for message in self.state.messages.take() {
+                message.emit(cx);
             }
+        }
+        result
+    }
 
-            if let Some(cx) = &self.run {
-                for message in messages {
-                    message.emit(cx);
-                }
-            }
-            return result;
+    /// Calls `plan` once, and returns the facts that it lacks. Its result counts only if it has seen
+    /// all that it asked for.
+    pub(super) fn run_round<T>(
+        &mut self,
+        plan: &impl Fn(&ClusterState) -> PlanResult<T>,
+    ) -> ControlFlow<PlanResult<T>, BTreeMap<FactKey, WantedFact>> {
+        self.state.wanted.get_mut().clear();
+        self.state.messages.get_mut().clear();
+        let result = plan(&self.state);
+
+        let wanted = self.state.wanted.take();
+        if wanted.is_empty() {
+            ControlFlow::Break(result)
+        } else {
+            ControlFlow::Continue(wanted)
         }
     }
 
@@ -164,11 +177,8 @@ impl StateReader {
 
     /// Returns `None` if the hosts don't seem to run Kubernetes.
     pub(super) async fn kube_if_there(&self) -> Result<Option<&KubeClient>, OperationError> {
-        match self.open_kube_once().await {
-            Ok(kube) => Ok(Some(kube)),
-            Err(failure) if failure.is_absent => Ok(None),
-            Err(failure) => Err(failure.why.clone()),
-        }
+        let opened = self.open_kube_once().await;
+        node::allow_absence(opened.as_ref().map_err(KubeOpenFailure::clone))
     }
 
     pub(super) async fn etcd(&self) -> Result<&Arc<EtcdCluster>, OperationError> {

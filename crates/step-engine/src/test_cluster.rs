@@ -17,8 +17,23 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-const INVENTORY: &str =
-    "[kube_control_plane]\nnode[1:3]\n[etcd]\nnode[1:3]\n[kube_node]\nnode[4:6]\n[spare]\nnode7\n";
+const INVENTORY: &str = "\
+[kube_control_plane]
+node1 ip=10.0.0.1
+node2 ip=10.0.0.2
+node3 ip=10.0.0.3
+[etcd]
+node[1:3]
+[kube_node]
+node4 ip=10.0.0.4
+node5 ip=10.0.0.5
+node6 ip=10.0.0.6
+[spare]
+node7 ip=10.0.0.7
+[all:vars]
+kube_version=v1.34.3
+kube_network_manifest=network.yml
+";
 
 /// node1 to node3 are control-plane nodes with etcd, node4 to node6 are workers, and node7 is
 /// spare. The host `nodeN` has the address 10.0.0.N.
@@ -28,7 +43,6 @@ pub struct TestCluster {
 }
 
 fn make_site(dir: &Path, inventory: &str) -> ClusterSite {
-    let has_defaults = inventory == INVENTORY;
     let hosts = dir.join("hosts");
     let network = dir.join("network.yml");
     std::fs::write(&hosts, inventory).expect("written");
@@ -36,17 +50,8 @@ fn make_site(dir: &Path, inventory: &str) -> ClusterSite {
 
     let inventory = Arc::new(Inventory::load(&[hosts]).expect("an inventory"));
     let pool = ConnectionPool::new(ConnectionSettings::new(dir, "root"));
-    let find_default = move |host: &str, name: &str| match name {
-        "ip" => Some(host.replace("node", "10.0.0.")),
-        "kube_version" => Some("v1.34.3".to_owned()),
-        "kube_network_manifest" => Some(network.display().to_string()),
-        _ => None,
-    };
     let declared = Arc::clone(&inventory);
     let read_variable = move |host: &str, name: &str| {
-        if has_defaults {
-            return Ok(find_default(host, name).map(Into::into));
-        }
         let variables = declared.vars(host).unwrap_or_default();
         Ok(variables.get(name).map(|found| found.value.to_json()))
     };

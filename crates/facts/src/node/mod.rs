@@ -104,7 +104,12 @@ pub async fn open(site: &ClusterSite) -> Result<KubeClient, OperationError> {
 
 /// Connects like [`open`], but returns `None` if Kubernetes is absent (see [`KubeOpenFailure`]).
 pub async fn open_if_there(site: &ClusterSite) -> Result<Option<KubeClient>, OperationError> {
-    match Box::pin(try_open(site)).await {
+    allow_absence(Box::pin(try_open(site)).await)
+}
+
+/// Returns the client that was opened, or `None` if Kubernetes is absent. Other failures stay.
+pub fn allow_absence<T>(opened: Result<T, KubeOpenFailure>) -> Result<Option<T>, OperationError> {
+    match opened {
         Ok(kube) => Ok(Some(kube)),
         Err(failure) if failure.is_absent => Ok(None),
         Err(failure) => Err(failure.why),
