@@ -20,13 +20,12 @@ use crate::language::value::Value;
 use crate::operations::OperationRequest;
 use crate::runner::{BecomeSettings, PlaySource, PlaybookRequest, SshTransport};
 use crate::secret::Secret;
-use crate::step_engine as engine;
 use crate::step_engine::cluster_site::{
     ClusterSite, ConfirmPlan, InventoryLookups, MakeLookups, NoConfirmation,
 };
 use crate::step_engine::host_variables::HostVariables;
 use crate::step_engine::playbook_path::{self, StepFiles};
-use crate::step_engine::{RunContext, RunMode};
+use crate::step_engine::{OperationError, RunContext, RunMode, groups};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -344,7 +343,7 @@ fn warn_of_unchecked_host_keys(site: &ClusterSite, context: &CommandContext) {
     let is_unchecked = |host: &String| {
         (site.target)(host).is_ok_and(|target| target.connection.accepts_any_host_key())
     };
-    if !engine::groups::servers(site).iter().any(is_unchecked) {
+    if !groups::servers(site).iter().any(is_unchecked) {
         return;
     }
 
@@ -457,7 +456,7 @@ impl RenderedVariables {
         &self,
         host: &str,
         pool: &ConnectionPool,
-    ) -> Result<ConnectionTarget, engine::OperationError> {
+    ) -> Result<ConnectionTarget, OperationError> {
         let failure = OnceLock::new();
         let variable = |name: &str| {
             let text = self.text(host, name);
@@ -468,18 +467,18 @@ impl RenderedVariables {
         Ok(target?)
     }
 
-    fn text(&self, host: &str, name: &str) -> Result<Option<String>, engine::OperationError> {
+    fn text(&self, host: &str, name: &str) -> Result<Option<String>, OperationError> {
         Ok(match self.value(host, name)? {
             None if name == "ansible_connection" => self.connection.clone(),
             value => value.map(|value| value.to_text()),
         })
     }
 
-    fn value(&self, host: &str, name: &str) -> Result<Option<Value>, engine::OperationError> {
+    fn value(&self, host: &str, name: &str) -> Result<Option<Value>, OperationError> {
         let vars = self.inventory.vars(host).map_err(|fault| fault.message);
         vars.and_then(|vars| self.render(vars, name))
             .map_err(|why| {
-                engine::OperationError::new(format!(
+                OperationError::new(format!(
                     "{host}: the variable {name} can't be rendered: {why}"
                 ))
                 .hint(
@@ -516,7 +515,7 @@ impl RenderedVariables {
         host: &str,
         user: Option<&str>,
         typed: &BecomeSettings,
-    ) -> Result<Option<host::BecomeUser>, engine::OperationError> {
+    ) -> Result<Option<host::BecomeUser>, OperationError> {
         let login = match self.text(host, "ansible_user")? {
             None => self.text(host, "ansible_ssh_user")?,
             named => named,
@@ -535,7 +534,7 @@ impl RenderedVariables {
         let variable = |name: &str| {
             let is_set = |value: &Value| !matches!(value, Value::None) && !Templar::is_omit(value);
             let value = self.value(host, name)?.filter(is_set);
-            Ok::<_, engine::OperationError>(value.map(|value| value.to_text()))
+            Ok::<_, OperationError>(value.map(|value| value.to_text()))
         };
         Ok(Some(host::BecomeUser {
             user: "root".to_owned(),
@@ -558,8 +557,8 @@ impl ConfirmPlan for TerminalConfirm {
     }
 }
 
-impl From<engine::OperationError> for CliFailure {
-    fn from(failure: engine::OperationError) -> Self {
+impl From<OperationError> for CliFailure {
+    fn from(failure: OperationError) -> Self {
         failure.hints.into_iter().fold(
             CliFailure::new(ExitKind::Refused, failure.message),
             CliFailure::hint,

@@ -9,7 +9,7 @@ use kopsrun_facts::etcd::detect_quorum::{self, MemberCensus};
 use kopsrun_facts::etcd::status::{self, EtcdAccess, EtcdStatus};
 use kopsrun_facts::etcd::{connect_all, events};
 use kopsrun_journal::LockHolder;
-use kopsrun_step_engine::{self as engine, OperationError};
+use kopsrun_step_engine::{OperationError, pause};
 use serde::{Deserialize, Serialize, Serializer};
 use std::time::Duration;
 
@@ -106,7 +106,7 @@ impl ClusterState {
         let key = name_etcd_fact(kind, "has_stable_leader");
         self.observe(&[&key], async move |reader| {
             let first = reader.state.etcd_of(kind)?;
-            engine::pause("a second look at etcd", SECOND_LOOK).await;
+            pause("a second look at etcd", SECOND_LOOK).await;
             let second = reader.etcd_of(kind).await?.cluster_view().await?;
             Ok(find_term(first) == find_term(&second) && first.leader == second.leader)
         })

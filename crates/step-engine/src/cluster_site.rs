@@ -74,7 +74,7 @@ pub struct ClusterSite {
     /// The keys that decrypt backup sets.
     pub backup_keys: DecryptionKeys,
     /// The paths of the inventory. They identify the cluster on this controller if its hosts cannot
-    /// (see `engine::run_identity`).
+    /// (see `crate::run_identity`).
     pub cluster: String,
     pub consent: Arc<dyn ConfirmPlan>,
     /// The source of the options with which a suggested command reaches this cluster.

@@ -95,7 +95,7 @@ impl PlanPart {
         parts.fold(Self::default(), Self::followed_by)
     }
 
-    /// Adds an intent: data that a later run can't read from the cluster (see `engine::intents`).
+    /// Adds an intent: data that a later run can't read from the cluster (see `crate::intents`).
     /// `node` is the node that it is about, if any.
     pub fn with_intent(
         mut self,

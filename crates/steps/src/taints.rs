@@ -1,7 +1,7 @@
 //! Changes a node's taints safely while others change them too.
 
 use kopsrun_cluster::kube::{KubeClient, NodeTaint, taints};
-use kopsrun_step_engine::{self as engine, OperationError};
+use kopsrun_step_engine::{OperationError, pause};
 use std::time::Duration;
 
 /// The time that the Kubernetes node controller may take to write the taints of a cordoned node.
@@ -32,7 +32,7 @@ pub async fn retaint(
 
         write_failure = kube.taint(&node, &after).await.err();
         if write_failure.is_none() {
-            engine::pause("the taints to settle", TAINT_LIMIT).await;
+            pause("the taints to settle", TAINT_LIMIT).await;
         }
     }
     Err(write_failure.map_or(overwritten, OperationError::from))

@@ -6,11 +6,10 @@ use kopsrun_cluster::common_cause::describe_causes;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_cluster::{ClusterView, EtcdCluster, EtcdError, RemoteHost, RemoteHostError, holder};
 use kopsrun_journal::{EventSink, LockHolder};
-use kopsrun_step_engine as engine;
-use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::first_answers::collect_answers;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
+use kopsrun_step_engine::{OperationError, pause};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
@@ -229,7 +228,7 @@ pub async fn after_election(etcd: &EtcdCluster) -> Result<ClusterView, Operation
         if is_last || !view.stale && voters.has_quorum() || !view.quorum_is_running() {
             return Ok(view);
         }
-        engine::pause("an etcd leader", Duration::from_millis(250)).await;
+        pause("an etcd leader", Duration::from_millis(250)).await;
     }
 }
 

@@ -16,7 +16,7 @@ use kopsrun_journal::{
 };
 use kopsrun_step_engine::hint::HintCompleter;
 use kopsrun_step_engine::step::StepDefinition;
-use kopsrun_step_engine::{self as engine, OperationError, SharedStep, StepCheck};
+use kopsrun_step_engine::{OperationError, SharedStep, StepCheck};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::path::{Path, PathBuf};
@@ -478,7 +478,7 @@ impl SimulatedOperator {
 
         let planned: Vec<PlannedStep> = steps
             .iter()
-            .map(|step| engine::planned_step(step.as_ref()))
+            .map(|step| kopsrun_step_engine::planned_step(step.as_ref()))
             .collect();
         let shown = record.emit_synced(RunEvent::Plan {
             title: String::new(),
@@ -487,7 +487,7 @@ impl SimulatedOperator {
         });
         shown.expect("recorded");
 
-        let ended = engine::run(
+        let ended = kopsrun_step_engine::run(
             &steps,
             record,
             &HintCompleter::default(),

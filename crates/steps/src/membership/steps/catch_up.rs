@@ -2,9 +2,8 @@
 
 use super::{MembershipStep, PROBE_PAUSE, StepForecast, StepNames};
 use crate::membership::membership_context::MembershipContext;
-use kopsrun_step_engine as engine;
 use kopsrun_step_engine::step::StepDefinition;
-use kopsrun_step_engine::{OperationError, StepCheck};
+use kopsrun_step_engine::{OperationError, StepCheck, pause};
 use std::time::{Duration, Instant};
 
 /// The learner has caught up when it is at most this many entries behind the leader.
@@ -38,7 +37,7 @@ async fn check(member_change: &MembershipContext) -> Result<StepCheck, Operation
             Ok(Some(_)) | Err(_) => return Ok(StepCheck::Needed),
         }
         if sample + 1 < CHECKS_IN_A_ROW {
-            engine::pause("another look at the learner", PROBE_PAUSE).await;
+            pause("another look at the learner", PROBE_PAUSE).await;
         }
     }
     Ok(StepCheck::Done(format!(

@@ -9,9 +9,8 @@ use kopsrun_cluster::kube::KubeClient;
 use kopsrun_cluster::machine::KernelState;
 use kopsrun_cluster::quote;
 use kopsrun_safe_types::secret::Secret;
-use kopsrun_step_engine as engine;
-use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::{OperationError, pause};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -200,7 +199,7 @@ async fn wait_for_answer(
                 return Err(ApiDrillError::Unavailable(KILLED.to_owned()));
             }
             "" if begin.elapsed() < ANSWER_LIMIT => {
-                engine::pause("the temporary API server", PAUSE).await;
+                pause("the temporary API server", PAUSE).await;
                 continue;
             }
             "" => why.to_string(),

@@ -6,9 +6,8 @@ use kopsrun_backup::ApiServerReads;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
 use kopsrun_facts::api_resources::{ServedResource, is_plain};
 use kopsrun_facts::settings::items;
-use kopsrun_step_engine as engine;
-use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::{OperationError, pause};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -135,7 +134,7 @@ async fn read_page(kube: &KubeClient, path: &str) -> Result<Json, String> {
         if begin.elapsed() > PAGE_LIMIT {
             return Err(why);
         }
-        engine::pause("the temporary API server", PAUSE).await;
+        pause("the temporary API server", PAUSE).await;
     }
 }
 
