@@ -113,6 +113,12 @@ impl Operation for UpgradeOptions {
         let nodes = groups::control_planes_and_workers(&cx.site);
         let mut hosts = self.rolling.hosts.clone();
         hosts.retain(|host| nodes.contains(host));
+        // All etcd members are upgraded, also those on hosts that are not selected.
+        if !self.etcd_programs.is_empty() || !self.etcd_images.is_empty() {
+            let members = groups::etcd_hosts(&cx.site);
+            hosts.retain(|host| !members.contains(host));
+            hosts.extend(members);
+        }
         change_settings::wait_for_reverts(cx, &hosts).await?;
 
         // An unreachable API explains more than a failure of the lock would.
