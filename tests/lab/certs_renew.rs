@@ -126,8 +126,14 @@ fn all_certificates_of_etcd_are_renewed_while_a_client_writes() {
     );
     assert_eq!(certificate(&lab, "node2", &member), before);
     lab.kopsrun(&["certs", "renew"]).says(5, &["not confirmed"]);
+
+    // The lock of another run stops only a renewal that has something to do.
+    lab.run(&["etcdctl", "node1", "put", "/kopsrun/lock", "another run"]);
+    lab.kopsrun(&["certs", "renew", "--yes"])
+        .says(6, &["the cluster is locked by another run"]);
     lab.succeed(&["certs", "renew", "--within", "30", "--yes"])
         .says(0, &["no certificate needs renewal"]);
+    lab.run(&["etcdctl", "node1", "del", "/kopsrun/lock"]);
 
     lab.succeed(&["backup", "certs"]);
     lab.succeed(&["certs", "diff"]).says(0, &["0 of "]);

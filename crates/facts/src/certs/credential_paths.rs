@@ -23,16 +23,18 @@ use std::sync::Arc;
 
 /// A script that prints `used NAME PATH` for each argument and for each file that it refers to, and
 /// defines the functions `list` and `resolve`. The last path of each printed line has its links
-/// resolved.
+/// resolved. `sed` gets no directory, because it would stop there.
 const FIND: &str = r#"named() {
+  for name; do shift; [ -d "$name" ] || set -- "$@" "$name"; done
   sed -nE 's/^[^#]*\b(certificate-authority|client-certificate|client-key|clientCAFile|tlsCertFile|tlsPrivateKeyFile|kubeconfig)"?: *["'\'']?(\/[^]"'\'',} ]+).*/\2/p' /dev/null "$@" 2>/dev/null
 }
 set -f
 more=$(named "$@")
 for file in "$@" $more $(named $more); do [ ! -f "$file" ] || printf 'used\t%s\t%s\n' "$file" "$(readlink -f -- "$file")"; done
+for file in "$@" $more; do [ ! -d "$file" ] || printf 'own directory\t%s\n' "$(readlink -f -- "$file")"; done
 set +f
 resolve() { for name; do [ ! -d "$name" ] || printf 'directory\t%s\t%s\n' "$name" "$(readlink -f -- "$name")"; done; }
-list() { kind=$1; shift; realpath -qez -- "$@" | xargs -0r sh -c 'find "$@" -type f -size -1024k ! -name ".*" -printf "$0\t%p\n"' "$kind"; }"#;
+list() { kind=$1; shift; realpath -qez -- "$@" | xargs -0r sh -c 'find "$@" -type f -size -1024k ! -name ".*" -printf "$0\t%p\n" -o -type d -printf "$0 directory\t%p\n"' "$kind"; }"#;
 
 /// The directories in which network add-ons keep their credentials.
 pub const NETWORK_DIRECTORIES: [&str; 3] =
@@ -69,6 +71,8 @@ pub(super) struct CredentialPaths {
     pub(super) used: BTreeMap<String, String>,
     /// The real paths of the files of network add-ons and of users, and of copies elsewhere.
     pub(super) foreign: BTreeSet<String>,
+    /// The real paths of the directories in the usual places, and of those that settings name.
+    own_directories: BTreeSet<String>,
     /// The name and the real path of each searched directory.
     directories: Vec<(String, String)>,
 }
@@ -90,6 +94,7 @@ impl CredentialPaths {
             usual: paths("own\t"),
             used: select_pairs(&listing, "used\t").collect(),
             foreign: paths("foreign\t"),
+            own_directories: paths("own directory\t"),
             directories: select_pairs(&listing, "directory\t").collect(),
         })
     }
@@ -98,6 +103,13 @@ impl CredentialPaths {
     pub(super) fn list_own(&self) -> BTreeSet<&str> {
         let all = self.usual.iter().chain(self.used.values());
         all.map(String::as_str).collect()
+    }
+
+    /// Returns the directories that are in place of a certificate, a key or a kubeconfig. A container
+    /// runtime creates such a directory if it has to mount a file that is missing.
+    pub(super) fn list_misplaced_directories(&self) -> Vec<String> {
+        let names = self.own_directories.iter().map(|real| self.name_file(real));
+        names.filter(|name| has_credential_name(name)).collect()
     }
 
     /// Returns the paths by which the components' settings name the file at the path `real`.
@@ -125,6 +137,13 @@ pub(super) fn may_be_unrelated(path: &str) -> bool {
     let is_kubeconfig = Path::new(path).parent() == Some(Path::new(KUBE_DIR))
         && (path.ends_with(".conf") || path.contains("kubeconfig"));
     is_in_trust_store(path) || is_kubeconfig && !KUBEADM_KUBECONFIGS.contains(&path)
+}
+
+/// Returns true if the path is named like one of the cluster's certificates, keys or kubeconfigs.
+fn has_credential_name(path: &str) -> bool {
+    let mut endings = [".crt", ".key", ".pem"].into_iter();
+    let is_pem = endings.any(|ending| path.ends_with(ending));
+    is_pem && !is_in_trust_store(path) || KUBEADM_KUBECONFIGS.contains(&path)
 }
 
 fn name_in_directories(directories: &[(String, String)], real: &str) -> String {
@@ -234,6 +253,20 @@ mod tests {
             ("/srv/scheduler", "/srv/scheduler"),
         ] {
             assert_eq!(name_in_directories(&directories, real), name);
+        }
+    }
+
+    #[test]
+    fn only_a_directory_with_the_name_of_a_credential_is_misplaced() {
+        for (path, expected) in [
+            ("/etc/kubernetes/pki/apiserver.crt", true),
+            ("/etc/kubernetes/pki/etcd/ca.key", true),
+            ("/etc/kubernetes/admin.conf", true),
+            ("/etc/kubernetes/pki/etcd", false),
+            ("/etc/kubernetes/addons.conf", false),
+            ("/usr/local/share/ca-certificates/company.crt", false),
+        ] {
+            assert_eq!(has_credential_name(path), expected, "{path}");
         }
     }
 }

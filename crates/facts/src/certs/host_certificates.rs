@@ -29,6 +29,9 @@ pub struct HostCertificates {
     pub authorities: Vec<StoredAuthority>,
     /// The files that should hold a certificate or a key, and are empty or truncated.
     pub damaged: Vec<String>,
+    /// The directories that are in place of such a file.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub misplaced_directories: Vec<String>,
 }
 
 /// A PEM file or a kubeconfig.
@@ -121,7 +124,11 @@ impl HostCertificates {
                 files.insert(path, file);
             }
         }
-        Ok(Self::summarize(&files, &usages))
+
+        Ok(Self {
+            misplaced_directories: search.list_misplaced_directories(),
+            ..Self::summarize(&files, &usages)
+        })
     }
 
     /// `usages` has no entry for a file that was read only at the operator's request.
@@ -157,6 +164,7 @@ impl HostCertificates {
             files: files.iter().filter_map(summarize_file).collect(),
             authorities: authorities.collect(),
             damaged: damaged.cloned().collect(),
+            misplaced_directories: Vec::new(),
         }
     }
 

@@ -119,7 +119,7 @@ impl ClusterCertificates {
         self.trusted
             .extend(authorities.map(|found| found.summary.clone()));
 
-        for path in &stored.damaged {
+        for path in stored.damaged.iter().chain(&stored.misplaced_directories) {
             if !kubelet_files::is_read_at_start(path) || options.names_path(path) {
                 self.damaged.push(format!(
                     "not renewed: {path} on {host} is empty or damaged; to bring it back: kopsrun restore certs {host}"

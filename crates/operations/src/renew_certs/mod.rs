@@ -21,7 +21,7 @@ pub(crate) use decide::find_due_certificates;
 pub use facts::{CertificateUse, RenewOptions};
 
 use crate::Operation;
-use kopsrun_state::{ClusterState, PlanResult};
+use kopsrun_state::{ClusterState, PlanResult, StateReader};
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
 use kopsrun_step_engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
@@ -61,7 +61,16 @@ impl Operation for RenewOptions {
         if cx.mode.plan_only || !members.iter().any(|host| self.hosts.contains(host)) {
             return Ok(());
         }
-        health::lock_if_serving(cx).await
+        let Err(stop) = health::lock_if_serving(cx).await else {
+            return Ok(());
+        };
+
+        // A run that has nothing to renew would not have used the lock.
+        let mut reader = StateReader::new(cx);
+        match reader.decide(|state| self.decide(cx, state)).await {
+            Ok(findings) if findings.context.is_none() => Ok(()),
+            _ => Err(stop),
+        }
     }
 
     fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
