@@ -12,9 +12,10 @@ use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::{RunContext, RunMode};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
+use tempfile::NamedTempFile;
 
 /// The number of most recent runs in the report.
 const MAX_RUNS: usize = 10;
@@ -26,6 +27,25 @@ const ACCESS_CHECKS: [FindingCheck; 3] = [
     FindingCheck::Ssh,
     FindingCheck::Root,
 ];
+
+/// Fails if [`write_report`] would fail for this path, so that nobody waits for the checks in vain.
+pub(super) fn check_path(path: &Path) -> Result<(), CliFailure> {
+    let checked = if path.symlink_metadata().is_ok() {
+        Err(io::Error::from(io::ErrorKind::AlreadyExists))
+    } else {
+        create_file_beside(path).map(drop)
+    };
+    checked.map_err(|why| describe_unwritten(path, &why))
+}
+
+fn create_file_beside(path: &Path) -> io::Result<NamedTempFile> {
+    NamedTempFile::new_in(path.parent().unwrap_or(path))
+}
+
+fn describe_unwritten(path: &Path, why: &io::Error) -> CliFailure {
+    let message = format!("{} was not written: {}", path.display(), why.kind());
+    CliFailure::new(ExitKind::Input, message).hint("name a new file in a directory that exists")
+}
 
 /// Writes the report to a file that only its owner can read. Fails if the file exists.
 pub(super) fn write_report(
@@ -41,20 +61,13 @@ pub(super) fn write_report(
         format!("{report:#}\n")
     };
 
-    let written =
-        tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path)).and_then(|mut file| {
-            file.write_all(text.as_bytes())?;
-            file.persist_noclobber(path)
-                .map(drop)
-                .map_err(|why| why.error)
-        });
-    written.map_err(|why| {
-        CliFailure::new(
-            ExitKind::Input,
-            format!("{} was not written: {}", path.display(), why.kind()),
-        )
-        .hint("name a new file in a directory that exists")
-    })
+    let written = create_file_beside(path).and_then(|mut file| {
+        file.write_all(text.as_bytes())?;
+        file.persist_noclobber(path)
+            .map(drop)
+            .map_err(|why| why.error)
+    });
+    written.map_err(|why| describe_unwritten(path, &why))
 }
 
 /// Runs the checks, and also returns the state from which plans are made.
@@ -137,4 +150,21 @@ fn describe_run(site: &ClusterSite, run: &RunSummary) -> Json {
         "state": run.state.name(),
         "steps": steps.collect::<Json>(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_file_in_a_directory_that_exists_is_accepted() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("report.json");
+
+        assert!(check_path(&path).is_ok());
+        assert!(!path.exists());
+        assert!(check_path(&directory.path().join("missing/report.json")).is_err());
+        std::fs::write(&path, "").expect("written");
+        assert!(check_path(&path).is_err());
+    }
 }

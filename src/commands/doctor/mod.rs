@@ -56,6 +56,10 @@ pub(crate) struct DoctorArgs {
 }
 
 pub(super) fn run(args: &DoctorArgs, context: &CommandContext) -> Result<u8, CliFailure> {
+    if let Some(path) = &args.report {
+        bug_report::check_path(&context.absolute_path(path))?;
+    }
+
     let site = match &args.from_report {
         Some(path) => build_recorded_site(path, &args.operation, context)?,
         None => args.operation.site_with_hosts(context)?,

@@ -20,7 +20,7 @@ pub use config::ComponentConfig;
 pub use host::modules::inspect::{KernelState, ProcessSelector, ProcessSignal};
 pub use obstacles::LayoutObstacle;
 pub use processes::process_root;
-pub use redact::is_plain_text;
+pub use redact::{KUBELET_KEYS, is_plain_text};
 
 use host::modules::inspect::{HostInspection, InspectedProcess, InspectedUnit};
 use kopsrun_safe_types::foreign::HostPath;

@@ -1,14 +1,18 @@
 //! Removes the secrets from a machine model, so that it can go into a bug report.
 //!
 //! Flags and settings keep their names. A value is kept only if it is plain, and if its name doesn't
-//! sound secret. Units, scripts, environment files and manifests lose their whole text.
+//! sound secret. In variables and configuration files, the name must also be a known one.
+//! Units, scripts, environment files and manifests lose their whole text.
 
-use super::{ComponentConfig, ComponentState, MachineModel, config};
+use super::{ComponentConfig, ComponentKind, ComponentState, MachineModel, config};
 use crate::etcd::etcd_flags::{classify_flag, flag_of_setting};
 use crate::kube::Redact;
 use host::modules::inspect::{HostInspection, InspectedProcess};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
+
+/// The keys of the kubelet's configuration file, of all levels, separated by white space.
+pub const KUBELET_KEYS: &str = include_str!("kubelet_keys.txt");
 
 const HIDDEN: &str = "hidden";
 const SECRET_WORDS: [&str; 8] = [
@@ -84,18 +88,31 @@ fn redact_config(config: &mut ComponentConfig) {
     redact_environment(&mut config.environment);
 }
 
-/// `path` has the keys that lead to `setting`.
-fn redact_setting(path: &str, setting: &mut Json) {
+/// Returns true if the configuration file of this kind of component may have the key.
+fn is_known_key(kind: ComponentKind, key: &str) -> bool {
+    match (kind, key) {
+        (ComponentKind::Etcd, "client-transport-security" | "peer-transport-security")
+        | (ComponentKind::Kubelet, "apiVersion" | "kind") => true,
+        (ComponentKind::Etcd, _) => classify_flag(key).is_some(),
+        (ComponentKind::Kubelet, _) => KUBELET_KEYS.split_whitespace().any(|known| known == key),
+        _ => false,
+    }
+}
+
+/// `path` has the keys that lead to `setting`, and `is_known` is true if all of them are known.
+fn redact_setting(kind: ComponentKind, path: &str, is_known: bool, setting: &mut Json) {
     match setting {
+        Json::String(_) | Json::Number(_) if !is_known => *setting = HIDDEN.into(),
         Json::String(value) => *value = redact_value(path, value),
         Json::Array(items) => {
             for item in items {
-                redact_setting(path, item);
+                redact_setting(kind, path, is_known, item);
             }
         }
         Json::Object(fields) => {
             for (name, field) in fields {
-                redact_setting(&format!("{path}.{name}"), field);
+                let is_known = is_known && is_known_key(kind, name);
+                redact_setting(kind, &format!("{path}.{name}"), is_known, field);
             }
         }
         _ => {}
@@ -103,11 +120,11 @@ fn redact_setting(path: &str, setting: &mut Json) {
 }
 
 /// Returns the settings as JSON, which is YAML too, or an empty text if the file has none.
-fn redact_config_file(text: &str) -> String {
+fn redact_config_file(kind: ComponentKind, text: &str) -> String {
     let document = config::parse_yaml(text).and_then(|document| document.value().ok());
     match document.map(|document| document.to_json()) {
         Some(mut settings) if settings.is_object() => {
-            redact_setting("", &mut settings);
+            redact_setting(kind, "", true, &mut settings);
             settings.to_string()
         }
         _ => String::new(),
@@ -123,7 +140,7 @@ fn redact_component(component: &mut ComponentState) {
 
     for (path, text) in &mut component.files {
         *text = if component.config_file.as_ref() == Some(path) {
-            redact_config_file(text)
+            redact_config_file(component.kind, text)
         } else {
             String::new()
         };
@@ -218,5 +235,22 @@ mod tests {
 
         assert_eq!(process.argv.join(" "), "kubelet --v 2 --password hidden");
         assert_eq!(process.environment["KUBELET_LOGIN"], HIDDEN);
+    }
+
+    #[test]
+    fn a_configuration_file_keeps_only_the_values_of_known_keys() {
+        let etcd = "name: etcd1\nlogin: hunter2\npin: 4711\n\
+            peer-transport-security: {cert-file: /peer.crt, login: hunter2}\n";
+        let kubelet = "staticPodPath: /pods\nbackup: {address: hunter2}\n\
+            authentication: {login: [hunter2], x509: {clientCAFile: /ca.crt}}\n";
+
+        let text = redact_config_file(ComponentKind::Etcd, etcd)
+            + &redact_config_file(ComponentKind::Kubelet, kubelet);
+
+        for kept in ["etcd1", "/peer.crt", "/pods", "/ca.crt", "login"] {
+            assert!(text.contains(kept), "{kept}: {text}");
+        }
+        assert!(!text.contains("hunter2"), "{text}");
+        assert!(!text.contains("4711"), "{text}");
     }
 }

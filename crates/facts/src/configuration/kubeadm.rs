@@ -21,8 +21,8 @@ const VALIDATE: &str = "kubeadm config validate --config config --allow-experime
 
 /// The annotation from which `kubeadm upgrade` reads the address of a node's API server.
 const ENDPOINT: &str = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint";
-/// The keys of the cluster, kubelet and kube-proxy configurations, used only for "did you mean"
-/// hints. kubeadm decides whether a key is valid.
+/// The keys of the cluster and kube-proxy configurations, used only for "did you mean" hints.
+/// kubeadm decides whether a key is valid.
 const KNOWN_KEYS: &str = include_str!("known_keys.txt");
 
 /// The manifests that kubeadm would write on a control-plane node.
@@ -184,7 +184,8 @@ pub fn explain_invalid(why: &str) -> OperationError {
     };
 
     let key = path.rsplit('.').next().unwrap_or(path);
-    let known_keys: Vec<_> = KNOWN_KEYS.split_whitespace().collect();
+    let mut known_keys: Vec<_> = KNOWN_KEYS.split_whitespace().collect();
+    known_keys.extend(kopsrun_cluster::machine::KUBELET_KEYS.split_whitespace());
     OperationError::new(format!("`{variable}` has the unknown key {path}"))
         .suggest(key, &known_keys)
 }
