@@ -49,7 +49,7 @@ impl FragilePods {
         Ok(fragile)
     }
 
-    fn add_pods(&mut self, pods: &[Pod]) {
+    pub fn add_pods(&mut self, pods: &[Pod]) {
         for pod in pods {
             let is_refused = |allowed| matches!(classify_pod(pod, allowed), PodAction::Refuse(_));
             let is_unmanaged = is_refused(AllowedLosses {
@@ -77,7 +77,8 @@ impl FragilePods {
         for pod in &self.0 {
             if pod.is_unmanaged && !allowed.unmanaged {
                 losses.push((PodLoss::Unmanaged, pod.label.clone()));
-            } else if pod.has_emptydir && !allowed.emptydir {
+            }
+            if pod.has_emptydir && !allowed.emptydir {
                 losses.push((PodLoss::EmptyDir, pod.label.clone()));
             }
         }
@@ -210,7 +211,7 @@ mod tests {
             [(PodLoss::Unmanaged, label.clone())]
         );
         assert_eq!(list_losses(true, false), [(PodLoss::EmptyDir, label)]);
-        assert_eq!(list_losses(false, false).len(), 1);
+        assert_eq!(list_losses(false, false).len(), 2);
         assert!(list_losses(true, true).is_empty());
     }
 }

@@ -16,12 +16,13 @@ use kopsrun_cluster::kube::{
 use kopsrun_facts::classify_pods::{
     AllowedLosses, PodAction, classify_pod, describe_owner, has_returned, ignores_cordon,
 };
+use kopsrun_facts::leaving_pods::FragilePods;
 use kopsrun_facts::volumes::ClaimedVolumes;
 use kopsrun_facts::workloads::{has_finished, is_terminating, pod_label};
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::hint::{OperatorHint, suggest_options};
 use kopsrun_step_engine::wording::list_some;
-use kopsrun_step_engine::{self as engine, OperationError, RunContext, WaitControl};
+use kopsrun_step_engine::{OperationError, RunContext, WaitControl};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -77,7 +78,8 @@ impl Default for DrainSettings {
 pub struct PodSurvey {
     pub evict: Vec<Pod>,
     pub stay: usize,
-    pub refuse: Vec<(PodLoss, Pod)>,
+    pub refuse: Vec<Pod>,
+    allowed: AllowedLosses,
     version: PodListVersion,
 }
 
@@ -144,14 +146,17 @@ impl DrainSettings {
 
     /// Groups the pods of `node` by what a drain does with them.
     pub(crate) fn sort_pods(&self, pods: Vec<Pod>, node: Option<&Node>) -> PodSurvey {
-        let mut survey = PodSurvey::default();
+        let mut survey = PodSurvey {
+            allowed: self.allowed_losses(),
+            ..PodSurvey::default()
+        };
         for pod in pods {
             match classify_pod(&pod, self.allowed_losses()) {
                 // This pod came despite the cordon, and so would each of its successors.
                 PodAction::Evict if has_returned(&pod, node) => survey.stay += 1,
                 PodAction::Evict => survey.evict.push(pod),
                 PodAction::Stay => survey.stay += 1,
-                PodAction::Refuse(loss) => survey.refuse.push((loss, pod)),
+                PodAction::Refuse(_) => survey.refuse.push(pod),
             }
         }
         survey
@@ -217,15 +222,14 @@ pub(crate) fn refuse_losses(losses: &[(PodLoss, String)]) -> Result<(), Operatio
 impl PodSurvey {
     /// Returns the pods that leave the node, including those that still lack the operator's consent.
     pub fn list_leaving(&self) -> Vec<Pod> {
-        let without_consent = self.refuse.iter().map(|(_, pod)| pod);
-        self.evict.iter().chain(without_consent).cloned().collect()
+        self.evict.iter().chain(&self.refuse).cloned().collect()
     }
 
+    /// Returns each loss that lacks the operator's consent. One pod may have two.
     pub(crate) fn list_losses(&self) -> Vec<(PodLoss, String)> {
-        self.refuse
-            .iter()
-            .map(|(loss, pod)| (*loss, pod_label(pod)))
-            .collect()
+        let mut fragile = FragilePods::default();
+        fragile.add_pods(&self.refuse);
+        fragile.list_losses(self.allowed)
     }
 
     /// Refuses if the drain would cause a loss that the operator has not accepted.
@@ -422,7 +426,7 @@ impl ApiSilence {
         {
             return Err(error.into());
         }
-        engine::pause("an API server", PAUSE).await;
+        kopsrun_step_engine::pause("an API server", PAUSE).await;
         Ok(None)
     }
 }
@@ -448,4 +452,26 @@ async fn remaining_pods<'a>(
 
 fn uid(pod: &Pod) -> String {
     pod.metadata.uid.clone().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_facts::test_objects::make_pod;
+    use serde_json::json;
+
+    #[test]
+    fn both_options_that_a_pod_needs_are_named_at_once() {
+        let spec = json!({ "volumes": [{ "name": "s", "emptyDir": {} }] });
+        let mut pod = make_pod("db", "a", spec);
+        pod.metadata.owner_references = None;
+
+        let survey = DrainSettings::default().sort_pods(vec![pod], None);
+
+        let refusal = survey.check_allowed_losses().expect_err("a refusal");
+        let text = refusal.to_line();
+        assert!(text.contains("--force"), "{text}");
+        assert!(text.contains("--delete-emptydir-data"), "{text}");
+        assert_eq!(survey.list_leaving().len(), 1);
+    }
 }
