@@ -48,8 +48,19 @@ impl<'a> ClusterHost<'a> {
     /// Returns true if the API server on this host says that it is ready. Returns false if it
     /// doesn't, or can't be asked.
     pub fn is_api_server_ready(self) -> PlanResult<bool> {
+        Ok(self.api_server_readiness()? == Some(true))
+    }
+
+    /// Returns whether the API server on this host is ready, or `None` if that is unknown.
+    pub fn api_server_readiness(self) -> PlanResult<Option<bool>> {
         self.observe_by_name(&["is_api_server_ready"], async |reader, host| {
-            Ok(api::answers(&reader.site, host).await)
+            let answer = api::probe_readiness(&reader.site, host).await;
+            // A report loads the host with all its other reads. An API server that waits two
+            // seconds for etcd then says "not ready" once.
+            if answer == Some(false) && reader.state.is_for_report() {
+                return Ok(api::probe_readiness(&reader.site, host).await);
+            }
+            Ok(answer)
         })
         .copied()
     }

@@ -2,7 +2,7 @@
 
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::host_access::HostAccess;
-use kopsrun_cluster::kube::KubeClient;
+use kopsrun_cluster::kube::{KubeClient, KubeError};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::{OperationError, WaitControl};
 use std::sync::Arc;
@@ -22,6 +22,31 @@ pub async fn connect_control_plane(
 /// Returns whether the host's API server reports that it is ready.
 pub async fn answers(site: &ClusterSite, host: &str) -> bool {
     readiness(site, host).await.is_ok()
+}
+
+/// Returns whether the host's API server is ready, or `None` if that is unknown: the host or the
+/// server has not answered, or the server can't be asked.
+pub async fn probe_readiness(site: &ClusterSite, host: &str) -> Option<bool> {
+    let remote = site.host(host).await.ok()?;
+    let answer = match KubeClient::open(vec![Arc::new(remote) as Arc<dyn HostAccess>]).await {
+        Ok(kube) => kube.readyz().await,
+        Err(error) => Err(error),
+    };
+    classify_answer(&answer)
+}
+
+/// Returns false only if the server has answered with an error, or if nothing listens on its port.
+/// Returns `None` for any other failure.
+fn classify_answer(answer: &Result<(), KubeError>) -> Option<bool> {
+    // A tunnel through sshd has the first text for a closed port, and any other tunnel the second.
+    let is_closed =
+        |reason: &str| reason.contains("no connection from") || reason.contains("refused");
+    match answer {
+        Ok(()) => Some(true),
+        Err(KubeError::Api { .. }) => Some(false),
+        Err(KubeError::Unreachable { reason, .. }) if is_closed(reason) => Some(false),
+        Err(_) => None,
+    }
 }
 
 /// Returns the version of the host's API server, or `None` if that reports no valid one.
@@ -101,5 +126,24 @@ mod tests {
         let report = "failed to get /readyz: [+]ping ok\n[-]informer-sync failed: reason withheld\n[+]log ok\n[-]etcd failed: x\nreadyz check failed";
         assert_eq!(unready(report), "failing checks: informer-sync, etcd");
         assert_eq!(unready("no connection"), "no connection");
+    }
+
+    #[test]
+    fn a_timeout_does_not_show_that_an_api_server_is_not_ready() {
+        let unreachable = |reason: &str| KubeError::Unreachable {
+            what: "get /readyz".to_owned(),
+            reason: reason.to_owned(),
+        };
+        let timeout = KubeError::Timeout {
+            what: "get /readyz".to_owned(),
+            limit: PAUSE,
+        };
+
+        assert_eq!(classify_answer(&Ok(())), Some(true));
+        assert_eq!(classify_answer(&Err(timeout)), None);
+        let slow = unreachable("node2: no connection in time");
+        assert_eq!(classify_answer(&Err(slow)), None);
+        let closed = unreachable("no connection from node2 to 127.0.0.1:6443");
+        assert_eq!(classify_answer(&Err(closed)), Some(false));
     }
 }

@@ -105,7 +105,18 @@ impl Reconfigure<'_> {
 
         let is_last =
             self.restarts.contains(&ComponentKind::ApiServer) && self.is_last_api_server(state)?;
-        Ok(is_last.then(|| "no other API server is ready".to_owned()))
+        if !is_last {
+            return Ok(None);
+        }
+
+        for other in groups::control_plane_hosts(&self.cx.site) {
+            if state.host(&other).api_server_readiness()?.is_none() {
+                let why =
+                    format!("no other API server is known to be ready: {other} gave no answer");
+                return Ok(Some(why));
+            }
+        }
+        Ok(Some("no other API server is ready".to_owned()))
     }
 
     /// Returns true if the cluster has several API servers, and only this host's is ready. Stopping

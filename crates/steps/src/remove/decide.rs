@@ -192,7 +192,7 @@ impl NodeRemoval<'_> {
     /// Completes the facts, and applies the rules of [`plan::check_rules`] to them.
     fn check_rules(&self) -> PlanResult<RemoveFacts> {
         let facts = self.describe_pods();
-        let other_api_servers = self.count_other_api_servers();
+        let other_api_servers = self.list_other_api_servers();
         let tools = self.state.maintenance_tools();
         PlanChecks::default()
             .and(&facts)
@@ -241,27 +241,25 @@ impl NodeRemoval<'_> {
         Ok(RemoveFacts {
             evict: survey.evict.len(),
             stay: survey.stay,
-            losses: survey
-                .refuse
-                .iter()
-                .map(|(_, pod)| pod_label(pod))
-                .collect(),
+            losses: survey.refuse.iter().map(pod_label).collect(),
             blocked: survey.blocking_budgets(budgets?).collect(),
             at_stake: at_stake?,
             ..self.identity.clone()
         })
     }
 
-    /// Returns 0 without asking them, unless a control-plane node leaves without a replacement.
-    fn count_other_api_servers(&self) -> PlanResult<usize> {
+    /// Returns none without asking them, unless a control-plane node leaves without a replacement.
+    fn list_other_api_servers(&self) -> PlanResult<Vec<(String, Option<bool>)>> {
         if !self.is_removal() || !self.identity.is_control_plane || self.options.replaced {
-            return Ok(0);
+            return Ok(Vec::new());
         }
 
         let hosts = groups::control_plane_hosts(&self.cx.site);
         let others = hosts.iter().filter(|host| *host != self.host.name);
-        let answers = collect_all(others.map(|host| self.state.host(host).is_api_server_ready()))?;
-        Ok(answers.into_iter().filter(|is_ready| *is_ready).count())
+        collect_all(others.map(|host| {
+            let readiness = self.state.host(host).api_server_readiness()?;
+            Ok((host.clone(), readiness))
+        }))
     }
 
     fn find_member(&self) -> PlanResult<Option<LeavingMember>> {

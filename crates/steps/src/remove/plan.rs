@@ -15,6 +15,7 @@ use kopsrun_state::{PlanChecks, PlanResult};
 use kopsrun_step_engine::hint::{suggest_command, suggest_options};
 use kopsrun_step_engine::hooks::{self, HookMoment};
 use kopsrun_step_engine::step::StepDefinition;
+use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, PlanPart};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -42,8 +43,9 @@ pub struct RemoveFacts {
     pub member: bool,
     /// Notes on the removal of the node's etcd member, or `None` if this plan removes no member.
     pub membership: Option<Vec<String>>,
-    /// The number of other control-plane nodes whose API server is ready.
-    pub other_api_servers: usize,
+    /// The other control-plane hosts, each with whether its API server is ready, or `None` if that
+    /// is unknown.
+    pub other_api_servers: Vec<(String, Option<bool>)>,
     pub in_inventory: bool,
     /// The reason why the machine is unreachable, if it is.
     pub unreachable: Option<OperationError>,
@@ -234,7 +236,15 @@ fn require_other_api_server(
     options: &RemoveOptions,
 ) -> Result<(), OperationError> {
     let node = &facts.node;
-    if facts.is_control_plane && facts.other_api_servers == 0 && !options.replaced {
+    let others = &facts.other_api_servers;
+    let has_ready = others.iter().any(|(_, is_ready)| *is_ready == Some(true));
+    if !facts.is_control_plane || options.replaced || has_ready {
+        return Ok(());
+    }
+
+    let unknown = others.iter().filter(|(_, is_ready)| is_ready.is_none());
+    let unknown = list_some(unknown.map(|(host, _)| host));
+    if unknown.is_empty() {
         return Err(OperationError::new(format!(
             "{node} can't be removed: no other control-plane node has a ready API server"
         ))
@@ -243,7 +253,13 @@ fn require_other_api_server(
             "kopsrun add-node NODE",
         )));
     }
-    Ok(())
+    Err(OperationError::new(format!(
+        "{node} can't be removed: it is unknown whether another API server is ready (no answer from {unknown})"
+    ))
+    .hint(suggest_command(
+        "try again; if this stays, see why",
+        "kopsrun doctor",
+    )))
 }
 
 fn refuse_pod_selector(facts: &RemoveFacts, options: &RemoveOptions) -> Result<(), OperationError> {

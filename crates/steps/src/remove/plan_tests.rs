@@ -248,3 +248,21 @@ fn a_node_is_removed_with_all_its_pods() {
     some.drain.selector = "app=web".to_owned();
     assert!(refused(&worker(), &some).contains("--pod-selector"));
 }
+
+#[test]
+fn an_api_server_without_an_answer_is_called_unknown() {
+    let with_other = |readiness| RemoveFacts {
+        is_control_plane: true,
+        other_api_servers: vec![
+            ("node2".to_owned(), Some(false)),
+            ("node3".to_owned(), readiness),
+        ],
+        ..RemoveFacts::for_test("node1")
+    };
+
+    let unknown = refused(&with_other(None), &remove());
+    assert!(unknown.contains("(no answer from node3)"), "{unknown}");
+    let unready = refused(&with_other(Some(false)), &remove());
+    assert!(unready.contains("no other control-plane node"), "{unready}");
+    assert!(check_rules(&with_other(Some(true)), &remove()).is_ok());
+}
