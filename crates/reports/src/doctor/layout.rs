@@ -3,7 +3,7 @@
 use super::FindingSeverity::{Bad, Fine, Warning};
 use super::{DoctorFinding, FindingCheck};
 use kopsrun_cluster::etcd::etcd_instance::{EtcdInstance, EtcdInstances};
-use kopsrun_cluster::machine::{ComponentKind, MachineModel};
+use kopsrun_cluster::machine::{ComponentKind, LayoutObstacle, MachineModel};
 use kopsrun_facts::etcd::etcd_service::describe_other_instances;
 use kopsrun_facts::etcd::events;
 
@@ -85,17 +85,44 @@ fn describe_member(member: &EtcdInstance) -> String {
 /// Finds the obstacles to restarting or copying the etcd member.
 fn check_member(host: &str, member: &EtcdInstance) -> Vec<DoctorFinding> {
     let findings = member.obstacles().into_iter().map(|obstacle| {
-        let refused = match (obstacle.spoils_copy, obstacle.prevents_stop) {
-            (true, _) => "replace-node, add-node, ",
-            (false, true) => "replace-node of this host, ",
-            (false, false) => "",
-        };
-        let text = format!(
-            "{}; refused because of it: {refused}restore etcd, recover, etcd upgrade",
-            obstacle.reason
-        );
+        let refused = list_refused_commands(&obstacle);
+        let text = format!("{}; refused because of it: {refused}", obstacle.reason);
         let finding = FindingCheck::Layout.on_host(host, Bad, text);
         finding.advise(obstacle.hint)
     });
     findings.collect()
+}
+
+/// Returns the commands that an obstacle of an etcd member stops. A new member is the copy of one
+/// other member, so an obstacle to copying doesn't stop the replacement of its own host.
+fn list_refused_commands(obstacle: &LayoutObstacle) -> String {
+    let mut commands = vec!["restore etcd", "recover", "etcd upgrade"];
+    if obstacle.prevents_stop {
+        commands.push("replace-node of this host");
+    }
+    if obstacle.spoils_copy {
+        commands.push("add-node and replace-node of another host if they copy this member");
+    }
+    commands.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_obstacle_to_copying_does_not_stop_the_replacement_of_its_host() {
+        let list_refused = |prevents_stop| {
+            list_refused_commands(&LayoutObstacle {
+                reason: String::new(),
+                hint: String::new(),
+                spoils_copy: true,
+                prevents_stop,
+            })
+        };
+
+        assert!(list_refused(false).ends_with("of another host if they copy this member"));
+        assert!(!list_refused(false).contains("replace-node of this host"));
+        assert!(list_refused(true).contains("replace-node of this host"));
+    }
 }
