@@ -80,6 +80,16 @@ impl OperationArgs {
         typed: &str,
         context: &CommandContext,
     ) -> Result<String, CliFailure> {
+        self.resolve_set_among(typed, backup_locations::LatestScope::Backups, context)
+    }
+
+    /// Does the work of [`Self::resolve_set`] for the sets in `scope`.
+    pub(crate) fn resolve_set_among(
+        &self,
+        typed: &str,
+        scope: backup_locations::LatestScope,
+        context: &CommandContext,
+    ) -> Result<String, CliFailure> {
         if typed != "latest" {
             return Ok(typed.to_owned());
         }
@@ -88,7 +98,8 @@ impl OperationArgs {
         let site = has_inventory.then(|| self.site(context)).transpose()?;
         let places = self.places(context)?;
         super::block_on(context, async {
-            Ok(backup_locations::require_latest(&places, site.as_ref(), &StderrProgress).await?)
+            let site = site.as_ref();
+            Ok(backup_locations::require_latest(&places, site, scope, &StderrProgress).await?)
         })
     }
 

@@ -20,7 +20,8 @@ This command first renews certificates that have expired.
 Then it reads the etcd data on every reachable host and chooses the method
 that loses the least data. It starts the members, recovers from a surviving
 member, or restores the newest verified backup. Then empty machines rejoin as
-etcd members and nodes.
+etcd members and nodes. If all control-plane machines of a kubeadm cluster are
+empty, it rebuilds them from a backup. Pods on living workers keep running.
 
 A recovery from a surviving member stops that member and copies its data to the
 controller. A temporary etcd turns the copy into a verified backup set. That

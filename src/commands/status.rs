@@ -398,7 +398,12 @@ fn describe_backup(backup: Option<&BackupOverview>, now: Timestamp) -> (LineTone
 
     let set = &backup.newest;
     let age = ago(backup.taken, now);
-    let depth = if backup.etcd_only { " (etcd only)" } else { "" };
+    let depth = match (backup.etcd_only, backup.lacks_control_plane) {
+        (true, true) => " (etcd only), no control plane",
+        (true, false) => " (etcd only)",
+        (false, true) => ", no control plane",
+        (false, false) => "",
+    };
     let recovery = backup.recovery.map_or_else(String::new, |time| {
         let took = format_duration(time.seconds);
         let age = ago(time.at, now);

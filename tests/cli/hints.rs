@@ -41,6 +41,8 @@ const MUTUAL: &[(&str, &str)] = &[
     ("doctor", "etcd upgrade"),
     // `recover` names `doctor` only when etcd has quorum and nothing is left that it can do.
     ("doctor", "recover"),
+    // `remove-node` names `doctor` when the other API servers give no answer, and for those `doctor` advises no removal.
+    ("doctor", "remove-node"),
     // `replace-node` names `doctor` for a name that is no host, and `doctor` advises it with the name of a host.
     ("doctor", "replace-node"),
     // One folder has the hints of both: `etcd reclaim` is advised by `etcd disarm`, never by `etcd remove`.

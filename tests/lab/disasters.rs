@@ -1,8 +1,10 @@
 //! Restore, recovery, cold start and new certificates under a real Kubernetes of systemd units. Needs root and the lab.
+//! Also the loss of the only control-plane machine of a kubeadm cluster.
+#![allow(clippy::print_stderr, reason = "people read the time")]
 
 use crate::cluster_check::ClusterCheck;
 use crate::machines::TestLab;
-use crate::machines::kubernetes::{KubeCluster, NODES, ObjectWriter, PLANES};
+use crate::machines::kubernetes::{KubeCluster, NODES, OLD, ObjectWriter, PLANES};
 use serde_json::Value;
 
 /// Takes a backup set and drills it; its name.
@@ -35,6 +37,8 @@ fn lose_two_disks(lab: &TestLab) {
     }
 }
 
+const NEWER_POD: &str = r#"{"apiVersion": "v1", "spec": {"terminationGracePeriodSeconds": 1}}"#;
+
 /// The second time, the cluster has written more than raft's log tells. One worker is dead all along.
 #[test]
 #[ignore = "make test-full"]
@@ -50,9 +54,31 @@ fn every_node_works_after_a_restore() {
     for time in ["first", "second"] {
         // It can be made again because the restore has lost it.
         cluster.kubectl(&["create", "configmap", "after-the-backup"]);
+        cluster.kubectl(&[
+            "run",
+            "newer",
+            "--image=lab/idle:1",
+            "--overrides",
+            NEWER_POD,
+        ]);
+        cluster.kubectl(&["wait", "--for=condition=Ready", "pod/newer"]);
         lose_two_disks(lab);
-        lab.kopsrun(&restore)
-            .says(0, &["members with the same", "restarted"]);
+        let restored = lab.kopsrun(&restore);
+        let checked = "no pod address is in use twice";
+        restored.says(0, &["members with the same", "restarted", checked]);
+        for text in ["pod restarted", "pods restarted", "not in the API"] {
+            assert!(!restored.text().contains(text), "{restored}");
+        }
+
+        cluster.until("no pod address is in use twice", || {
+            let path =
+                r#"jsonpath={range .items[*]}{.status.podIP} {.spec.hostNetwork}{"\n"}{end}"#;
+            let pods = cluster.kubectl(&["get", "pods", "-A", "-o", path]);
+            let of_pods = pods.lines().filter(|line| !line.ends_with("true"));
+            let addresses: Vec<_> = of_pods.flat_map(str::split_whitespace).collect();
+            let distinct: std::collections::BTreeSet<_> = addresses.iter().collect();
+            addresses.len() >= 3 && distinct.len() == addresses.len()
+        });
         ClusterCheck::new(&cluster, &PLANES, &NODES[..5])
             .assert_healthy(&format!("the {time} restore"));
     }
@@ -133,4 +159,120 @@ fn the_control_plane_takes_its_new_certificates() {
     );
     ClusterCheck::new(&cluster, &PLANES, &NODES).assert_healthy("new certificates");
     lab.has_nothing_to_do(&ending, &[]);
+}
+
+const WEB_SERVER: &str = "
+apiVersion: v1
+kind: Pod
+metadata: {name: web}
+spec:
+  nodeName: node4
+  terminationGracePeriodSeconds: 1
+  containers:
+  - {name: web, image: 'lab/idle:1', command: [/usr/local/bin/busybox, httpd, -f, -p, '8080', -h, /etc]}
+";
+
+/// Writes a line each second: the time, and the HTTP status of the pod `$1` and of the API server `$2`.
+const ASK_POD_AND_API: &str = r#"status() { curl -sk -o /dev/null -w %{http_code} "$@"; }
+while sleep 1; do
+  answers="$(status -m 30 "http://$1:8080/hostname") $(status -m 3 "https://$2:6443/readyz")"
+  echo "$(date +%s) $answers" >>/root/answers
+done"#;
+
+/// A cluster of kubeadm's install guide with the control-plane node node1, and a pod on the worker node4 that is asked all the time.
+struct SmallCluster {
+    lab: TestLab,
+    /// The pod's container before the loss.
+    container: String,
+}
+
+impl SmallCluster {
+    /// `endpoint` is the address at which the API server comes back.
+    fn start(name: &str, endpoint: &str) -> Self {
+        let lab = TestLab::with(name, &format!("packages-{OLD}"), &["node1", "node4"]);
+        let file = lab.write("web.yml", WEB_SERVER);
+        let file = file.to_str().expect("a path");
+        lab.patiently(&["kubectl", "apply", "--validate=false", "-f", file]);
+        lab.patiently(&["kubectl", "wait", "--for=condition=Ready", "pod/web"]);
+
+        let address = lab.patiently(&["kubectl", "get", "pod/web", "-o=jsonpath={.status.podIP}"]);
+        std::fs::write(lab.disk("node4").join("root/ask.sh"), ASK_POD_AND_API).expect("written");
+        lab.sh(
+            "node4",
+            &format!("systemd-run -q --unit=ask sh /root/ask.sh {address} {endpoint}"),
+        );
+        proven_set(&lab);
+
+        // These say where an empty machine gets its packages and images.
+        lab.write("group_vars/all/10-lab.yml", &lab.run(&["empty-vars"]));
+        lab.set_variables("kubelet_cgroup_driver: systemd\n");
+        let container = describe_container(&lab);
+        Self { lab, container }
+    }
+
+    fn read_clock(&self) -> String {
+        self.lab.sh("node4", "date +%s")
+    }
+
+    /// `empty_since` is the time of [`Self::read_clock`] at which the machine `control_plane` was empty.
+    fn assert_recovered(&self, control_plane: &str, empty_since: &str) {
+        let lab = &self.lab;
+        ClusterCheck::of(lab, &[control_plane], &[control_plane, "node4"])
+            .assert_healthy("the loss of the control plane");
+        assert_eq!(describe_container(lab), self.container);
+
+        let failures = lab.sh("node4", "systemctl stop ask; awk '$2 != 200' answers");
+        assert_eq!(failures, "", "the pod did not answer");
+        let seconds = lab.sh(
+            "node4",
+            &format!(
+                "awk '$1 > {empty_since} && $3 == 200 {{print $1 - {empty_since}; exit}}' answers"
+            ),
+        );
+        let seconds: u32 = seconds.parse().expect("an answer of the API server");
+        eprintln!("from the empty machine to a working API: {seconds} s");
+    }
+}
+
+/// Returns the container as the API has it, and its process on the worker.
+fn describe_container(lab: &TestLab) -> String {
+    let path = "-o=jsonpath={.metadata.uid} {.status.containerStatuses[0].containerID}";
+    let container = lab.patiently(&["kubectl", "get", "pod/web", path]);
+    let process = lab.sh("node4", "pgrep -of '[h]ttpd -f -p 8080'");
+    format!("{container} {process}")
+}
+
+#[test]
+fn the_only_control_plane_machine_is_lost() {
+    let cluster = SmallCluster::start("onlymachine", "10.99.0.11");
+    let lab = &cluster.lab;
+    lab.run(&["replace", "node1"]);
+    lab.run(&["empty", "node1"]);
+
+    let empty_since = cluster.read_clock();
+    let ran = lab.kopsrun(&["recover", "--accept-new-host-key", "node1", "--yes"]);
+    eprintln!("{ran}");
+    ran.says(
+        0,
+        &["To do: rebuild cluster-", "nothing is left to recover"],
+    );
+    cluster.assert_recovered("node1", &empty_since);
+}
+
+/// `replace-node` begins the rebuild, and is killed when etcd has quorum. `recover` finishes it.
+#[test]
+#[ignore = "make test-full"]
+fn the_only_control_plane_machine_comes_back_at_a_new_address() {
+    let mut cluster = SmallCluster::start("newaddress", "10.99.0.12");
+    cluster.lab.more_empty(&["node2"]);
+    let lab = &cluster.lab;
+    lab.declare(&["node2"], &["node4"]);
+    lab.run(&["rm", "node1"]);
+
+    let empty_since = cluster.read_clock();
+    lab.kill_after(&["replace-node", "node2", "--yes"], "forget-old-machines");
+    let ran = lab.kopsrun(&["recover", "--yes"]);
+    eprintln!("{ran}");
+    ran.says(0, &["was interrupted", "nothing is left to recover"]);
+    cluster.assert_recovered("node2", &empty_since);
 }

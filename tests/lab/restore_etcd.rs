@@ -66,6 +66,14 @@ fn rke_restores_at_the_old_revision(lab: &TestLab, host: &str, when: &str) {
 #[ignore = "make test-full"]
 fn a_cluster_comes_back_on_new_machines() {
     let (lab, set) = cluster("restore35", "35");
+    restore(&lab, &set, &["--rollback", "--plan"]).says(
+        0,
+        &[
+            "LOST: everything since",
+            "at least 1 write (found on etcd",
+            "undone: 1 key created, 0 changed, 0 deleted",
+        ],
+    );
     restore(&lab, &set, &[]).says(5, &["has quorum: 3 of 3"]);
     lab.run(&["kill", "node2"]);
     restore(&lab, &set, &[]).says(5, &["has quorum: 2 of 3", "kopsrun replace-node"]);
@@ -93,8 +101,8 @@ fn a_cluster_comes_back_on_new_machines() {
     plan.says(
         0,
         &[
-            "LOST: 1 change",
-            "found on etcd1",
+            "LOST: everything since",
+            "at least 1 write (found on etcd1)",
             "marked as compacted",
             "nothing was changed",
         ],
@@ -121,6 +129,10 @@ fn a_cluster_comes_back_on_new_machines() {
             .contains("member.before-")
     );
     restore(&lab, &set, &[]).says(5, &["has quorum: 3 of 3"]);
+    // The restore has raised the revision, which says nothing about writes.
+    let again = restore(&lab, &set, &["--rollback", "--plan"]);
+    again.says(0, &["undone: 0 keys created, 0 changed, 0 deleted"]);
+    assert!(!again.text().contains("at least"), "{again}");
     lab.kopsrun(&["restore", "commit"])
         .says(5, &["not confirmed", "node1: /var/lib/etcd/member.before-"]);
     lab.succeed(&["restore", "commit", "--yes"])

@@ -14,8 +14,10 @@ use std::path::{Path, PathBuf};
 
 /// The name of the file that lists a set's contents.
 pub const MANIFEST: &str = "manifest.json";
-/// The prefixes of set names: only certificates, only a snapshot, or the whole cluster.
-const KINDS: [&str; 3] = ["certs", "etcd", "cluster"];
+/// The prefix of the sets that `restore objects --deleted` takes.
+pub const HISTORY_KIND: &str = "history";
+/// The prefixes of set names: only certificates, only a snapshot, the whole cluster, or its history.
+const KINDS: [&str; 4] = ["certs", "etcd", "cluster", HISTORY_KIND];
 
 /// A set on the disk: its directory and manifest.
 #[derive(Debug, Clone)]
@@ -449,6 +451,11 @@ pub(super) fn open_regular(path: &Path) -> io::Result<File> {
 }
 
 impl BackupSet {
+    /// Returns true if the set was taken to save the deleted objects in etcd's history.
+    pub fn is_history(&self) -> bool {
+        self.manifest.set.starts_with(HISTORY_KIND)
+    }
+
     /// Removes the set. It is renamed first, so a half-removed set is never listed. The next backup removes the rest.
     ///
     /// # Errors

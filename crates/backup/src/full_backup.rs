@@ -43,6 +43,8 @@ pub enum SnapshotSource<'a> {
 
 /// The inputs of a complete backup set.
 pub struct FullBackup<'a> {
+    /// The prefix of the set's name.
+    pub kind: &'a str,
     pub origin: SnapshotSource<'a>,
     /// The files and directories to archive.
     pub paths: &'a [String],
@@ -71,7 +73,7 @@ pub async fn take(
     sink: &dyn EventSink,
 ) -> Result<BackupSet, BackupError> {
     let taken = Timestamp::now();
-    let new_set = IncompleteSet::new(root, "cluster", taken)?;
+    let new_set = IncompleteSet::new(root, what.kind, taken)?;
     let packer = SetPacker::new(&new_set, what.seal).always_compressed();
 
     let api_servers = list_named_files(&what.servers.nodes, what.roles, what.paths).await;

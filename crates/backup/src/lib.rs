@@ -60,7 +60,7 @@ pub use api_server_references::{clean_path, paths_of_flag};
 pub use archive_certs::{EtcdFilesOfNodes, NodeSources, PATHS, take};
 pub use archived_host::ArchivedHost;
 pub use backup_set::{
-    BackupSet, MANIFEST, SetListing, UnpackDirectory, list, load, newest, newest_of,
+    BackupSet, HISTORY_KIND, MANIFEST, SetListing, UnpackDirectory, list, load, newest, newest_of,
 };
 pub use encryption::{DecryptionKeys, PublicKey, SetEncryption};
 pub use error::BackupError;

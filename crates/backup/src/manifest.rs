@@ -339,6 +339,18 @@ impl SetManifest {
         !self.nodes.is_empty() && !self.lacks_keys() && !self.gaps.contains(&SetGap::ControlPlane)
     }
 
+    /// Returns true if the set has Kubernetes objects, but not the files of a control-plane node.
+    pub fn lacks_control_plane(&self) -> bool {
+        self.has_kubernetes()
+            && (self.nodes.is_empty() || self.gaps.contains(&SetGap::ControlPlane))
+    }
+
+    /// Returns the hosts that the set was taken of, also those whose files are missing.
+    pub fn list_hosts(&self) -> impl Iterator<Item = &String> {
+        let archived = self.nodes.iter().map(|archive| &archive.node);
+        archived.chain(self.missing.iter().map(|missing| &missing.node))
+    }
+
     /// Returns whether any node is missing from the set.
     pub fn partial(&self) -> bool {
         !self.missing.is_empty()

@@ -1,6 +1,7 @@
 //! The roles of each node when a set was taken. They come from the inventory, because a node can put any file on its own disk.
 
 use super::manifest::{NodeArchive, SetManifest};
+use kopsrun_cluster::machine::layout::{MANIFESTS, MANIFESTS_ASIDE};
 use serde::{Deserialize, Serialize};
 use std::ops::Deref;
 
@@ -78,6 +79,17 @@ impl SetManifest {
         let best = best.filter(|best| *best != (false, false));
         let chosen = self.nodes.iter().filter(|node| Some(rank(node)) == best);
         chosen.map(ControlPlaneArchive).collect()
+    }
+
+    /// Returns true if the set is complete, and is from a Kubernetes cluster whose control-plane
+    /// nodes run etcd as a static pod. Only such a set can rebuild a control plane.
+    pub fn has_stacked_control_plane(&self) -> bool {
+        let manifests = [MANIFESTS, MANIFESTS_ASIDE].map(|dir| format!("{dir}/etcd.yaml"));
+        let archives = self.control_planes(&[]);
+        let is_stacked = archives
+            .iter()
+            .any(|node| manifests.iter().any(|path| node.file(path).is_some()));
+        is_stacked && self.has_kubernetes() && self.is_complete()
     }
 
     /// Returns the archive from which an etcd member may get its settings and keys. A worker's archive is never used.

@@ -1,11 +1,13 @@
 //! Reads the webhooks and the aggregated APIs, on which the API servers depend.
 
 use crate::settings::items;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_step_engine::OperationError;
+use kube::core::{Selector, SelectorExt};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The Service of a webhook whose failure policy rejects all requests that it covers.
 #[derive(Debug, Serialize, Deserialize)]
@@ -60,6 +62,33 @@ fn list_strict_services(configuration: &Json) -> BTreeSet<(&str, &str)> {
             service["namespace"].as_str().zip(service["name"].as_str())
         })
         .collect()
+}
+
+/// Returns true if the label selector matches the labels. A missing selector matches all.
+pub fn is_selected(selector: &Json, labels: &Json) -> bool {
+    let selector: LabelSelector = serde_json::from_value(selector.clone()).unwrap_or_default();
+    let labels: BTreeMap<String, String> =
+        serde_json::from_value(labels.clone()).unwrap_or_default();
+    Selector::try_from(selector).is_ok_and(|selector| selector.matches(&labels))
+}
+
+/// Returns true if a pod with these labels can't be created while the webhook has no backend. The
+/// webhook's `matchConditions` are not evaluated.
+pub fn rejects_pod_while_down(webhook: &Json, namespace_labels: &Json, pod_labels: &Json) -> bool {
+    let covers_pods = |rule: &Json| {
+        let has_any = |field: &str, values: &[&str]| {
+            items(&rule[field])
+                .any(|value| value.as_str().is_some_and(|text| values.contains(&text)))
+        };
+        has_any("operations", &["CREATE", "*"])
+            && has_any("apiGroups", &["", "*"])
+            && has_any("resources", &["pods", "pods/*", "*", "*/*"])
+            && rule["scope"] != "Cluster"
+    };
+    webhook["failurePolicy"] != "Ignore"
+        && items(&webhook["rules"]).any(covers_pods)
+        && is_selected(&webhook["namespaceSelector"], namespace_labels)
+        && is_selected(&webhook["objectSelector"], pod_labels)
 }
 
 async fn has_backend(

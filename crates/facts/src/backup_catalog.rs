@@ -87,7 +87,7 @@ pub struct SetCatalog {
     /// The failures of the stores that could not be listed. They are not recorded, because they may
     /// quote a login.
     #[serde(skip)]
-    pub(crate) store_failures: Vec<OperationError>,
+    pub store_failures: Vec<OperationError>,
 }
 
 /// A backup set in a [`SetCatalog`].
@@ -104,6 +104,15 @@ pub struct ListedSet {
     pub verification: Option<DrillVerification>,
     /// True if the set is verified, but no API server has read its Kubernetes objects.
     pub lacks_api_check: bool,
+    /// True if the set has Kubernetes objects, but not the files of a control-plane node.
+    #[serde(default)]
+    pub lacks_control_plane: bool,
+    /// True if the set has all that a new control plane with stacked etcd needs.
+    #[serde(default)]
+    pub has_stacked_control_plane: bool,
+    /// The version of the API servers, or `None` if the set doesn't record it.
+    #[serde(default)]
+    pub kubernetes_version: Option<String>,
 }
 
 impl SetCatalog {
@@ -136,6 +145,11 @@ impl SetCatalog {
         sets.any(|set| set.name == name && set.verification.is_some())
     }
 
+    /// Returns the sets of all clusters that were taken after `time`, the oldest first.
+    pub fn list_later_sets(&self, time: Timestamp) -> Vec<&ListedSet> {
+        self.sets.iter().filter(|set| set.taken > time).collect()
+    }
+
     /// Returns the sets of `cluster`, the oldest first. `None` stands for a cluster that doesn't
     /// answer and that this controller has never seen. It has no sets.
     pub fn list_sets_of(&self, cluster: Option<&KnownCluster>) -> Vec<&ListedSet> {
@@ -163,9 +177,12 @@ impl ListedSet {
             cluster: cluster_identity::find_fingerprint(set)?,
             cluster_id: snapshot.cluster_id.clone(),
             revision: snapshot.summary.revision,
+            has_stacked_control_plane: set.manifest.has_stacked_control_plane(),
+            kubernetes_version: set.manifest.kubernetes_version.clone(),
             lacks_api_check: verification
                 .as_ref()
                 .is_some_and(|verification| set.lacks_api_check(verification)),
+            lacks_control_plane: set.manifest.lacks_control_plane(),
             verification,
         })
     }

@@ -77,6 +77,12 @@ impl CreationState {
             .any(|path| path.ends_with("/kubelet.conf"))
     }
 
+    /// Returns true if the machine is a node, and has no trace of etcd or of an API server.
+    pub fn is_worker_node(&self) -> bool {
+        let is_manifest = |path: &String| path.contains("/manifests/");
+        self.has_kubelet() && !self.has_etcd_data() && !self.traces.iter().any(is_manifest)
+    }
+
     /// Returns true if the machine has joined. The stage alone doesn't show that, because
     /// `kubeadm reset` leaves the files of the stages behind.
     pub fn has_joined(&self) -> bool {

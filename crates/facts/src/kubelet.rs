@@ -1,5 +1,6 @@
 //! The kubelet of a host: whether it runs, and which cluster it works for.
 
+use crate::certs::credential_file::PemBlock;
 use crate::machine::read_machine;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -44,6 +45,26 @@ pub async fn read_authority(remote: &RemoteHost) -> Result<String, OperationErro
         "certificate-authority-data",
     )
     .await
+}
+
+/// Returns the key hashes of the CAs that the kubelet's kubeconfig holds, or names as a file.
+pub async fn list_authority_keys(remote: &RemoteHost) -> Result<Vec<String>, OperationError> {
+    let machine = read_machine(remote).await?;
+    let data = read_kubeconfig_value(remote, &machine, "certificate-authority-data").await?;
+    let pem = if data.is_empty() {
+        let path = read_kubeconfig_value(remote, &machine, "certificate-authority").await?;
+        let certificates = "/^-----BEGIN CERTIFICATE/,/^-----END CERTIFICATE/p";
+        let answer = remote
+            .query(&["sed", "-n", certificates, "--", &path])
+            .await?;
+        answer.output.into_bytes()
+    } else {
+        STANDARD.decode(data).unwrap_or_default()
+    };
+    Ok(PemBlock::parse_all(&pem)
+        .iter()
+        .map(PemBlock::key_hash)
+        .collect())
 }
 
 /// Returns the reachable nodes whose kubelet should run but doesn't, each with the unit's name.

@@ -215,7 +215,7 @@ fn describe_volume(volume: &str, claim: Option<&str>, users: &[&Pod]) -> LocalVo
 }
 
 /// Returns the pod's PersistentVolumeClaims as `namespace/name`.
-fn list_claims(pod: &Pod) -> impl Iterator<Item = String> {
+pub(crate) fn list_claims(pod: &Pod) -> impl Iterator<Item = String> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let volumes = pod
         .spec

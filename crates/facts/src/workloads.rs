@@ -72,7 +72,7 @@ impl WorkloadSet {
         let ready_nodes = list_ready_nodes(nodes);
         let reads: Vec<_> = namespaces
             .into_iter()
-            .map(|namespace| Self::read_namespace(kube, namespace, &ready_nodes, None))
+            .map(|namespace| Self::read_namespace(kube, namespace, &ready_nodes))
             .collect();
         let sets = stream::iter(reads).buffer_unordered(NAMESPACES_AT_ONCE);
         let sets: Vec<Self> = sets.try_collect().await?;
@@ -81,24 +81,33 @@ impl WorkloadSet {
 
     /// Reads all workloads of a cluster whose data comes from a backup of the time `taken`. That
     /// data still shows the pods of the old machines as Ready, so only later containers count.
+    /// That doesn't apply to the nodes `kept`, whose machines have run all the time.
     pub async fn read_after_restore(
         kube: &KubeClient,
         nodes: &[Node],
         taken: Timestamp,
+        kept: &BTreeSet<String>,
     ) -> Result<Self, OperationError> {
         let ready_nodes = list_ready_nodes(nodes);
-        Ok(Self::read_namespace(kube, None, &ready_nodes, Some(taken)).await?)
+        let mut set = Self::default();
+        let pods = kube.for_each_pod(None, |pod| {
+            let pod = pod.use_to_refuse_or_wait();
+            let is_kept = node_of(&pod).is_some_and(|name| kept.contains(name));
+            set.count_pod(&pod, &ready_nodes, (!is_kept).then_some(taken));
+        });
+        let ((), desired) = tokio::try_join!(pods, read_desired(kube, None))?;
+        set.set_desired(desired);
+        Ok(set)
     }
 
     async fn read_namespace(
         kube: &KubeClient,
         namespace: Option<&str>,
         ready_nodes: &BTreeSet<&str>,
-        since: Option<Timestamp>,
     ) -> Result<Self, KubeError> {
         let mut set = Self::default();
         let pods = kube.for_each_pod(namespace, |pod| {
-            set.count_pod(&pod.use_to_refuse_or_wait(), ready_nodes, since);
+            set.count_pod(&pod.use_to_refuse_or_wait(), ready_nodes, None);
         });
         let ((), desired) = tokio::try_join!(pods, read_desired(kube, namespace))?;
         set.set_desired(desired);
@@ -170,6 +179,11 @@ impl WorkloadSet {
     /// Returns the names of the workloads that lack pods which may still become Ready.
     pub fn list_starting(&self) -> Vec<&str> {
         self.list_names(|count| count.count_missing() > count.unschedulable)
+    }
+
+    /// Like [`Self::list_starting`], but without the pods whose node is not Ready.
+    pub fn list_starting_on_ready_nodes(&self) -> Vec<&str> {
+        self.list_names(|count| count.count_missing() > count.unschedulable + count.on_dead_nodes)
     }
 
     /// Returns the names of the workloads that lack pods for which no node has been found.

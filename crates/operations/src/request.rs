@@ -139,6 +139,14 @@ impl OperationRequest {
                 Ok(run_identity::record(&cx.site, &cx.run).await?)
             };
             cx.read_before_steps(identify).await?;
+
+            if let Self::ReplaceNode(options) = self
+                && cx
+                    .read_before_steps(Box::pin(recovery::takes_over(options, cx)))
+                    .await?
+            {
+                return Box::pin(RecoverOptions::default().run_actions(cx)).await;
+            }
             self.execute(cx).await
         };
 

@@ -32,6 +32,9 @@ pub struct BackupSummary {
     pub places: Vec<String>,
     /// Nodes that are missing from it.
     pub missing: Vec<String>,
+    /// True if it has Kubernetes objects, but not the files of a control-plane node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_control_plane: bool,
     #[serde(skip)]
     pub contents: BackupContents,
 }
@@ -76,6 +79,7 @@ impl BackupSummary {
             stored_size: manifest.stored.iter().map(|file| file.size).sum(),
             encrypted: manifest.encryption().is_some(),
             verified: set.read_verification(),
+            lacks_control_plane: manifest.lacks_control_plane(),
             places: vec![place.to_owned()],
             missing: manifest
                 .missing

@@ -1,17 +1,21 @@
 //! The facts about backup sets.
 
 use super::{ClusterState, PlanResult};
-use kopsrun_backup::snapshot::objects::count_encrypted;
+use kopsrun_backup::snapshot::objects::{ResourceDifference, count_encrypted, diff_revisions};
 use kopsrun_backup::{ArchivedHost, BackupSet, PlainFile, ProviderKey, SetListing};
 use kopsrun_facts::backup_catalog::SetCatalog;
 use kopsrun_facts::encryption::EncryptionFile;
 use kopsrun_facts::etcd::etcd_service::EtcdService;
+use kopsrun_facts::etcd::{connect_all, status};
 use kopsrun_facts::recent_backup;
 use kopsrun_step_engine::OperationError;
 use kopsrun_tools::backup::{backup_locations, read_set_encryption, snapshot};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The time limit for listing the keys of etcd. A restore must not wait long for a mere note.
+const KEY_LIST_LIMIT: Duration = Duration::from_secs(15);
 
 impl ClusterState {
     /// Returns the backup sets on the controller.
@@ -22,7 +26,7 @@ impl ClusterState {
     }
 
     /// Returns the backup sets on the controller and in the stores.
-    pub(crate) fn all_sets(&self) -> PlanResult<&SetCatalog> {
+    pub fn all_sets(&self) -> PlanResult<&SetCatalog> {
         self.observe(&["backup_sets", "all"], async |reader| {
             SetCatalog::read_all(&reader.site.places()).await
         })
@@ -95,6 +99,33 @@ impl ClusterState {
         let file = Arc::clone(self.verified_snapshot(set)?);
         self.observe_secret(&["snapshot_keys", &set.manifest.set], async move |_| {
             count_encrypted(file.path()).map_err(|why| OperationError::new(why.to_string()))
+        })
+    }
+
+    /// Returns the keys that were written or deleted since the set, by resource. It asks etcd
+    /// through the reachable `hosts`, and reads no values.
+    pub fn keys_changed_since(
+        &self,
+        set: &BackupSet,
+        hosts: &[String],
+    ) -> PlanResult<&BTreeMap<String, ResourceDifference>> {
+        let file = Arc::clone(self.verified_snapshot(set)?);
+        let key = ["keys_changed_since", &set.manifest.set, &hosts.join(" ")];
+        let hosts = hosts.to_vec();
+        self.observe_secret(&key, async move |reader| {
+            let list_keys = Box::pin(async {
+                let remotes = connect_all(&reader.site, &hosts).await?;
+                let etcd = status::open_through(&remotes).await?;
+                Ok::<_, OperationError>(etcd.list_key_revisions().await?)
+            });
+            let now = tokio::time::timeout(KEY_LIST_LIMIT, list_keys).await;
+            let now =
+                now.map_err(|_| OperationError::new("etcd has not listed its keys in time"))??;
+
+            let compare = move || diff_revisions(file.path(), now).map_err(|why| why.to_string());
+            let differences = tokio::task::spawn_blocking(compare).await;
+            let differences = differences.map_err(|why| OperationError::new(why.to_string()))?;
+            differences.map_err(OperationError::new)
         })
     }
 

@@ -2,7 +2,6 @@
 
 use super::{ClusterHost, ClusterState, PlanOutcome, PlanResult, collect_all};
 use jiff::Timestamp;
-use kopsrun_backup::manifest::NodeArchive;
 use kopsrun_cluster::etcd::etcd_settings::EtcdSettings;
 use kopsrun_facts::certs::certificate_summary::CertificateSummary;
 use kopsrun_facts::certs::etcd_member_certs::{self, FileVerdict, LiveAuthorities};
@@ -10,7 +9,8 @@ use kopsrun_facts::certs::host_certificates::HostCertificates;
 use kopsrun_facts::certs::host_credentials::HostCredentials;
 use kopsrun_facts::certs::host_keys::{self, AuthorityExpiry};
 use kopsrun_facts::certs::list_certs::{self, CertificateListing, ExpiryLimits, ServedCertificate};
-use kopsrun_facts::certs::rotation::{self, RotatedFiles, UNDER_WAY, advise_finishing};
+use kopsrun_facts::certs::rotation::{self, UNDER_WAY, advise_finishing};
+use kopsrun_facts::certs::shared_files::{NewerFiles, SharedFilePaths};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{deduplicate_hints, suggest_command};
@@ -129,6 +129,18 @@ impl ClusterState {
                     .value(&node),
                 );
             }
+
+            for path in &stored.misplaced_directories {
+                let why = format!("{path} is a directory, not a file");
+                listing.unread.push((node.clone(), why));
+                listing.advice.push(
+                    suggest_command(
+                        "remove the directory, then bring the file back from a backup set",
+                        "kopsrun restore certs",
+                    )
+                    .value(&node),
+                );
+            }
         }
 
         listing.advice = deduplicate_hints(&listing.advice);
@@ -223,14 +235,12 @@ impl<'a> ClusterHost<'a> {
         Ok(verdicts.collect())
     }
 
-    /// Refuses an archive with a CA file that a rotation has changed on this host since.
-    pub fn refuse_outdated_archive(self, archive: &NodeArchive) -> PlanResult<()> {
-        let paths = rotation::list_authority_paths(archive);
+    /// Returns the versions of the host's files at `paths`, to compare them with a backup set.
+    pub fn newer_files(self, paths: SharedFilePaths) -> PlanResult<&'a NewerFiles> {
         let key = format!("{paths:?}");
-        let rotated = self.observe(&["rotated_files", &key], async move |remote| {
-            RotatedFiles::read(remote, &paths).await
-        })?;
-        Ok(rotated.check_archive(archive)?)
+        self.observe_secret(&["newer_files", &key], async move |remote| {
+            NewerFiles::read(remote, &paths).await
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{ClusterHost, PlanResult};
 use kopsrun_facts::creation::CreationState;
+use kopsrun_facts::kubelet;
 use kopsrun_facts::name_resolution::{self, PodResolver};
 use kopsrun_facts::nginx;
 
@@ -11,6 +12,15 @@ impl<'a> ClusterHost<'a> {
         self.observe(&["creation_state"], async |remote| {
             CreationState::read(remote).await
         })
+    }
+
+    /// Returns the key hashes of the CAs that the kubelet trusts. Unlike
+    /// [`Self::is_of_other_cluster`], it needs no API server.
+    pub fn kubelet_authorities(self) -> PlanResult<&'a [String]> {
+        self.observe(&["kubelet_authorities"], async |remote| {
+            kubelet::list_authority_keys(remote).await
+        })
+        .map(Vec::as_slice)
     }
 
     /// Returns true if the machine has an nginx configuration that is not that of a local load

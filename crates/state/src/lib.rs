@@ -154,7 +154,7 @@ impl ClusterState {
 
     /// Returns true if the facts go into a report, or come from one. A report must leave the hosts
     /// as they are, so its plans do without each check that opens a port or refreshes package lists.
-    pub(crate) fn is_for_report(&self) -> bool {
+    pub fn is_for_report(&self) -> bool {
         self.mode != ReadingMode::Operation
     }
 

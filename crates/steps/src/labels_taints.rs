@@ -4,10 +4,10 @@ use crate::maintenance_cordon;
 use crate::taints::retaint;
 use kopsrun_cluster::kube::{KubeClient, Node, NodeTaint, labels, taints};
 use kopsrun_facts::node::field_writers::{FieldWriter, find_writer};
-use kopsrun_facts::node::parse_labels;
+use kopsrun_facts::node::{self, parse_labels};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
-use kopsrun_step_engine::variables;
+use kopsrun_step_engine::{groups, variables};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ const OWN_TAINTS: &[&str] = &[
     "DeletionCandidateOfClusterAutoscaler",
 ];
 /// The prefix of the labels that name a node's role.
-const ROLE: &str = "node-role.kubernetes.io/";
+pub const ROLE: &str = "node-role.kubernetes.io/";
 /// The role of the control plane, and its name before Kubernetes 1.24.
 const CONTROL_PLANE_ROLES: [&str; 2] = [
     "node-role.kubernetes.io/control-plane",
@@ -85,6 +85,38 @@ impl NodeMarks {
             .taints
             .retain(|taint| CONTROL_PLANE_ROLES.contains(&taint.key.as_str()));
         marks
+    }
+
+    /// Returns the role label and the taint that other control-plane nodes have, and that the node
+    /// of the control-plane `host` lacks. A host without a node lacks both.
+    pub fn find_missing_role(site: &ClusterSite, nodes: &[Node], host: &str) -> Self {
+        let workers = groups::workers(site);
+        let works = |name: &str| workers.iter().any(|worker| worker == name);
+        let mut missing = Self::default();
+        for peer in groups::control_plane_hosts(site) {
+            let Some(mut role) = node::find(site, nodes, &peer).map(Self::role_of) else {
+                continue;
+            };
+            role.labels
+                .retain(|key, _| node::is_control_plane_role(key));
+            if missing.labels.is_empty() {
+                missing.labels = role.labels;
+            }
+            // A host that is also a worker is meant to take pods, unless such peers have the taint.
+            if missing.taints.is_empty() && (works(&peer) || !works(host)) {
+                missing.taints = role.taints;
+            }
+        }
+
+        if let Some(own) = node::find(site, nodes, host) {
+            if node::has_control_plane_label(own) {
+                missing.labels.clear();
+            }
+            if !Self::role_of(own).taints.is_empty() {
+                missing.taints.clear();
+            }
+        }
+        missing
     }
 
     /// Adapts the marks to the new node's own groups, which may differ from the template's.
@@ -260,6 +292,28 @@ mod tests {
         let bare: Node =
             serde_json::from_value(json!({ "metadata": { "name": "b" } })).expect("a node");
         assert!(!role.are_on(&bare) && NodeMarks::default().are_on(&bare));
+    }
+
+    #[test]
+    fn a_control_plane_node_lacks_only_what_its_peers_have() {
+        let cluster =
+            TestCluster::with_inventory("[kube_control_plane]\na\nb\nc\n[kube_node]\nc\n");
+        let role = "node-role.kubernetes.io/control-plane";
+        let tainted = json!({
+            "metadata": { "name": "a", "labels": { role: "" } },
+            "spec": { "taints": [{ "key": role, "effect": "NoSchedule" }] },
+        });
+        let nodes = json!([tainted, { "metadata": { "name": "b" } }]);
+        let nodes: Vec<Node> = serde_json::from_value(nodes).expect("nodes");
+        let count = |nodes: &[Node], host: &str| {
+            let missing = NodeMarks::find_missing_role(&cluster.cx.site, nodes, host);
+            (missing.labels.len(), missing.taints.len())
+        };
+
+        assert_eq!(count(&nodes, "a"), (0, 0));
+        assert_eq!(count(&nodes, "b"), (1, 1));
+        assert_eq!(count(&nodes, "c"), (1, 0));
+        assert_eq!(count(&nodes[1..], "b"), (0, 0));
     }
 
     #[test]

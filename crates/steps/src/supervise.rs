@@ -72,6 +72,50 @@ pub async fn restart(
     Ok(())
 }
 
+/// Restarts the kubelet after a restore, and before it kube-proxy if `with_proxy`. Pods keep
+/// running. Returns false, and restarts nothing, if no kubelet runs on the host.
+pub async fn restart_kubelet(
+    cx: &RunContext,
+    host: &str,
+    with_proxy: bool,
+) -> Result<bool, OperationError> {
+    let remote = cx.site.host(host).await?;
+    let machine = read_machine(&remote).await?;
+    let Some(kubelet) = machine.kubelet_unit().filter(|unit| unit.is_active) else {
+        return Ok(false);
+    };
+
+    let proxy = if with_proxy {
+        restart_proxy(cx, &remote, &machine).await
+    } else {
+        Ok(())
+    };
+    remote.control_unit("restart", &kubelet.name).await?;
+    proxy.map(|()| true)
+}
+
+/// Restarts kube-proxy. It would notice the restore by itself, but after an outage it retries only
+/// every 30 to 60 s, and until then no new Service works on its node. Its rules stay in place while
+/// it restarts. If it runs as a pod, the kubelet starts it again.
+async fn restart_proxy(
+    cx: &RunContext,
+    remote: &RemoteHost,
+    machine: &MachineModel,
+) -> Result<(), OperationError> {
+    if let Some(proxy) = machine
+        .component(ComponentKind::KubeProxy)
+        .filter(|proxy| proxy.is_active)
+    {
+        restart(cx, remote, std::slice::from_ref(proxy)).await?;
+    }
+    for process in machine.system_pod_processes(ComponentKind::KubeProxy) {
+        remote
+            .signal_process(process.pid, ProcessSignal::Term)
+            .await?;
+    }
+    Ok(())
+}
+
 /// Stops the static pods whose manifests were moved aside, because their kubelet may be down or may
 /// not stop pods (see the role `etcd_service`).
 ///

@@ -6,7 +6,7 @@ use kopsrun_backup::{BackupSet, PartialRestore, RestoreOptions, SetEncryption};
 use kopsrun_cluster::RemoteHostError;
 use kopsrun_cluster::host_access::HostAccess;
 use kopsrun_facts::certs::etcd_files::{self, EtcdFileScope};
-use kopsrun_facts::certs::rotation;
+use kopsrun_facts::certs::shared_files::{NewerFiles, SharedFileKind, list_restored_keys};
 use kopsrun_facts::cluster_identity;
 use kopsrun_journal::{EventSink, LockError, LockHolder, NullSink};
 use kopsrun_step_engine::OperationError;
@@ -155,7 +155,7 @@ pub async fn restore(
     let live = if what.options.force_ca {
         BTreeMap::new()
     } else {
-        live_authorities(site, &set, &what.node)
+        live_authorities(site, &set, &what.node, &options.only)
             .await
             .map_err(refused)?
     };
@@ -163,6 +163,16 @@ pub async fn restore(
         LinkFailure::Config(failure) => RestoreFailure::Refused(failure),
         LinkFailure::Link(error) => RestoreFailure::Unreachable(error.into()),
     })?;
+
+    // The only control-plane node is also the only host that has the API server's keys.
+    if !what.options.force_ca {
+        let mut paths = list_restored_keys(archive, &options.only);
+        paths.retain(|_, kind| *kind != SharedFileKind::Authority);
+        let keys = NewerFiles::read(&remote, &paths).await.map_err(refused)?;
+        let force = suggest_options("to restore the old file on purpose", "--force-ca");
+        keys.check_archive(archive)
+            .map_err(|why| refused(why.hint(force)))?;
+    }
 
     let check_options = RestoreOptions {
         check: true,
@@ -244,11 +254,13 @@ fn partial_restore_failure(halfway: PartialRestore, all: usize) -> RestoreFailur
 }
 
 /// Reads from other nodes the CA certificates that the archive of `node` also has. Returns the
-/// SHA-256 hashes of their public keys, by path.
+/// SHA-256 hashes of their public keys, by path. Refuses if a rotation has replaced a CA since, or a
+/// key at or below `only`.
 async fn live_authorities(
     site: &ClusterSite,
     set: &BackupSet,
     node: &str,
+    only: &[String],
 ) -> Result<BTreeMap<String, String>, OperationError> {
     let archive = set.manifest.node(node).ok_or_else(|| {
         OperationError::new(format!("{node} is not in the backup {}", set.manifest.set))
@@ -269,9 +281,8 @@ async fn live_authorities(
         let Ok(remote) = site.host(other).await else {
             continue;
         };
-        let paths = rotation::list_authority_paths(archive);
-        let rotated = rotation::RotatedFiles::read(&remote, &paths).await?;
-        rotated.check_archive(archive)?;
+        let keys = NewerFiles::read(&remote, &list_restored_keys(archive, only)).await?;
+        keys.check_archive(archive)?;
         for path in &wanted {
             if let Ok(Some(content)) = remote.read(path).await
                 && let Some(info) = CertificateInfo::read(content.expose())
@@ -311,7 +322,7 @@ mod tests {
             directory: site.backups.clone(),
         };
 
-        let live = live_authorities(site, &set, "node1").await;
+        let live = live_authorities(site, &set, "node1", &[]).await;
 
         let text = live.expect_err("a refusal").to_line();
         assert!(

@@ -213,6 +213,9 @@ pub(super) fn describe_depth(set: &BackupSet, verification: &DrillVerification) 
         ),
     };
 
+    if set.manifest.lacks_control_plane() {
+        text.push_str("; it has NO control-plane node, so it can't rebuild the cluster");
+    }
     if let Some(time) = verification.recovery {
         let took = format_duration(time.seconds);
         let nodes = count_of(time.nodes, "node");

@@ -204,10 +204,15 @@ fn draw_list(entries: &[CatalogueEntry<'_>]) -> ReportText {
 }
 
 fn describe_state(set: &BackupSet, verification: &DrillVerification) -> String {
-    match verification.recovery {
+    let state = match verification.recovery {
         Some(time) => format!("VERIFIED, recovery time {}", format_duration(time.seconds)),
         None if set.lacks_api_check(verification) => "VERIFIED (etcd only)".to_owned(),
         None => "VERIFIED".to_owned(),
+    };
+    if set.manifest.lacks_control_plane() {
+        format!("{state}, no control plane")
+    } else {
+        state
     }
 }
 

@@ -12,7 +12,7 @@ use crate::operations::restore_objects::RestoreObjectsOptions;
 use crate::output::table::TextTable;
 use crate::step_engine::cluster_site::ClusterSite;
 use crate::step_engine::hint::{suggest_command, suggest_options};
-use crate::tools::backup::backup_locations;
+use crate::tools::backup::backup_locations::{self, LatestScope};
 use crate::tools::backup::stored_objects::{ObjectSelection, deleted};
 use clap::Args;
 use serde_json::json;
@@ -31,7 +31,8 @@ five to ten minutes. Later, the newest backup set that has them is used.
 
 A namespace comes with its contents, a CRD with its objects, an owner with its
 children, and a claim with its retained volume. The data in volumes is not in a
-backup set: if a volume was deleted, the exit code is 2.";
+backup set. If a volume was deleted, or a restored workload gets no Ready pods
+within three minutes, the exit code is 2.";
 
 /// Restore a namespace or single objects into the live cluster
 #[derive(Debug, Args)]
@@ -52,6 +53,8 @@ pub(super) struct RestoreObjectsArgs {
     #[arg(long)]
     all: bool,
     /// Leave out this object, or all of this type (can be repeated)
+    ///
+    /// TYPE/NAME is in the namespace of -n, or in the only one that is restored. For another one, write TYPE/NAMESPACE/NAME.
     #[arg(long, value_name = "TYPE[/NAME]")]
     skip: Vec<String>,
     /// Replace objects that exist with other content
@@ -123,8 +126,13 @@ pub(super) fn run(args: &RestoreObjectsArgs, context: &CommandContext) -> Result
     args.planning.refuse_report()?;
     let (typed, names) = args.split_words()?;
     let site = args.planning.site(&args.operation, context)?;
+    let scope = if args.deleted {
+        LatestScope::WithHistory
+    } else {
+        LatestScope::Backups
+    };
     let name = typed
-        .map(|typed| args.operation.resolve_set(typed, context))
+        .map(|typed| args.operation.resolve_set_among(typed, scope, context))
         .transpose()?;
     let mut selection = ObjectSelection {
         names: names.to_vec(),

@@ -77,11 +77,18 @@ impl ShopCluster {
 
     fn undo_deleted_namespace(&self) {
         let (before, begin) = (self.read_state(), Instant::now());
+        // This is the order of `kubectl delete -f` if the Namespace is last in the file.
+        self.kubectl("delete cm texts");
         self.kubectl("delete namespace shop --wait=false");
         self.run_line("restore objects --deleted namespace/shop --yes")
             .says(
                 0,
-                &["right before a deletion", "would run again: shop/migrate"],
+                &[
+                    "right before a deletion",
+                    "would run again: shop/migrate",
+                    "selected with it: configmaps/texts -n shop",
+                    "the pods of 1 workload are Ready",
+                ],
             );
         self.kubectl("rollout status sts/db --timeout=120s");
         println!("from the deletion to Ready pods: {:.0?}", begin.elapsed());
@@ -153,11 +160,16 @@ impl ShopCluster {
             );
         assert_eq!(kubectl("-n team get secrets -o name"), "");
 
+        // The quota admits one pod of five, so this application never comes back.
         self.run_line("restore objects latest --deleted namespace/team --trust-namespace --yes")
-            .says(0, &[]);
-        self.0.until("the quota refuses a pod", || {
-            kubectl("-n team get events").contains("exceeded quota")
-        });
+            .says(
+                2,
+                &[
+                    "the latest backup set is history-",
+                    "pods are MISSING for deployments/five -n team",
+                    "exceeded quota",
+                ],
+            );
         assert_eq!(kubectl("-n team get pods -o name").lines().count(), 1);
         kubectl("delete namespace team");
     }
@@ -184,6 +196,8 @@ impl ShopCluster {
 
     fn read_earlier_set(&self, set: &str) {
         let before = self.read_state();
+        self.run_line("backup show latest")
+            .says(0, &[&format!("the latest backup set is {set}")]);
         self.kubectl("delete cm texts map-1");
         self.run_line(&format!("backup diff {set} --keys --only configmaps"))
             .says(2, &["- /registry/configmaps/shop/texts"]);
@@ -236,8 +250,18 @@ fn deletions_are_undone_while_others_write() {
     shop.run_line(&format!("restore etcd {set} --yes"))
         .says(5, &["kopsrun restore objects", "--rollback"]);
     shop.kubectl("taint node node4 node.kubernetes.io/out-of-service=nodeshutdown:NoExecute");
+    shop.kubectl("label node node4 node-role.kubernetes.io/shop=newer");
+    shop.kubectl("cordon node4");
     shop.run_line(&format!("restore etcd {set} --rollback --yes"))
-        .says(0, &["ROLLBACK"]);
+        .says(0, &["ROLLBACK", "2 of 2 nodes Ready"]);
+    let marks = shop.kubectl("get node node4 -o jsonpath={.metadata.labels}{.spec}");
+    assert!(
+        marks.contains("newer") && marks.contains(r#""unschedulable":true"#),
+        "{marks}"
+    );
+
+    shop.kubectl("label node node4 node-role.kubernetes.io/shop-");
+    shop.run_line("node uncordon node4").says(0, &[]);
     shop.kubectl("get job migrate");
     assert!(
         shop.kubectl("get node node4 -o jsonpath={.spec.taints}")

@@ -77,7 +77,8 @@ fn rotation_goes_back_and_then_for_good() {
 #[ignore = "make test-full"]
 fn killed_rotation_outlives_its_first_host() {
     let lab = &TestLab::with_etcd("rotate-kills", "35");
-    lab.succeed(&["backup", "create"]);
+    let set = crate::disasters::proven_set(lab);
+    let old_ca = lab.sh("node1", &format!("sed -n 2p {SSL}/ca.pem"));
     kill_in_each_step(lab, &ROTATE);
     lab.run(&["replace", "node1"]);
     run_shown(
@@ -98,6 +99,27 @@ fn killed_rotation_outlives_its_first_host() {
     ClusterCheck::of_etcd(lab, &PLANES)
         .with_known_fault(STORED_LEARNER)
         .assert_healthy("the rotation");
+    older_set_brings_no_revoked_ca_back(lab, &set, &old_ca);
+}
+
+/// The new machines are left out of the restore, and join with certificates of the current CA.
+fn older_set_brings_no_revoked_ca_back(lab: &TestLab, set: &str, old_ca: &str) {
+    lab.run(&["replace", "node1", "node3"]);
+    let keys = ["--accept-new-host-key=node1", "--accept-new-host-key=node3"];
+    run_shown(lab, &["restore", "etcd", set, "--yes"], &keys).says(
+        0,
+        &[
+            "not set back: the CA",
+            "node3 is an empty machine and is left out",
+            "1 member with the same",
+        ],
+    );
+
+    lab.succeed(&["recover", "--yes"]);
+    for host in PLANES {
+        let authority = lab.sh(host, &format!("cat {SSL}/ca.pem"));
+        assert!(!authority.contains(old_ca), "{host}");
+    }
 }
 
 #[test]

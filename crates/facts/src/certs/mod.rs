@@ -14,5 +14,6 @@ pub mod leftover_keys;
 pub mod list_certs;
 pub mod pod_tokens;
 pub mod rotation;
+pub mod shared_files;
 #[cfg(any(test, feature = "test-support"))]
 pub mod test_pki;

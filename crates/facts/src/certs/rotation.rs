@@ -7,17 +7,13 @@ use crate::settings::items;
 use crate::workloads::has_finished;
 use constcat::concat;
 use jiff::Timestamp;
-use kopsrun_backup::fingerprint::history_path;
-use kopsrun_backup::manifest::NodeArchive;
-use kopsrun_cluster::RemoteHost;
 use kopsrun_cluster::kube::{KubeClient, Pod, controller};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::first_answers::collect_answers;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
-use kopsrun_step_engine::{OperationError, groups, host_files};
+use kopsrun_step_engine::{OperationError, groups};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The directory with the record and the old and new private keys. It is in no backup set, because
@@ -128,51 +124,6 @@ pub async fn is_under_way(site: &ClusterSite) -> bool {
         .contains(&true)
 }
 
-/// The CA files of a host that a rotation has changed. Each path has the SHA-256 of its file, or
-/// `None` if the file is gone.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct RotatedFiles(BTreeMap<String, Option<String>>);
-
-impl RotatedFiles {
-    /// Finds the changed files among `paths`.
-    pub async fn read(remote: &RemoteHost, paths: &[String]) -> Result<Self, OperationError> {
-        let histories: Vec<_> = paths.iter().map(|path| history_path(path)).collect();
-        let requested: Vec<_> = paths.iter().chain(&histories).map(String::as_str).collect();
-        let files = host_files::files(remote, &requested).await?;
-
-        let mut rotated = BTreeMap::new();
-        for (path, history) in paths.iter().zip(&histories) {
-            if files.contains_key(history) {
-                let content = files.get(path).map(|file| file.bytes.expose());
-                let hash = content.map(|bytes| hex::encode(Sha256::digest(bytes)));
-                rotated.insert(path.clone(), hash);
-            }
-        }
-        Ok(Self(rotated))
-    }
-
-    /// Refuses an archive from before a rotation. Its CA file would lack the new CA, or bring the
-    /// old one back.
-    pub fn check_archive(&self, archive: &NodeArchive) -> Result<(), OperationError> {
-        for (path, hash) in &self.0 {
-            if hash.as_ref() != archive.file(path).map(|file| &file.sha256) {
-                return Err(OperationError::new(format!(
-                    "a rotation has changed the CA {path} since the backup of {}",
-                    archive.node
-                ))
-                .hint(suggest_command("find a newer set", "kopsrun backup list")));
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Returns the paths of the CA files in an archive.
-pub fn list_authority_paths(archive: &NodeArchive) -> Vec<String> {
-    let paths = archive.authorities().into_keys();
-    paths.map(str::to_owned).collect()
-}
-
 /// Returns the time of the last change to the CA bundle that pods get.
 pub async fn read_root_change(kube: &KubeClient) -> Result<Timestamp, OperationError> {
     let map = kube
@@ -195,27 +146,4 @@ pub fn is_older_pod(pod: &Pod, change: Timestamp) -> bool {
             .creation_timestamp
             .as_ref()
             .is_some_and(|created| created.0 <= change)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::certs::test_pki::make_authority_archive;
-
-    #[test]
-    fn an_archive_from_before_a_rotation_is_refused() {
-        let archive = make_authority_archive();
-        let check = |hash: Option<&str>| {
-            let files = [("/ca.crt".to_owned(), hash.map(str::to_owned))];
-            RotatedFiles(files.into()).check_archive(&archive)
-        };
-
-        assert!(check(Some("aa")).is_ok());
-        for hash in [Some("bb"), None] {
-            assert_eq!(
-                check(hash).expect_err("a refusal").message,
-                "a rotation has changed the CA /ca.crt since the backup of node1"
-            );
-        }
-    }
 }

@@ -7,11 +7,10 @@ use kopsrun_cluster::etcd::quorum;
 use kopsrun_cluster::{
     ClusterView, EtcdCluster, EtcdError, MemberHealth, ObservedMember, RemoteHost,
 };
-use kopsrun_step_engine as engine;
-use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups::require_etcd_hosts;
 use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_step_engine::{OperationError, pause};
 use serde::{Deserialize, Serialize};
 use std::time::{Duration, Instant};
 
@@ -27,7 +26,7 @@ pub type LiveMember = (String, i64, u64);
 pub struct MemberCensus {
     /// The quorum, if there is one.
     pub quorum: Option<AnsweringMajority>,
-    /// The members that still answer. Meaningful only without a quorum.
+    /// The members that answer.
     pub alive: Vec<LiveMember>,
     /// All members, as listed by a member that answers. Meaningful only without a quorum.
     pub members: Vec<ObservedMember>,
@@ -62,12 +61,12 @@ pub async fn majority(
 
         let possible = match opened {
             Ok((etcd, view)) => {
+                census.alive = alive(&view);
                 census.quorum = quorum(&view);
                 if let Some(quorum) = &mut census.quorum {
                     quorum.has = etcd.count().await.ok();
                     return Ok(census);
                 }
-                census.alive = alive(&view);
                 let possible = census.alive.len() + count_starting(&view, &running);
                 let enough = possible >= view.voters().quorum();
                 census.members = view.members;
@@ -92,7 +91,7 @@ pub async fn majority(
         if !possible || is_last {
             return Ok(census);
         }
-        engine::pause("etcd members that are starting", PAUSE).await;
+        pause("etcd members that are starting", PAUSE).await;
     }
 }
 

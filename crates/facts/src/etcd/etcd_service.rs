@@ -261,7 +261,7 @@ pub fn no_kubelet(host: &str) -> OperationError {
     OperationError::new(format!(
         "{host} has no kubelet to run etcd as a static pod"
     ))
-    .hint("install the container runtime and the kubelet as on the other control-plane nodes, then run this command again")
+    .hint("install and configure the container runtime and the kubelet in the cluster's versions, then run this command again")
     .hint(format!("a kubelet counts only if its staticPodPath is {MANIFESTS}"))
 }
 

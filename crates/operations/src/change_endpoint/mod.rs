@@ -5,7 +5,7 @@
 
 mod config_maps;
 mod decide;
-mod nodes;
+pub(crate) mod nodes;
 mod old_address;
 
 use crate::Operation;

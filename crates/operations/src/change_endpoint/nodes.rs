@@ -36,7 +36,7 @@ struct HostsToMove {
 
 /// Returns the kubeconfig `text` with each server replaced by the result of `choose`. If that is
 /// `None`, the server is kept.
-pub(super) fn replace_servers(
+pub(crate) fn replace_servers(
     text: &str,
     choose: impl Fn(&ServerAddress) -> Option<ServerAddress>,
 ) -> String {

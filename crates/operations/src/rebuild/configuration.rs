@@ -4,9 +4,12 @@
 use constcat::concat;
 use kopsrun_backup::ComponentConfig;
 use kopsrun_cluster::ReleaseVersion;
+use kopsrun_cluster::kube::PORT;
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
+use kopsrun_facts::api_route::declared_endpoint::{ServerAddress, parse_endpoint};
 use kopsrun_facts::settings::items;
-use kopsrun_facts::spec::ClusterSpec;
+use kopsrun_facts::spec::{ApiEndpoint, ClusterSpec};
+use kopsrun_facts::urls::is_loopback;
 use kopsrun_step_engine::variables;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
@@ -85,6 +88,33 @@ impl RecordedCluster {
     /// Returns kubeadm's `controlPlaneEndpoint`, or `None` if it is not set.
     pub(super) fn endpoint(&self) -> Option<&str> {
         self.configuration["controlPlaneEndpoint"].as_str()
+    }
+
+    /// Returns the server that the workers used. Without an endpoint, that was the only API server.
+    /// Returns `None` if it is unknown.
+    pub(super) fn find_server(&self) -> Option<ServerAddress> {
+        if let Some(endpoint) = self.endpoint().filter(|text| !text.is_empty()) {
+            return parse_endpoint(endpoint);
+        }
+        let address = self.command.flag("advertise-address")?;
+        let port = self.command.flag("secure-port");
+        let port = port.and_then(|port| port.parse().ok());
+        Some((address.to_owned(), port.unwrap_or(PORT)))
+    }
+
+    /// Returns the old endpoint, or `init_address` in place of the address of an old machine.
+    /// Returns `None` if the workers used local load balancers, or if the address is unknown.
+    pub(super) fn adopt_endpoint(&self, init_address: Option<String>) -> Option<ApiEndpoint> {
+        let (host, port) = match self.find_server()? {
+            (host, _) if is_loopback(&host) => return None,
+            (host, _) if self.addresses.contains(&host) => (init_address?, PORT),
+            other => other,
+        };
+        Some(ApiEndpoint::External {
+            host,
+            port,
+            address: None,
+        })
     }
 
     fn flags(&self) -> Vec<(&str, &str)> {
@@ -190,6 +220,16 @@ impl RebuildConfiguration {
                 recorded.clone_into(&mut spec.image_repository);
             }
             _ => cluster["imageRepository"] = json!(spec.image_repository),
+        }
+
+        let driver = old
+            .kubelet
+            .as_ref()
+            .and_then(|kubelet| kubelet["cgroupDriver"].as_str());
+        if let Some(driver) = driver
+            && !declared.is_declared(variables::KUBELET_CGROUP_DRIVER)
+        {
+            driver.clone_into(&mut spec.cgroup_driver);
         }
 
         let endpoint = spec.endpoint.host_and_port();

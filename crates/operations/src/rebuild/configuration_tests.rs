@@ -125,6 +125,21 @@ fn flags_of_the_inventory_do_not_displace_the_encryption() {
 }
 
 #[test]
+fn an_endpoint_follows_its_machine_and_a_name_stays() {
+    let adopt = |endpoint: Json| {
+        let mut old = recorded_cluster();
+        old.configuration["controlPlaneEndpoint"] = endpoint;
+        let adopted = old.adopt_endpoint(Some("10.0.0.7".to_owned()));
+        adopted.map(|endpoint| endpoint.host_and_port())
+    };
+
+    assert_eq!(adopt(Json::Null).as_deref(), Some("10.0.0.7:6443"));
+    assert_eq!(adopt(json!("10.0.0.1")).as_deref(), Some("10.0.0.7:6443"));
+    assert_eq!(adopt(json!("api:8443")).as_deref(), Some("api:8443"));
+    assert_eq!(adopt(json!("127.0.0.1:6443")), None);
+}
+
+#[test]
 fn external_etcd_is_refused() {
     let mut old = recorded_cluster();
     assert_eq!(old.unsupported_layout(), None);

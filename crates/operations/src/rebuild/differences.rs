@@ -1,10 +1,7 @@
-//! Compares the software and manifests that a backup set records with those of the new machines. A
+//! Compares the software that a backup set records with that of the new machines. A
 //! difference is reported, but does not stop the rebuild.
 
-use super::set_contents::SetContents;
-use kopsrun_facts::spec::ClusterSpec;
-use kopsrun_state::{ClusterState, PlanResult, collect_all};
-use kopsrun_tools::backup::record::{InstalledSoftware, MANIFEST_DIR};
+use kopsrun_tools::backup::record::InstalledSoftware;
 use std::collections::BTreeMap;
 
 /// Returns the name, old value and new value of each entry that is in both maps and differs.
@@ -36,35 +33,6 @@ pub(super) fn compare_images(
     changed_values(old, new)
         .map(|(name, old, new)| format!("the image {name} is {new:.19}, was {old:.19}"))
         .collect()
-}
-
-/// Returns a note for each manifest of the inventory whose content is not in the backup set.
-/// Unreadable manifests are skipped, because a new controller may not have them at all.
-pub(super) fn compare_manifests(
-    spec: &ClusterSpec,
-    contents: &SetContents,
-    state: &ClusterState,
-) -> PlanResult<Vec<String>> {
-    let files = contents.unpacked.files.iter();
-    let recorded = files.filter(|(path, _)| path.starts_with(MANIFEST_DIR));
-    let recorded: Vec<_> = recorded.map(|(_, file)| file.content.expose()).collect();
-    if recorded.is_empty() {
-        return Ok(Vec::new());
-    }
-
-    let notes = spec.manifests().map(|path| {
-        let name = path.display().to_string();
-        let file = path.clone();
-        let key = ["manifest_content", &name];
-        let content = state.read_input(&key, move |_| Ok(std::fs::read(file).ok()))?;
-        let differs = content
-            .as_ref()
-            .is_some_and(|current| !recorded.contains(&current));
-        Ok(differs.then(|| {
-            format!("{name} has changed since the backup: add-ons come back as they were then")
-        }))
-    });
-    Ok(collect_all(notes)?.into_iter().flatten().collect())
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Rebuilds a cluster from a backup set on empty machines.
+//! Rebuilds a cluster from a backup set on empty machines. Living workers are kept.
 //!
 //! A rebuild is a cluster creation with a seed: kubeadm finds the old CAs and keys, and an etcd
 //! with the old data. References to the old machines in that data are corrected before any other
@@ -6,6 +6,7 @@
 
 mod configuration;
 mod differences;
+mod kept_workers;
 mod old_cluster;
 mod seed_files;
 mod set_contents;
@@ -14,15 +15,19 @@ mod steps;
 use crate::Operation;
 use configuration::RebuildConfiguration;
 use jiff::Timestamp;
+use kept_workers::KeptWorkers;
 use kopsrun_backup::BackupSet;
 use kopsrun_facts::spec::ClusterSpec;
-use kopsrun_state::{ClusterState, PlanChecks, PlanResult};
-use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult};
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::groups;
+use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
-use kopsrun_step_engine::wording::{count_of, format_duration};
+use kopsrun_step_engine::wording::{count_of, list_some};
 use kopsrun_step_engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use kopsrun_steps::create::{self, ClusterPresence, ClusterSeed};
 use kopsrun_steps::readiness::ReadyTimeout;
+use kopsrun_steps::set_changes::{LatestEtcdData, compare_set};
 use serde::{Deserialize, Serialize};
 use set_contents::SetContents;
 use std::sync::{Arc, OnceLock};
@@ -65,12 +70,12 @@ impl Operation for RebuildOptions {
     }
 
     fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
-        let declared = ClusterSpec::read(&cx.site)?;
+        let mut declared = ClusterSpec::read(&cx.site)?;
         let contents = SetContents::decide(&self.set, &declared.control_plane_hosts, state)?;
-        let presence = create::find_cluster(&cx.site, state)?;
-        if let ClusterPresence::Exists { evidence } = &presence {
-            return Err(refuse_existing_cluster(evidence).into());
-        }
+        let (presence, kept) = find_survivors(&cx.site, &contents, state)?;
+        let init_host = create::choose_init_host(&declared, &presence);
+        declared.endpoint =
+            kept.choose_endpoint(&cx.site, &declared, &contents.cluster, &init_host)?;
 
         let configuration = RebuildConfiguration::new(&declared, &contents.cluster);
         let spec = configuration.spec;
@@ -79,30 +84,38 @@ impl Operation for RebuildOptions {
             &spec,
             &contents,
             &presence,
+            &kept,
             self.isolated,
             state,
         );
+        let repository = kept.suggest_repository(&cx.site, state);
         PlanChecks::default()
             .and(&silence)
             .and(&seed_files::require_named_files(&spec, &contents, state))
             .finish()?;
 
         let files = seed_files::select_files(&contents);
+        // The new machines have the set's own files, so they show nothing about the old cluster.
+        let changes = compare_set(&cx.site, state.backup_set(&self.set)?, &[], None, state)?;
         let notes = [
+            changes.describe_changes(&LatestEtcdData::default(), state)?,
             describe_loss(&contents.set, &spec, state)?,
+            kept.list_notes(&spec.endpoint, state)?,
             configuration.notes,
             contents.notes.clone(),
             seed_files::describe_outside(&files),
-            differences::compare_manifests(&spec, &contents, state)?,
         ];
 
         let rebuild_context = Arc::new(RebuildContext {
             cx: cx.clone(),
-            init_host: create::choose_init_host(&spec, &presence),
+            init_host,
+            kept,
+            ready_workers: OnceLock::new(),
             spec,
             contents,
             workload_timeout: self.workload_timeout.0,
             workloads: OnceLock::new(),
+            pods: Default::default(),
         });
         let seed = ClusterSeed {
             origin: self.set.clone(),
@@ -111,9 +124,23 @@ impl Operation for RebuildOptions {
             kubelet_configuration: configuration.kubelet,
             proxy_configuration: rebuild_context.contents.cluster.proxy.clone(),
             files,
+            kept_workers: rebuild_context.kept.list_hosts(),
         };
+
         let timeout = ReadyTimeout::default();
-        let machines = create::decide(cx, &rebuild_context.spec, Some(seed), timeout, state)?;
+        let repository = repository?;
+        let machines = create::decide(cx, &rebuild_context.spec, Some(seed), timeout, state)
+            .map_refusals(|why| {
+                if why.message.contains("kube_package_repository") {
+                    why.hints(repository.clone())
+                } else {
+                    why
+                }
+            })?;
+        let source_node = &rebuild_context.contents.source_node;
+        if let Some(archive) = changes.set.manifest.node(source_node) {
+            changes.check_keys(archive)?;
+        }
 
         Ok(RebuildFindings {
             context: rebuild_context,
@@ -144,9 +171,10 @@ impl Operation for RebuildOptions {
         let done = OperationReport::done(format!(
             "the cluster is back as it was at {}: {}, {}",
             format_time(rebuild.contents.set.manifest.taken),
-            count_of(rebuild.spec.hosts().len(), "node"),
+            describe_nodes(rebuild),
             rebuild.workloads.get().map_or("", String::as_str)
         ))
+        .hints(advise_on_workers(rebuild))
         .hint("restore the contents of volumes from their own backups")
         .hint(suggest_command(
             "back up the new machines",
@@ -154,6 +182,71 @@ impl Operation for RebuildOptions {
         ));
         Ok(ended.into_report(cx, done, "the machines keep what was installed"))
     }
+}
+
+/// Refuses if the cluster of the backup set `set` can't be rebuilt, for example because its etcd is
+/// external. It asks no machine.
+pub(crate) fn check_layout(site: &ClusterSite, set: &str, state: &ClusterState) -> PlanResult<()> {
+    SetContents::decide(set, &groups::control_plane_hosts(site), state).map(drop)
+}
+
+/// Returns the state of the new machines, and the workers that are kept. Refuses if a control-plane
+/// machine holds a cluster.
+fn find_survivors(
+    site: &ClusterSite,
+    contents: &SetContents,
+    state: &ClusterState,
+) -> PlanResult<(ClusterPresence, KeptWorkers)> {
+    let of_servers = create::find_cluster_without(site, &groups::plain_workers(site), state)?;
+    if let ClusterPresence::Exists { evidence } = &of_servers {
+        return Err(refuse_existing_cluster(evidence).into());
+    }
+
+    let kept = KeptWorkers::find_workers(site, contents, state)?;
+    let presence = create::find_cluster_without(site, &kept.list_hosts(), state)?;
+    Ok((presence, kept))
+}
+
+/// Counts the nodes for the last line. A kept worker is Ready only if a step has seen that.
+fn describe_nodes(rebuild: &RebuildContext) -> String {
+    let kept = rebuild.kept.list_hosts().len();
+    let new = rebuild.spec.hosts().len() - kept;
+    if kept == 0 {
+        return count_of(new, "node");
+    }
+    format!(
+        "{}, {} of {} Ready",
+        count_of(new, "rebuilt node"),
+        rebuild.ready_workers.get().map_or(0, Vec::len),
+        count_of(kept, "kept worker")
+    )
+}
+
+/// Returns the hints that name the kept workers which were not seen Ready.
+fn advise_on_workers(rebuild: &RebuildContext) -> Vec<OperatorHint> {
+    let mut hints = Vec::new();
+    let ready = rebuild.ready_workers.get().cloned().unwrap_or_default();
+    let living = rebuild.kept.living.iter().map(|route| &route.host);
+    let unready = list_some(living.filter(|host| !ready.contains(host)));
+    if !unready.is_empty() {
+        hints.push(suggest_command(
+            format!("find out why these kept workers are NOT Ready ({unready})"),
+            "kopsrun doctor",
+        ));
+    }
+
+    let unreachable = &rebuild.kept.unreachable;
+    if let Some(first) = unreachable.first() {
+        hints.push(OperatorHint::from(format!(
+            "these workers were NOT reached: {}. If one is alive, its kubelet must reach the new control plane at {}. Then run there: systemctl restart kubelet",
+            list_some(unreachable),
+            rebuild.spec.endpoint.host_and_port()
+        )));
+        hints.push(
+            suggest_command("if one is lost, replace it", "kopsrun replace-node").value(first),
+        );
+    }
+    hints
 }
 
 /// Builds the refusal for machines that already have a cluster. A partly created cluster of another
@@ -174,26 +267,17 @@ fn describe_loss(
     state: &ClusterState,
 ) -> PlanResult<Vec<String>> {
     let manifest = &set.manifest;
-    let age = state.now().duration_since(manifest.taken).as_secs_f64();
     let mut notes = vec![
-        format!(
-            "all changes since {} will be lost: the backup set is {} old",
-            format_time(manifest.taken),
-            format_duration(age.max(0.0))
-        ),
         "the contents of volumes are not in a backup set".to_owned(),
-        "the old machines must stay powered off: they have the same CAs and names".to_owned(),
+        "the lost machines must stay powered off: they have the same CAs and names".to_owned(),
     ];
 
     let hosts = spec.hosts();
-    let old = manifest.nodes.iter().map(|archive| &archive.node);
-    let old = old.chain(manifest.missing.iter().map(|missing| &missing.node));
-    let gone: Vec<_> = old.filter(|node| !hosts.contains(node)).cloned().collect();
-    if !gone.is_empty() {
-        notes.push(format!(
-            "nodes that are not in the inventory will be deleted, with their labels and unmanaged pods: {}",
-            gone.join(", ")
-        ));
+    if manifest.list_hosts().any(|host| !hosts.contains(host)) {
+        notes.push(
+            "the nodes that were removed from the inventory will be deleted, with their labels and unmanaged pods"
+                .to_owned(),
+        );
     }
 
     if !state.controller_sets()?.is_verified(&manifest.set) {

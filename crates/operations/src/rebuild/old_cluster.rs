@@ -1,6 +1,7 @@
 //! Checks that the cluster of a backup set no longer runs. Two clusters with the same keys would
 //! both run its jobs and use its volumes.
 
+use super::kept_workers::KeptWorkers;
 use super::set_contents::SetContents;
 use kopsrun_cluster::kube::PORT;
 use kopsrun_cluster::machine::layout::KUBEADM_PKI;
@@ -20,11 +21,13 @@ const ETCD_PORT: u16 = 2379;
 
 /// Refuses if an old address or an API endpoint serves a certificate that a CA of the set signed.
 /// The probes start from the new control-plane machines and, unless `isolated`, the controller.
+/// Each living worker asks the server that its kubelet uses.
 pub(super) fn require_silence(
     site: &ClusterSite,
     spec: &ClusterSpec,
     contents: &SetContents,
     presence: &ClusterPresence,
+    kept: &KeptWorkers,
     isolated: bool,
     state: &ClusterState,
 ) -> PlanResult<()> {
@@ -49,6 +52,17 @@ pub(super) fn require_silence(
             probes.push(served.map(|served| find_evidence(host, address, *port, served)));
         }
     }
+    // Once the rebuild has begun, a worker's server may be the new control plane.
+    if *presence == ClusterPresence::Absent {
+        for route in &kept.living {
+            if let Some((address, port)) = &route.kubelet {
+                let host = &route.host;
+                let served = state.host(host).certificate_of_server(address, *port);
+                probes.push(served.map(|served| find_evidence(host, address, *port, served)));
+            }
+        }
+    }
+
     if !isolated {
         for (address, port) in &ports {
             let served = state.certificate_of_server(address, *port);

@@ -5,6 +5,7 @@ use super::{RecoverOptions, RecoveryAction, RecoveryPlan, assess, certificates};
 use crate::OperationRequest;
 use crate::child_run::{self, ChildRun};
 use crate::driver::FROM_REPORT;
+use crate::rebuild::RebuildOptions;
 use crate::recover_etcd::select_survivor::{LogEnd, list_log_ends};
 use crate::recover_etcd::{self, RecoverEtcdOptions};
 use crate::renew_certs;
@@ -144,7 +145,8 @@ impl RecoverOptions {
                 action,
                 RecoveryAction::Restore(_) | RecoveryAction::FromSurvivor(_)
             );
-            if done.actions.contains(&action) || replaces_data && has_begun {
+            let is_rebuild = matches!(action, RecoveryAction::Rebuild(_));
+            if done.actions.contains(&action) || (replaces_data || is_rebuild) && has_begun {
                 let why = "the cluster is still failing, or has failed again, after the last recovery operation";
                 let why = OperationError::new(why)
                     .hint(suggest_command("find the cause", "kopsrun doctor"));
@@ -196,6 +198,10 @@ impl RecoverOptions {
                 self.require_no_new_writes(cx, &set).await?;
                 self.recover_etcd_options(None).restore_options(set).into()
             }
+            RecoveryAction::Rebuild(set) => OperationRequest::from(RebuildOptions {
+                set,
+                ..RebuildOptions::default()
+            }),
             RecoveryAction::Reclaim => MemberChange::Reclaim {}.into(),
             RecoveryAction::RemoveCorrupt { ids, .. } => MemberChange::RemoveCorrupt(ids).into(),
             RecoveryAction::RemoveMember(id) => MemberChange::Remove(id).into(),

@@ -5,6 +5,7 @@
 mod carry_out;
 mod certificates;
 mod fence_hosts;
+mod lost_control_plane;
 mod new_writes;
 mod nodes;
 #[cfg(test)]
@@ -12,6 +13,9 @@ mod tests;
 mod with_quorum;
 mod without_quorum;
 
+pub(crate) use lost_control_plane::takes_over;
+
+use crate::rebuild;
 use crate::replace_node;
 use crate::restore_etcd::decide::find_intent_of_run;
 use crate::restore_etcd::{self, facts::RestoreIntent};
@@ -55,6 +59,8 @@ pub enum RecoveryAction {
     /// Recover from the data of this host or, if `None`, of the host with the most advanced log.
     FromSurvivor(Option<String>),
     Restore(String),
+    /// Rebuild the control plane on empty machines from this backup set.
+    Rebuild(String),
     Reclaim,
     RemoveCorrupt {
         ids: Vec<u64>,
@@ -75,6 +81,7 @@ impl fmt::Display for RecoveryAction {
             Self::FromSurvivor(None) => write!(f, "recover etcd from a surviving member"),
             Self::FromSurvivor(Some(host)) => write!(f, "recover etcd from the data on {host}"),
             Self::Restore(set) => write!(f, "restore etcd {set}"),
+            Self::Rebuild(set) => write!(f, "rebuild {set}"),
             Self::Reclaim => write!(f, "etcd reclaim"),
             Self::RemoveCorrupt {
                 has_alarm: true, ..
@@ -163,6 +170,13 @@ fn assess(
     let data = collect_all(data.map(|host| state.host(host).member_with_data(site.etcd_cluster)));
     let census = state.etcd_census(&hosts);
     let known = state.last_seen_cluster(site);
+    if let Some(set) = lost_control_plane::find_interrupted_rebuild(&hosts, state)? {
+        plan.notes
+            .push("a rebuild was interrupted and will be finished first".to_owned());
+        plan.actions.push(RecoveryAction::Rebuild(set));
+        return Ok(plan);
+    }
+
     PlanChecks::default()
         .and(&data)
         .and(&census)
@@ -203,9 +217,13 @@ fn assess(
             return Err(why.into());
         }
 
+        // A rebuild joins all empty machines itself.
+        let is_rebuild = matches!(action, Ok(RecoveryAction::Rebuild(_)));
         plan.actions.push(action?);
-        plan.actions
-            .extend(empty_hosts?.into_iter().map(RecoveryAction::ReplaceNode));
+        if !is_rebuild {
+            plan.actions
+                .extend(empty_hosts?.into_iter().map(RecoveryAction::ReplaceNode));
+        }
     }
     Ok(plan)
 }
@@ -268,7 +286,12 @@ impl DisasterFacts<'_> {
         let newest = self
             .list_runs(replace_node::COMMAND)
             .find(|run| run.meta.options["node"] == host && run.meta.options["with"].is_null());
-        newest.is_some_and(|run| self.is_interrupted(run))
+        // A rebuild since has made the node anew. The replacement may have started it itself.
+        let is_overtaken = |run: &RunSummary| {
+            self.list_runs(rebuild::COMMAND)
+                .any(|later| later.last > run.meta.started)
+        };
+        newest.is_some_and(|run| self.is_interrupted(run) && !is_overtaken(run))
     }
 
     /// Returns the decisions of the newest restore that has recorded any, if it was interrupted.

@@ -17,6 +17,7 @@ impl DisasterFacts<'_> {
             return Ok(());
         }
         if !self.state.has_kubernetes()? {
+            plan.problems.extend(self.describe_missing_control_plane()?);
             return Ok(());
         }
 

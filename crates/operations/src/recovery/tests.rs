@@ -1,13 +1,15 @@
 //! Tests of the refusals that keep a recovery from discarding or starting the wrong data.
 
-use super::DisasterFacts;
+use super::lost_control_plane::find_interrupted_rebuild;
+use super::{DisasterFacts, RecoveryAction};
 use kopsrun_backup::KnownCluster;
 use kopsrun_backup::snapshot::StoredDatabase;
 use kopsrun_cluster::etcd::etcd_instance::EtcdClusterKind;
 use kopsrun_cluster::etcd::wal::WalIdentity;
 use kopsrun_facts::backup_catalog::{ListedSet, SetCatalog};
+use kopsrun_facts::creation::CreationState;
 use kopsrun_facts::etcd::member_host::RestoreHost;
-use kopsrun_state::{ClusterState, PlantedState};
+use kopsrun_state::{ClusterState, PlanResult, PlantedState};
 use kopsrun_step_engine::test_cluster::{TestCluster, view_of};
 use serde_json::json;
 
@@ -135,4 +137,109 @@ fn a_newer_backup_replaces_only_disks_of_its_own_etcd_cluster() {
     let text = plant_set(1).refusal(choose);
     let expected = "the data on node1 can't be compared with backup set cluster-1: it has a different cluster id";
     assert!(text.contains(expected), "{text}");
+}
+
+const CONTROL_PLANE: [&str; 3] = ["node1", "node2", "node3"];
+
+/// Returns a set of a kubeadm cluster that was taken at this second.
+fn make_set(second: i64, is_verified: bool) -> ListedSet {
+    let verification = json!({
+        "at": "2026-12-01T10:00:00Z", "manifest_sha256": "", "etcd_version": "", "revision": 1, "keys": 1,
+        "hash_compared": true, "seconds": 1.0,
+    });
+    ListedSet {
+        name: format!("cluster-{second}"),
+        taken: jiff::Timestamp::from_second(second).expect("a time"),
+        revision: second,
+        verification: is_verified
+            .then(|| serde_json::from_value(verification).expect("a verification")),
+        has_stacked_control_plane: true,
+        ..ListedSet::default()
+    }
+}
+
+fn plant_machine(state: &mut PlantedState, host: &str, lines: &str) {
+    let machine = CreationState::parse(host, lines);
+    state.plant(&["hosts", host, "creation_state"], machine);
+}
+
+/// Returns a state in which all control-plane machines are empty, and only a store has the `sets`.
+fn plant_loss(cluster: &TestCluster, sets: &[ListedSet]) -> PlantedState {
+    let mut state = PlantedState::new(&cluster.cx);
+    for host in CONTROL_PLANE {
+        plant_machine(&mut state, host, "");
+    }
+    let catalog = json!({ "sets": sets, "damaged": [], "has_stores": true });
+    state.plant_json(&["backup_sets", "all"], catalog);
+    state.plant(&["backup_sets", "controller"], SetCatalog::default());
+    state
+}
+
+/// Returns the action for a cluster without any etcd data, and its notes.
+fn choose_action(
+    cluster: &TestCluster,
+    state: &ClusterState,
+) -> PlanResult<(RecoveryAction, String)> {
+    let hosts = CONTROL_PLANE.map(str::to_owned);
+    let known = KnownCluster::default();
+    let mut facts = make_facts(cluster, state);
+    facts.hosts = &hosts;
+    facts.known = Some(&known);
+
+    let mut notes = Vec::new();
+    let action = facts.without_quorum(&[], &mut notes)?;
+    Ok((action, notes.join("\n")))
+}
+
+#[test]
+fn empty_machines_are_rebuilt_from_the_newest_verified_complete_set() {
+    let cluster = PlantedState::load_cluster("kubeadm-healthy");
+    let incomplete = ListedSet {
+        has_stacked_control_plane: false,
+        ..make_set(3, true)
+    };
+    let cases = [
+        (make_set(3, true), true, "cluster-3", "are empty"),
+        (make_set(3, false), true, "cluster-2", "but not verified"),
+        (make_set(3, false), false, "cluster-3", "no verified set"),
+        (incomplete, true, "cluster-2", "lacks the files or keys"),
+    ];
+
+    for (newer, is_older_verified, chosen, note) in cases {
+        let mut state = plant_loss(&cluster, &[make_set(2, is_older_verified), newer]);
+        let (action, notes) = state.result(|state| choose_action(&cluster, state));
+        assert_eq!(action, RecoveryAction::Rebuild(chosen.to_owned()));
+        assert!(notes.contains(note), "{notes}");
+    }
+}
+
+#[test]
+fn a_rebuild_needs_all_control_plane_machines_reachable_and_empty() {
+    let cluster = PlantedState::load_cluster("kubeadm-healthy");
+
+    let mut state = plant_loss(&cluster, &[make_set(1, true)]);
+    plant_machine(&mut state, "node2", "trace /etc/kubernetes/pki/ca.crt");
+    let text = state.refusal(|state| choose_action(&cluster, state));
+    assert!(text.contains("no voter has usable data"), "{text}");
+
+    let mut state = plant_loss(&cluster, &[make_set(1, true)]);
+    state.plant_failure(&["hosts", "node3", "connection"]);
+    let text = state.refusal(|state| choose_action(&cluster, state));
+    assert!(text.contains("none is reachable for node3"), "{text}");
+}
+
+#[test]
+fn only_the_mark_of_its_first_machine_shows_an_unfinished_rebuild() {
+    let cluster = TestCluster::new();
+    let hosts = ["node1".to_owned()];
+    let find = |id: &str, origin: Option<&str>| {
+        let mark = json!({ "init_host": "node1", "init_machine": "a", "origin": origin });
+        let mut state = PlantedState::new(&cluster.cx);
+        plant_machine(&mut state, "node1", &format!("id {id}\nmark {mark}"));
+        state.result(|state| find_interrupted_rebuild(&hosts, state))
+    };
+
+    assert_eq!(find("a", Some("cluster-1")).as_deref(), Some("cluster-1"));
+    assert_eq!(find("b", Some("cluster-1")), None, "another machine");
+    assert_eq!(find("a", None), None, "a new cluster");
 }

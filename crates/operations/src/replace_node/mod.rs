@@ -69,7 +69,7 @@ impl ReplaceOptions {
     }
 
     /// Returns the names of the old and the new host.
-    fn hosts(&self) -> (&str, &str) {
+    pub(crate) fn hosts(&self) -> (&str, &str) {
         (&self.node, self.target_host())
     }
 
@@ -101,7 +101,7 @@ impl ReplaceOptions {
             }
     }
 
-    fn key_consent(&self) -> host_key::KeyConsent {
+    pub(crate) fn key_consent(&self) -> host_key::KeyConsent {
         match &self.host_key {
             Some(fingerprint) => host_key::KeyConsent::Fingerprint(fingerprint.clone()),
             None if self.accept_new_host_key => host_key::KeyConsent::AnyKey,

@@ -4,6 +4,8 @@ use super::RestoreEtcdOptions;
 use kopsrun_backup::BackupSet;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_cluster::etcd::etcd_instance::{EtcdClusterKind, EtcdInstances};
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_facts::certs::etcd_files::named_paths;
 use kopsrun_facts::control_plane;
 use kopsrun_facts::copy_binary::EtcdPrograms;
 use kopsrun_facts::etcd::member_host::{RestoreHost, SettingsSource};
@@ -12,6 +14,7 @@ use kopsrun_state::{ClusterState, PlanChecks, PlanOutcome, PlanResult, collect_a
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
+use kopsrun_steps::set_changes::ChangesSinceSet;
 use std::path::PathBuf;
 
 pub(super) struct ChosenHosts {
@@ -30,18 +33,23 @@ enum HostChoice {
     Empty(OperationError),
 }
 
-/// Chooses among the `reachable` hosts, for data that the etcd version `data_version` wrote. `set`
-/// is `None` if the data is not in a backup set yet.
+/// Chooses among the `reachable` hosts, for data that the etcd version `data_version` wrote.
+/// `changes` is `None` if the data is not in a backup set yet.
 pub(super) fn choose_hosts(
     site: &ClusterSite,
     options: &RestoreEtcdOptions,
-    set: Option<&BackupSet>,
+    changes: Option<&ChangesSinceSet<'_>>,
     data_version: Option<ReleaseVersion>,
     reachable: &[String],
     state: &ClusterState,
 ) -> PlanResult<ChosenHosts> {
-    let choices = reachable.iter();
-    let choices = collect_all(choices.map(|name| choose_host(site, set, name, state)))?;
+    let set = changes.map(|changes| changes.set);
+    let choices = collect_all(reachable.iter().map(|name| {
+        match (choose_host(site, set, name, state)?, changes) {
+            (HostChoice::Member(host), Some(changes)) => keep_old_files_out(host, changes, state),
+            (choice, _) => Ok(choice),
+        }
+    }))?;
 
     let mut hosts = Vec::new();
     let mut empty = Vec::new();
@@ -67,8 +75,12 @@ pub(super) fn choose_hosts(
         .into());
     }
     if hosts.is_empty()
-        && let Some(why) = first_lack
+        && let Some(mut why) = first_lack
     {
+        if let Some(set) = set.filter(|set| set.manifest.has_stacked_control_plane()) {
+            let purpose = "or let kopsrun set up the whole control plane on the empty machines";
+            why = why.hint(suggest_command(purpose, "kopsrun rebuild").value(&set.manifest.set));
+        }
         return Err(why.into());
     }
 
@@ -113,6 +125,9 @@ fn choose_host(
         Ok(found) if host.lacks_listen_address(&found.settings)? => {
             stored_data::refuse_moved_host(name)
         }
+        Ok(found) if found.bare && found.service.pod && !has_kubelet_settings(name, state)? => {
+            refuse_unconfigured_kubelet(name)
+        }
         Err(why) if !in_set => why,
         found => {
             let found = found?;
@@ -129,6 +144,66 @@ fn choose_host(
     } else {
         Err(lack.into())
     }
+}
+
+/// Returns true if the host's kubelet has a configuration, and the files that its flags name. A
+/// kubelet that was only installed exits at each start, and runs no static pod.
+fn has_kubelet_settings(name: &str, state: &ClusterState) -> PlanResult<bool> {
+    let host = state.host(name);
+    let Some(kubelet) = host.machine()?.component(ComponentKind::Kubelet) else {
+        return Ok(false);
+    };
+
+    let config = kubelet.current_config();
+    let is_configured = ["config", "config-dir", "pod-manifest-path"]
+        .iter()
+        .any(|flag| config.flag(flag).is_some());
+    let files = ["config", "kubeconfig"].into_iter();
+    let files = files.filter_map(|flag| config.flag(flag).map(str::to_owned));
+    Ok(is_configured && host.missing_paths(files.collect())?.is_empty())
+}
+
+fn refuse_unconfigured_kubelet(host: &str) -> OperationError {
+    OperationError::new(format!(
+        "the kubelet on {host} can't run etcd as a static pod: it lacks its configuration or its kubeconfig"
+    ))
+    .hint(suggest_command(
+        "copy /var/lib/kubelet and /etc/kubernetes/kubelet.conf to it from the backup set; to get them",
+        "kopsrun backup fetch SET --to DIR",
+    ))
+}
+
+/// Leaves an empty host out if the set's files for it are outdated, so that it joins later with new
+/// ones. Refuses if a host that is not empty would get them.
+fn keep_old_files_out(
+    host: Box<RestoreHost>,
+    changes: &ChangesSinceSet<'_>,
+    state: &ClusterState,
+) -> PlanResult<HostChoice> {
+    let check = match changes.set.manifest.member_archive(&host.name) {
+        Some(archive) if host.bare => changes.check_archive(archive, host.service.version()),
+        Some(archive) => changes.check_keys(archive),
+        None => Ok(()),
+    };
+    let Err(why) = check else {
+        return Ok(HostChoice::Member(host));
+    };
+
+    // A host that has its settings and its certificates gets no file of the set.
+    let name = host.name.clone();
+    let machine = state.host(&name);
+    let certificates: Vec<String> = named_paths(&host.settings).into_iter().collect();
+    if !host.bare && machine.missing_paths(certificates)?.is_empty() {
+        return Ok(HostChoice::Member(host));
+    }
+    if machine.is_empty_of_etcd()? {
+        return Ok(HostChoice::Empty(why));
+    }
+
+    let advice = format!(
+        "{name} lacks etcd's settings or certificates: put the current ones there, or reinstall the machine"
+    );
+    Err(why.hint(advice).into())
 }
 
 /// Returns the reachable control-plane nodes that have no etcd member, and a warning for each
@@ -330,6 +405,19 @@ mod tests {
     use super::*;
     use kopsrun_facts::test_objects::make_backup_set;
     use kopsrun_state::PlantedState;
+
+    #[test]
+    fn a_kubelet_counts_only_with_the_files_that_it_names() {
+        let cluster = PlantedState::load_cluster("kubeadm-healthy");
+        let paths = r#"["/var/lib/kubelet/config.yaml", "/etc/kubernetes/kubelet.conf"]"#;
+        let key = ["hosts", "node1", "missing_paths", paths];
+        let mut state = PlantedState::new(&cluster.cx);
+
+        state.plant(&key, Vec::<String>::new());
+        assert!(state.result(|state| has_kubelet_settings("node1", state)));
+        state.plant(&key, vec!["/var/lib/kubelet/config.yaml".to_owned()]);
+        assert!(!state.result(|state| has_kubelet_settings("node1", state)));
+    }
 
     #[test]
     fn a_host_with_data_needs_etcd_settings_from_somewhere() {

@@ -5,7 +5,6 @@ use super::choose_hosts::{ChosenHosts, choose_control_plane_hosts, choose_hosts}
 use super::facts::{RestoreFacts, RestoreIntent};
 use super::restore_context::RestoreContext;
 use super::{COMMAND, INTENT, RestoreEtcdOptions, RestoreFindings, plan, steps};
-use jiff::Timestamp;
 use kopsrun_backup::manifest::SnapshotManifest;
 use kopsrun_backup::{BackupSet, ClusterFingerprint, KnownCluster};
 use kopsrun_cluster::ReleaseVersion;
@@ -19,6 +18,7 @@ use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::suggest_command;
 use kopsrun_step_engine::intents::read_intent;
 use kopsrun_step_engine::{OperationError, RunContext, groups};
+use kopsrun_steps::set_changes::{LatestEtcdData, compare_set};
 use kopsrun_tools::backup::drill::DrillPrograms;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -35,7 +35,10 @@ pub(super) fn decide(
 
     let (reachable, unreachable) = state.split_reachable(groups::require_etcd_hosts(site)?)?;
     let version = ReleaseVersion::parse(&manifest.etcd_version);
-    let chosen = choose_hosts(site, options, Some(set), version, &reachable, state)?;
+    let known = state.last_seen_cluster(site);
+    let (servers, _) = state.split_reachable(groups::servers(site))?;
+    let changes = compare_set(site, set, &servers, known?, state)?;
+    let chosen = choose_hosts(site, options, Some(&changes), version, &reachable, state)?;
     let input = RestoreInput {
         site,
         state,
@@ -50,12 +53,14 @@ pub(super) fn decide(
     let token = format!("kopsrun-{}", cx.run.id());
     let plan = plan::plan(&facts, &options.overrides, &token)?;
     check_resumed_run(cx.run.id(), &plan.intent, state)?;
-
-    let taint_step = if facts.quorum.is_some() && !plan.running {
-        steps::fenced_nodes::plan_step(cx, state)
+    let loss_notes = if plan.running {
+        Ok(Vec::new())
     } else {
-        Ok(None)
+        changes.describe_changes(&input.find_latest_data(&facts)?, state)
     };
+
+    let is_live = facts.quorum.is_some() && !plan.running;
+    let newest_nodes = steps::node_marks::find_newest_nodes(set, is_live, state);
     let (control_plane_hosts, unreached_notes) = choose_control_plane_hosts(site, state)?;
     let all_hosts = member_host::all_hosts(&chosen.hosts, &control_plane_hosts);
     let (keys, key_notes) = steps::keys::find_additions(site, set, &all_hosts, state)?;
@@ -79,10 +84,14 @@ pub(super) fn decide(
             ..DrillPrograms::default()
         },
         verified: OnceLock::new(),
+        pods: Default::default(),
+        newest_nodes: newest_nodes?,
+        health: OnceLock::new(),
     };
     restore.check_step_file(state)?;
 
     let notes = [
+        loss_notes?,
         plan.notes,
         chosen.notes,
         data_notes,
@@ -93,7 +102,6 @@ pub(super) fn decide(
         context: Arc::new(restore),
         notes: notes.concat(),
         empty_hosts: chosen.empty,
-        taint_step: taint_step?,
     })
 }
 
@@ -175,15 +183,15 @@ impl RestoreInput<'_> {
         let mut notes = Vec::new();
         if census.quorum.is_none() {
             self.add_disk_revisions(restored_id, &mut alive, &mut notes)?;
+            let archived = self.manifest.summary.revision;
+            if alive.iter().any(|(_, revision, _)| *revision > archived) {
+                let advice =
+                    "a member has newer data than the backup; to keep that data: kopsrun recover";
+                notes.push(advice.to_owned());
+            }
         }
         let manifest = self.manifest;
         let now = self.state.now();
-        notes.extend(describe_age(
-            self.set,
-            manifest.summary.revision,
-            &alive,
-            now,
-        ));
 
         let (seen_revision, seen_where) = last_seen(manifest, known, &alive);
         let indices = alive.iter().map(|(_, _, index)| *index);
@@ -216,6 +224,26 @@ impl RestoreInput<'_> {
             clock: now.as_second(),
         };
         Ok((facts, notes))
+    }
+
+    /// Returns what is known of the data that the restore replaces.
+    fn find_latest_data(&self, facts: &RestoreFacts) -> PlanResult<LatestEtcdData> {
+        let disks = self.state.disk_fingerprints(self.site)?;
+        let known = self.state.last_seen_cluster(self.site)?;
+        let newer = known.filter(|seen| seen.revision > facts.set_revision);
+        let mut prints = disks.iter().chain(newer.map(|seen| &seen.fingerprint));
+
+        // Each restore changes the cluster ID, and raises the revision without any write.
+        let mut latest = LatestEtcdData::default();
+        let own_id = &self.manifest.cluster_id;
+        if prints.all(|print| print.etcd_cluster_id.is_empty() || print.etcd_cluster_id == *own_id)
+        {
+            latest.revision = Some((facts.seen_revision, facts.seen_where.clone()));
+        }
+        if facts.quorum.is_some() {
+            latest.serving_hosts = self.reachable.to_vec();
+        }
+        Ok(latest)
     }
 
     /// Returns why the set is not known to belong to this cluster, or `None` if it does belong to it.
@@ -342,29 +370,6 @@ pub fn addresses(site: &ClusterSite, host: &str) -> Vec<String> {
 pub(crate) fn is_at(url: &str, addresses: &[String]) -> bool {
     let host = settings_of::host_of(url);
     addresses.iter().any(|address| address == host)
-}
-
-/// Returns notes on how old the set is, and on members whose data is newer than `set_revision`.
-fn describe_age(
-    set: &BackupSet,
-    set_revision: i64,
-    alive: &[LiveMember],
-    now: Timestamp,
-) -> Vec<String> {
-    let mut notes = vec![format!(
-        "the backup set is {} minutes old",
-        now.duration_since(set.manifest.taken).as_mins()
-    )];
-    if alive
-        .iter()
-        .any(|(_, revision, _)| *revision > set_revision)
-    {
-        notes.push(
-            "a member has newer data than the backup; to keep that data: kopsrun recover"
-                .to_owned(),
-        );
-    }
-    notes
 }
 
 /// Returns the highest known revision, and a text that says where it was seen.

@@ -56,7 +56,6 @@ pub(crate) struct RestoreFindings {
     notes: Vec<String>,
     /// The empty hosts, which get no member in this restore.
     empty_hosts: Vec<String>,
-    taint_step: Option<kopsrun_step_engine::SharedStep>,
 }
 
 /// Without quorum the cluster lock is unavailable, so only the lock on the controller is held.
@@ -91,7 +90,7 @@ impl Operation for RestoreEtcdOptions {
 
     fn plan(&self, _: &RunContext, facts: &Self::Facts) -> Result<OperationPlan, OperationStop> {
         let part = PlanPart::new(facts.notes.clone(), steps::steps(&facts.context))
-            .ends_with(facts.taint_step.clone())
+            .with_intent(steps::node_marks::INTENT, None, &facts.context.newest_nodes)
             .with_intent(INTENT, None, &facts.context.intent);
         Ok(OperationPlan::new(
             format!("Restore etcd from {}", self.set),
@@ -112,7 +111,16 @@ impl Operation for RestoreEtcdOptions {
             )
             .value(&host)
         });
-        let done = OperationReport::done(facts.context.verified.get().cloned().unwrap_or_default())
+
+        let mut summary = facts.context.verified.get().cloned().unwrap_or_default();
+        let mut shortages = Vec::new();
+        if let Some(health) = facts.context.health.get() {
+            summary = format!("{summary}; {}", health.summary);
+            shortages.clone_from(&health.hints);
+        }
+
+        let done = OperationReport::done(summary)
+            .hints(shortages)
             .hints(joins)
             .hints(self.overrides.fenced.iter().map(|host| kopsrun_steps::remove::advise_wiping(host)))
             .hint("restart everything that caches cluster state, such as operators and GitOps controllers")
@@ -264,10 +272,12 @@ mod tests {
                 path: Vec::new(),
             },
             verified: std::sync::OnceLock::new(),
+            pods: Default::default(),
+            newest_nodes: None,
+            health: std::sync::OnceLock::new(),
         };
 
         let facts = RestoreFindings {
-            taint_step: None,
             context: Arc::new(context),
             notes: Vec::new(),
             empty_hosts: Vec::new(),

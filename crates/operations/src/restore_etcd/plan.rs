@@ -374,20 +374,7 @@ fn notes(
     intent: &RestoreIntent,
     overrides: &RestoreOverrides,
 ) -> Vec<String> {
-    let lost = facts.seen_revision - facts.set_revision;
-    let mut notes = vec![match lost {
-        lost if lost > 0 => format!(
-            "LOST: {}, from revision {} in the backup to revision {} ({})",
-            count_of(lost, "change"),
-            facts.set_revision,
-            facts.seen_revision,
-            facts.seen_where
-        ),
-        _ => format!(
-            "no known data loss: the backup has the latest known revision, {} ({})",
-            facts.set_revision, facts.seen_where
-        ),
-    }];
+    let mut notes = Vec::new();
     if facts.quorum.is_some() {
         notes.push("ROLLBACK of a working cluster: its API is down meanwhile, newer pods end, and the data in volumes is not set back".to_owned());
     }

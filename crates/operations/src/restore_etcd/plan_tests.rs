@@ -72,11 +72,6 @@ fn a_lost_cluster_is_restored_beyond_what_it_may_have_reached() {
         plan.intent.initial_cluster(),
         "etcd-a=https://a:2380,etcd-b=https://b:2380,etcd-c=https://c:2380"
     );
-    assert!(
-        plan.notes[0].starts_with("LOST: 30 changes"),
-        "{:?}",
-        plan.notes
-    );
 }
 
 /// Neither the backup set nor the controller knows which revision the cluster reached after the

@@ -14,6 +14,7 @@ use kopsrun_language::value::Value;
 use kopsrun_state::{ClusterState, PlanResult};
 use kopsrun_step_engine::tagged_playbook::{StepFileRun, vars};
 use kopsrun_step_engine::{OperationError, RunContext};
+use kopsrun_steps::restored_pods::PodComparison;
 use kopsrun_tools::backup::drill;
 use serde_json::{Value as Json, json};
 use std::sync::{Arc, OnceLock};
@@ -44,6 +45,11 @@ pub(super) struct RestoreContext {
     pub(super) programs: drill::DrillPrograms,
     /// The result text of the `verify` step, set once that step has succeeded.
     pub(super) verified: OnceLock<String>,
+    pub(super) pods: PodComparison,
+    /// The nodes from before the restore, or `None` if Kubernetes could not be read then.
+    pub(super) newest_nodes: Option<super::steps::node_marks::NewestNodes>,
+    /// The result of the `health` step. It stays empty in a cluster without Kubernetes.
+    pub(super) health: OnceLock<super::steps::health::RestoredHealth>,
 }
 
 impl RestoreContext {
@@ -64,6 +70,12 @@ impl RestoreContext {
             "control-plane",
         ];
         state.check_step_file(STEP_FILE, &host.name, &tags)
+    }
+
+    /// Returns the revision of the backup set's snapshot, or 0 if it has no snapshot.
+    pub(super) fn set_revision(&self) -> i64 {
+        let snapshot = self.set.manifest.snapshot.as_ref();
+        snapshot.map_or(0, |s| s.summary.revision)
     }
 
     pub(super) fn parts(&self) -> StepFileRun<'_> {

@@ -1,10 +1,11 @@
 //! Compares the selected objects of the backup set with the live cluster, and refuses a restore that
 //! is not safe or can't succeed. No I/O.
 
-use super::decide::{ObjectAction, ObjectDecisions, PlannedObject, matches_pattern};
+use super::decide::{ObjectAction, ObjectDecisions, PlannedObject};
 use super::owners::OwnerResolver;
-use super::{ObjectRestore, RestoreObjectsOptions, notes, steps};
+use super::{ObjectRestore, RestoreObjectsOptions, notes, skip, steps, webhooks};
 use kopsrun_backup::BackupSet;
+use kopsrun_backup::snapshot::history::ObjectKey;
 use kopsrun_facts::api_resources::{ServedResource, encode_segment};
 use kopsrun_facts::cluster_identity;
 use kopsrun_facts::live_objects::{ObjectLocation, describe_deletion};
@@ -14,10 +15,11 @@ use kopsrun_step_engine::hint::{quote_value, suggest_command, suggest_options};
 use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, RunContext};
 use kopsrun_tools::backup::drill::DrillPrograms;
+use kopsrun_tools::backup::stored_objects::SnapshotObject;
 use kopsrun_tools::backup::stored_objects::select::{DEFINITIONS, NAMESPACES};
-use kopsrun_tools::backup::stored_objects::{SelectedObjects, SnapshotObject};
 use serde_json::Value as Json;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 
 pub(super) const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 /// The API paths and resources that can give access to the Secrets of a namespace. Owners come
@@ -49,14 +51,15 @@ pub(super) fn decide(
         ..DrillPrograms::default()
     };
     let selected = state.objects_in_set(set, &options.selection, programs)?;
-    check_readable(selected, &options.skip)?;
+    let skipped = skip::find_skipped(selected, options)?;
 
     // The other facts come after this one, because the end of a deletion changes them.
     let stored = &selected.objects;
-    let live = find_live_objects(cx, stored, &options.skip, state)?;
+    let live = find_live_objects(cx, stored, &skipped, state)?;
 
     let served = state.served_resources();
-    let mut decisions = ObjectDecisions::new(stored.iter().cloned().zip(live).collect(), options);
+    let pairs = stored.iter().cloned().zip(live).collect();
+    let mut decisions = ObjectDecisions::new(pairs, options, &skipped);
     // A namespace that is not trusted must not get the Secrets even in a dry run.
     if !options.trusts_namespace {
         let replaced = decisions.list_replaced_namespaces().into_iter();
@@ -77,14 +80,23 @@ pub(super) fn decide(
 
     let dry_runs = check_changes(&decisions, served, state);
     let tokens = warn_of_stale_tokens(&decisions, state);
-    PlanChecks::default().and(&dry_runs).and(&tokens).finish()?;
-    decisions.warnings.extend([dry_runs?, tokens?].concat());
+    let deadlocks = webhooks::describe_deadlocks(&decisions, state);
+    PlanChecks::default()
+        .and(&dry_runs)
+        .and(&tokens)
+        .and(&deadlocks)
+        .finish()?;
+    let deadlocks = deadlocks?;
+    let warnings = [dry_runs?, tokens?, deadlocks.clone()].concat();
+    decisions.warnings.extend(warnings);
 
     Ok(ObjectRestore {
         cx: cx.clone(),
         notes: notes::list_notes(set, &decisions, selected, state.now()),
         decisions,
         owners,
+        deadlocks,
+        lacking: OnceLock::new(),
     })
 }
 
@@ -149,53 +161,15 @@ fn check_namespace(
     .into())
 }
 
-/// Refuses a `--skip` pattern that matches nothing, and an unreadable object that is not skipped.
-fn check_readable(selected: &SelectedObjects, skip: &[String]) -> Result<(), OperationError> {
-    let unread = selected
-        .unreadable
-        .iter()
-        .map(|(key, _)| key)
-        .chain(&selected.recreated)
-        .map(|key| (key, None));
-    let all = unread.chain(
-        selected
-            .objects
-            .iter()
-            .map(|object| (&object.key, Some(object))),
-    );
-    if let Some(pattern) = skip.iter().find(|pattern| {
-        !all.clone()
-            .any(|(key, stored)| matches_pattern(pattern, key, stored))
-    }) {
-        return Err(OperationError::new(format!(
-            "--skip {pattern} matches none of the selected objects"
-        ))
-        .hint("write it as TYPE/NAME or TYPE, as the plan shows it"));
-    }
-
-    match selected.unreadable.iter().find(|(key, _)| {
-        !skip
-            .iter()
-            .any(|pattern| matches_pattern(pattern, key, None))
-    }) {
-        Some((key, why)) => Err(OperationError::new(format!(
-            "{key} can't be read from the backup set: {why}"
-        ))
-        .hint(suggest_options("to restore the rest, add", "--skip").value(&key.resource))),
-        None => Ok(()),
-    }
-}
-
 /// Returns the live object for each stored one, or `None` if it is missing or skipped.
 fn find_live_objects(
     cx: &RunContext,
     stored: &[SnapshotObject],
-    skip: &[String],
+    skipped: &BTreeSet<ObjectKey>,
     state: &ClusterState,
 ) -> PlanResult<Vec<Option<Json>>> {
     let is_skipped = |object: &SnapshotObject| {
-        let matches = |pattern: &String| matches_pattern(pattern, &object.key, Some(object));
-        object.find_skip_reason().is_some() || skip.iter().any(matches)
+        object.find_skip_reason().is_some() || skipped.contains(&object.key)
     };
     let locate = |object: &SnapshotObject| ObjectLocation {
         label: object.key.to_string(),
@@ -242,7 +216,7 @@ fn refuse_deletion(
     let key = &object.key;
     Err(OperationError::new(format!("{key} is still being deleted: {why}"))
         .hint("kopsrun removes no finalizer: make its controller finish, or remove it yourself if that controller is gone")
-        .hint(suggest_options("to restore the rest without it, add", "--skip").value(&format!("{}/{}", key.resource, key.name)))
+        .hint(skip::advise_skip(key))
         .hint(suggest_command("the backup set keeps the objects; when the deletion has ended", "kopsrun resume").value(cx.run.id())))
 }
 
@@ -367,30 +341,6 @@ mod tests {
 
     fn make_secret() -> SnapshotObject {
         make_object("Secret", "db", json!({}), None).0
-    }
-
-    #[test]
-    fn an_unreadable_object_must_be_skipped_by_a_pattern_that_fits() {
-        let selected = SelectedObjects {
-            unreadable: vec![(make_secret().key, "no key decrypts it".to_owned())],
-            ..SelectedObjects::default()
-        };
-        assert!(check_readable(&selected, &["secrets".to_owned()]).is_ok());
-
-        let text = check_readable(&selected, &[])
-            .expect_err("not skipped")
-            .to_line();
-        assert!(
-            text.contains("secrets/db -n shop can't be read from the backup set: no key"),
-            "{text}"
-        );
-        assert!(text.ends_with("--skip secrets"), "{text}");
-
-        let why = check_readable(&selected, &["secrets/bd".to_owned()]).expect_err("a typo");
-        assert_eq!(
-            why.message,
-            "--skip secrets/bd matches none of the selected objects"
-        );
     }
 
     #[test]

@@ -44,6 +44,8 @@ pub(super) struct ObjectDecisions {
     pub(super) objects: Vec<PlannedObject>,
     /// A sentence for each claim that doesn't get its data back.
     pub(super) losses: Vec<String>,
+    /// The claims that stay Pending, because their volumes are lost.
+    pub(super) pending_claims: Vec<ObjectKey>,
     pub(super) warnings: Vec<String>,
     /// The claims that must be bound in the end.
     pub(super) bound_claims: BTreeSet<ObjectKey>,
@@ -54,19 +56,13 @@ pub(super) fn is_unfinished(live: &Json) -> bool {
     items(&live["metadata"]["managedFields"]).any(|entry| entry["manager"] == UNFINISHED)
 }
 
-/// Returns true if the pattern, `TYPE/NAME` or `TYPE`, matches this object.
-pub(super) fn matches_pattern(
-    pattern: &str,
-    key: &ObjectKey,
-    stored: Option<&SnapshotObject>,
-) -> bool {
-    let (kind, name) = pattern.split_once('/').unwrap_or((pattern, &key.name));
-    name == key.name
-        && (kind == key.resource || stored.is_some_and(|object| object.resource.is_called(kind)))
-}
-
 impl PlannedObject {
-    fn new(stored: SnapshotObject, live: Option<Json>, options: &RestoreObjectsOptions) -> Self {
+    fn new(
+        stored: SnapshotObject,
+        live: Option<Json>,
+        options: &RestoreObjectsOptions,
+        skipped: &BTreeSet<ObjectKey>,
+    ) -> Self {
         let mut manifest = stored.to_manifest();
         if stored.key.resource == "services"
             && let Some(live) = &live
@@ -79,20 +75,16 @@ impl PlannedObject {
             manifest,
             action: ObjectAction::Create,
         };
-        planned.action = planned.choose_action(options);
+        planned.action = if skipped.contains(&planned.stored.key) {
+            ObjectAction::Skip("of --skip")
+        } else {
+            planned.choose_action(options)
+        };
         planned
     }
 
     fn choose_action(&self, options: &RestoreObjectsOptions) -> ObjectAction {
         let stored = &self.stored;
-        if options
-            .skip
-            .iter()
-            .any(|pattern| matches_pattern(pattern, &stored.key, Some(stored)))
-        {
-            return ObjectAction::Skip("of --skip");
-        }
-
         let can_overwrite = stored.role != ObjectRole::Required
             && ![CLAIMS, VOLUMES, "pods", "jobs"].contains(&stored.key.resource.as_str());
         match (stored.find_skip_reason(), &self.live) {
@@ -153,10 +145,11 @@ impl ObjectDecisions {
     pub(super) fn new(
         all: Vec<(SnapshotObject, Option<Json>)>,
         options: &RestoreObjectsOptions,
+        skipped: &BTreeSet<ObjectKey>,
     ) -> Self {
         let mut objects: Vec<_> = all
             .into_iter()
-            .map(|(stored, live)| PlannedObject::new(stored, live, options))
+            .map(|(stored, live)| PlannedObject::new(stored, live, options, skipped))
             .collect();
 
         let namespaces: BTreeSet<_> = objects

@@ -6,24 +6,28 @@ mod checks;
 mod decide;
 mod notes;
 mod owners;
+mod pods;
 mod services;
+mod skip;
 mod steps;
 #[cfg(test)]
 mod tests;
 mod volumes;
+mod webhooks;
 
 use crate::Operation;
 use decide::{ObjectAction, ObjectDecisions};
+use kopsrun_backup::snapshot::history::ObjectKey;
 use kopsrun_cluster::common_cause::shorten_list;
 use kopsrun_state::{ClusterState, PlanResult};
-use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
+use kopsrun_step_engine::hint::{OperatorHint, quote_value, suggest_command};
 use kopsrun_step_engine::report::{OperationReport, OperationStop};
-use kopsrun_step_engine::wording::count_of;
+use kopsrun_step_engine::wording::{count_of, list_some};
 use kopsrun_step_engine::{OperationError, OperationPlan, PlanPart, RunContext, StepsEnd};
 use kopsrun_tools::backup::stored_objects::ObjectSelection;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The field manager of an object between its creation and its last patch. A later run recognizes
 /// half-restored objects by this name.
@@ -34,7 +38,7 @@ const UNFINISHED: &str = "kopsrun-restore";
 pub struct RestoreObjectsOptions {
     pub set: String,
     pub selection: ObjectSelection,
-    /// The objects to leave out, each as `TYPE/NAME` or `TYPE`. They match in any namespace.
+    /// The objects to leave out, each as `TYPE`, `TYPE/NAME` or `TYPE/NAMESPACE/NAME`.
     pub skip: Vec<String>,
     pub overwrite: bool,
     /// Give a new, empty volume to a claim whose volume is lost.
@@ -53,12 +57,71 @@ pub(crate) struct ObjectRestore {
     decisions: ObjectDecisions,
     owners: owners::OwnerResolver,
     notes: Vec<String>,
+    /// The lines about webhooks that block their own pods.
+    deadlocks: Vec<String>,
+    /// The result of the wait for the pods.
+    lacking: OnceLock<Vec<pods::LackingWorkload>>,
+}
+
+impl ObjectRestore {
+    /// Says what was written and what was kept.
+    fn describe_writes(&self) -> String {
+        let restored = match self.decisions.list_changes().count() {
+            0 => "nothing was restored".to_owned(),
+            count => format!("restored {}", count_of(count, "object")),
+        };
+        let all = self.decisions.objects.iter();
+        let differing = all.filter(|object| matches!(object.action, ObjectAction::Differs(_)));
+        match differing.count() {
+            0 => restored,
+            count => format!(
+                "{restored}; kept {} with other content than in the backup set",
+                count_of(count, "object")
+            ),
+        }
+    }
+
+    /// Returns the report of a run whose steps have succeeded. `lacking` is `None` if no pods were
+    /// checked.
+    fn report_outcome(&self, lacking: Option<&[pods::LackingWorkload]>) -> OperationReport {
+        let mut parts = vec![self.describe_writes()];
+        let mut faults = Vec::new();
+        let losses = &self.decisions.losses;
+        if !losses.is_empty() {
+            let volumes = count_of(losses.len(), "volume");
+            parts.push(format!("the data of {volumes} is NOT restored"));
+            faults.extend(shorten_list(losses.clone()));
+        }
+
+        match lacking {
+            None => {}
+            Some([]) => {
+                let workloads = count_of(pods::list_awaited(&self.decisions).len(), "workload");
+                parts.push(format!("the pods of {workloads} are Ready"));
+            }
+            Some(lacking) => {
+                let names = list_some(lacking.iter().map(|workload| workload.key.to_string()));
+                parts.push(format!("pods are MISSING for {names}"));
+                let reasons = lacking.iter();
+                let reasons = reasons.map(|one| format!("{}: {}", one.key, one.reason));
+                faults.extend(shorten_list(reasons.collect()));
+                faults.extend(self.deadlocks.iter().cloned());
+            }
+        }
+
+        let message = parts.join("; ");
+        if faults.is_empty() {
+            OperationReport::done(message)
+        } else {
+            OperationReport::failed(OperationError::new(message).hints(faults))
+        }
+    }
 }
 
 impl RestoreObjectsOptions {
     /// Returns a hint with the command that repeats this restore from the same backup set. The
     /// original command may take a new set, in which the last deletion is that of a replacement.
-    fn advise_repetition(&self) -> OperatorHint {
+    fn advise_repetition(&self, purpose: &str) -> OperatorHint {
         let selection = &self.selection;
         let flags = [
             ("--deleted", selection.is_deleted),
@@ -68,7 +131,6 @@ impl RestoreObjectsOptions {
             ("--trust-namespace", self.trusts_namespace),
         ];
 
-        let purpose = "repeat the restore only with this set";
         let mut hint = suggest_command(purpose, "kopsrun restore objects").value(&self.set);
         for name in &selection.names {
             hint = hint.value(name);
@@ -86,13 +148,36 @@ impl RestoreObjectsOptions {
         }
         hint
     }
+
+    /// Returns the commands that give empty volumes to the claims that this run has left Pending.
+    fn advise_empty_volumes(&self, claims: &[ObjectKey]) -> Vec<OperatorHint> {
+        if claims.is_empty() {
+            return Vec::new();
+        }
+
+        let deletions = claims.iter().map(|claim| {
+            format!(
+                "for an empty volume, delete the claim: kubectl delete pvc {} -n {}",
+                quote_value(&claim.name),
+                quote_value(claim.namespace.as_deref().unwrap_or_default())
+            )
+        });
+        let options = Self {
+            empty_volumes: true,
+            ..self.clone()
+        };
+        shorten_list(deletions.collect())
+            .map(OperatorHint::from)
+            .chain([options.advise_repetition("then create it with an empty volume")])
+            .collect()
+    }
 }
 
 impl Operation for RestoreObjectsOptions {
     type Facts = Arc<ObjectRestore>;
 
     const CHANGES_HOSTS: bool = false;
-    /// The check is off because the restored workloads lack pods at first.
+    /// The restore waits for the pods of its own workloads, and others are not its concern.
     const WATCHES_KUBERNETES: bool = false;
 
     fn command(&self) -> &'static str {
@@ -126,41 +211,26 @@ impl Operation for RestoreObjectsOptions {
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
         let decisions = &restore.decisions;
-        let mut message = match decisions.list_changes().count() {
-            0 => "nothing was restored".to_owned(),
-            count => format!("restored {}", count_of(count, "object")),
-        };
-        let differing = decisions
-            .objects
-            .iter()
-            .filter(|object| matches!(object.action, ObjectAction::Differs(_)))
-            .count();
-        if differing > 0 {
-            message = format!(
-                "{message}; kept {} with other content than in the backup set",
-                count_of(differing, "object")
-            );
+        let is_done = ended.is_done();
+        let mut lacking = None;
+        // A repeated run may have no step left, and must check the pods all the same.
+        if is_done && !cx.mode.plan_only && !pods::list_awaited(decisions).is_empty() {
+            match pods::wait_for_pods(restore).await {
+                Ok(workloads) => lacking = Some(workloads),
+                Err(why) if cx.stop.is_cancelled() => {
+                    return Ok(OperationReport::from_interruption(why));
+                }
+                Err(why) => return Ok(OperationReport::failed(why)),
+            }
         }
 
-        let done = if decisions.losses.is_empty() {
-            OperationReport::done(message)
-        } else {
-            let message = format!(
-                "{message}; the data of {} is NOT restored",
-                count_of(decisions.losses.len(), "volume")
-            );
-            OperationReport::failed(
-                OperationError::new(message).hints(shorten_list(decisions.losses.clone())),
-            )
-        };
-
-        let is_whole = ended.is_done() && decisions.losses.is_empty();
+        let outcome = restore
+            .report_outcome(lacking)
+            .hints(self.advise_empty_volumes(&decisions.pending_claims));
+        let is_whole = is_done && decisions.losses.is_empty();
+        let purpose = "repeat the restore only with this set";
         Ok(ended
-            .into_report(
-                cx,
-                done.hints(notes::advise_pods(decisions)),
-                "the objects that were created stay",
-            )
-            .hints((!is_whole).then(|| self.advise_repetition())))
+            .into_report(cx, outcome, "the objects that were created stay")
+            .hints((!is_whole).then(|| self.advise_repetition(purpose))))
     }
 }

@@ -5,9 +5,7 @@ use jiff::Timestamp;
 use kopsrun_backup::BackupSet;
 use kopsrun_backup::snapshot::history::ObjectKey;
 use kopsrun_facts::settings::items;
-use kopsrun_step_engine::hint::quote_value;
 use kopsrun_step_engine::wording::{count_of, format_duration, list_some};
-use kopsrun_tools::backup::stored_objects::manifest::CreationStage;
 use kopsrun_tools::backup::stored_objects::{ObjectRole, RECREATED, SelectedObjects};
 
 use serde_json::Value as Json;
@@ -43,6 +41,7 @@ pub(super) fn list_notes(
         .map(|loss| format!("DATA NOT RESTORED: {loss}"));
     let mut notes = [
         losses.collect(),
+        advise_empty_volumes(decisions).into_iter().collect(),
         vec![source],
         describe_actions(decisions, selected),
         decisions.warnings.clone(),
@@ -56,6 +55,12 @@ pub(super) fn list_notes(
     for tool in gitops_tools {
         notes.push(format!("{tool} manages some of these objects, and may delete them again: correct the repository, or pause the sync first"));
     }
+    if !selected.deleted_earlier.is_empty() {
+        let names = list_some(selected.deleted_earlier.iter().map(ToString::to_string));
+        notes.push(format!(
+            "deleted right before their namespace, and selected with it: {names}"
+        ));
+    }
     if !selected.deleted_twice.is_empty() {
         notes.push(format!("deleted more than once, so the LAST version comes back (an earlier set may have the first): {}", list_some(selected.deleted_twice.iter().map(ToString::to_string))));
     }
@@ -66,6 +71,17 @@ pub(super) fn list_notes(
         ));
     }
     notes
+}
+
+/// Returns the advice to ask for empty volumes before the Pending claims exist. Returns `None` if
+/// this run creates no such claim.
+fn advise_empty_volumes(decisions: &ObjectDecisions) -> Option<String> {
+    let creates_claim = decisions.objects.iter().any(|object| {
+        object.action == ObjectAction::Create
+            && decisions.pending_claims.contains(&object.stored.key)
+    });
+    let advice = "for new, empty volumes, don't confirm this plan, and add: --empty-volumes";
+    creates_claim.then(|| advice.to_owned())
 }
 
 /// Returns a line for each combination of action and resource.
@@ -173,23 +189,4 @@ fn find_gitops_tool(object: &Json) -> Option<&'static str> {
             .then_some("Argo CD")
             .or(mark.contains("toolkit.fluxcd.io/").then_some("Flux"))
     })
-}
-
-/// Returns a hint to check that the restored pods start, because the run doesn't wait for them.
-/// Returns `None` if no workload is restored.
-pub(super) fn advise_pods(decisions: &ObjectDecisions) -> Option<String> {
-    let workloads = decisions
-        .list_changes()
-        .filter(|object| object.stored.creation_stage() == CreationStage::Workloads);
-    let namespaces: BTreeSet<_> = workloads
-        .filter_map(|object| object.stored.key.namespace.as_ref())
-        .collect();
-    let place = if namespaces.len() > 1 {
-        "-A".to_owned()
-    } else {
-        format!("-n {}", quote_value(namespaces.first()?))
-    };
-    Some(format!(
-        "check that the pods start: kubectl get pods {place}"
-    ))
 }

@@ -3,7 +3,7 @@
 
 use super::checks::{RBAC, format_list_path};
 use super::decide::{ObjectAction, PlannedObject, is_unfinished};
-use super::{ObjectRestore, UNFINISHED};
+use super::{ObjectRestore, UNFINISHED, pods, skip};
 use http::Method;
 use kopsrun_cluster::kube::{KubeClient, KubeError};
 use kopsrun_facts::connections::RunConnections;
@@ -71,8 +71,25 @@ pub(super) fn list_steps(restore: &Arc<ObjectRestore>) -> Vec<SharedStep> {
                 "each exists and is not being deleted, and each claim is bound to its old volume",
             );
         steps.extend([link, verify].map(|step| step.bind_context(restore)));
+
+        if !pods::list_awaited(&restore.decisions).is_empty() {
+            let wait = StepDefinition::once("pods", count_ready_workloads)
+                .title("Wait for the pods")
+                .sentence("at most three minutes, and less if the missing pods can't start");
+            steps.push(wait.bind_context(restore));
+        }
     }
     steps
+}
+
+/// Waits for the pods. Missing ones don't fail the step, because `resume` could not help them.
+async fn count_ready_workloads(restore: &ObjectRestore) -> Result<String, OperationError> {
+    let all = pods::list_awaited(&restore.decisions).len();
+    let ready = all - pods::wait_for_pods(restore).await?.len();
+    Ok(format!(
+        "Ready for {ready} of {}",
+        count_of(all, "workload")
+    ))
 }
 
 fn name_stage(stage: CreationStage) -> (&'static str, &'static str) {
@@ -135,10 +152,7 @@ pub(super) fn describe_rejection(object: &PlannedObject, why: &KubeError) -> Ope
     };
     OperationError::new(format!("{:.600}", why.to_string()))
         .hint(other_way)
-        .hint(
-            suggest_options("to restore the rest without it, add", "--skip")
-                .value(&format!("{}/{}", key.resource, key.name)),
-        )
+        .hint(skip::advise_skip(key))
 }
 
 /// Returns the status to restore for a custom resource, or `None` for any other object. Some

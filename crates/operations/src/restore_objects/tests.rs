@@ -10,6 +10,7 @@ use kopsrun_facts::live_objects::ObjectUids;
 use kopsrun_facts::settings::merge_over;
 use kopsrun_tools::backup::stored_objects::{ObjectRole, SnapshotObject};
 use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
 
 type StoredAndLive = (SnapshotObject, Option<Json>);
 
@@ -62,7 +63,7 @@ fn decide_all(
             .map(|(object, _)| object.resource.clone())
             .collect(),
     );
-    let mut decisions = ObjectDecisions::new(all, options);
+    let mut decisions = ObjectDecisions::new(all, options, &BTreeSet::new());
     owners.decide_children(&mut decisions, &ObjectUids::new());
     decisions.decide_volumes(options.empty_volumes);
     decisions.decide_addresses([("node port 30080".to_owned(), "other/web".to_owned())].into());

@@ -131,7 +131,10 @@ impl ObjectDecisions {
                 }
                 // The claim is still created: otherwise a StatefulSet or an operator would create
                 // an empty one in its place.
-                Err(why) => self.losses.push(format!("the volume {name} {why}, so {key} stays Pending; for an empty volume, delete the claim if it exists, and add: --empty-volumes")),
+                Err(why) => {
+                    self.losses.push(format!("the volume {name} {why}, so {key} stays Pending"));
+                    self.pending_claims.push(key);
+                }
             }
         }
     }

@@ -126,7 +126,7 @@ impl KeyRotation {
     }
 
     async fn back_up(&self) -> Result<String, OperationError> {
-        safety_set::take_verified(&self.cx, groups::servers(&self.cx.site)).await
+        safety_set::take_decryptable(&self.cx, groups::servers(&self.cx.site)).await
     }
 
     async fn erase_history(&self) -> Result<String, OperationError> {

@@ -39,6 +39,9 @@ pub struct ClusterOverview {
     /// The number of workers whose certificates were not read, because they did not answer or
     /// because the cluster has too many workers.
     pub workers_not_read: usize,
+    /// Each worker that was asked and can't be read, or that has a damaged file, with the reason.
+    #[serde(skip)]
+    pub(crate) unread_workers: Vec<(String, String)>,
     /// True if a rotation of the CAs has begun, and is neither committed nor rolled back.
     pub is_rotating: bool,
     /// True if etcd doesn't say which cluster this is, and this controller hasn't seen it before.
@@ -98,6 +101,9 @@ pub struct BackupOverview {
     pub verified_taken: Option<Timestamp>,
     /// True if no API server has read the Kubernetes objects of the verified set.
     pub etcd_only: bool,
+    /// True if the verified set has no control-plane node, so that it can't rebuild the cluster.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_control_plane: bool,
     /// The recovery time of the last full drill, which may have used an older set.
     pub recovery: Option<kopsrun_backup::RecoveryTime>,
 }

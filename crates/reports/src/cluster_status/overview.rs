@@ -40,7 +40,7 @@ pub(crate) fn build_overview(
 
     let etcd = etcd?;
     let kubernetes = kubernetes?;
-    let (listing, workers_not_read) = certificates?;
+    let (listing, unread_workers) = certificates?;
     let is_rotating = is_rotating?;
     let jobs = state.scheduled_jobs().attempt()?.unwrap_or_default();
 
@@ -68,7 +68,8 @@ pub(crate) fn build_overview(
         is_unidentified: matches!(state.expected_cluster().attempt()?, Ok(None)),
         certificate: find_first_expiring(&listing),
         certificates_soon: listing.certificates.iter().filter(soon).count(),
-        workers_not_read,
+        workers_not_read: count_unread_hosts(&unread_workers, &listing),
+        unread_workers,
         is_rotating,
         kubernetes: kubernetes.ok(),
         etcd: etcd.ok(),
@@ -98,28 +99,31 @@ pub(crate) fn list_routes(
     Ok(routes.into_iter().flatten().cloned().collect())
 }
 
-/// Returns the certificates of servers and `workers`, and the number of workers that gave none.
-/// Only servers are listed as unread: the state of a worker's node says enough.
+/// Returns the certificates of servers and `workers`, and the workers' entries of `unread`.
+/// The listing has only servers as unread: the state of a worker's node says enough.
 fn list_certificates(
     site: &ClusterSite,
     workers: &[String],
     worker_limit: Option<Duration>,
     state: &ClusterState,
-) -> PlanResult<(CertificateListing, usize)> {
+) -> PlanResult<(CertificateListing, Vec<(String, String)>)> {
     let limits = ExpiryLimits::warn_within(EXPIRY_WARNING_PERIOD);
     let of_servers = state.certificate_listing(site, &groups::servers(site), &[], limits, None);
     let of_workers = state.certificate_listing(site, workers, &[], limits, worker_limit)?;
     let mut listing = of_servers?;
 
-    let mut not_read: BTreeSet<&String> = of_workers.unread.iter().map(|(host, _)| host).collect();
-    for line in &of_workers.certificates {
-        not_read.remove(&line.node);
-    }
-    let workers_not_read = not_read.len();
-
     listing.certificates.extend(of_workers.certificates);
     listing.sort();
-    Ok((listing, workers_not_read))
+    Ok((listing, of_workers.unread))
+}
+
+/// Returns the number of hosts in `unread` that gave no certificate at all.
+fn count_unread_hosts(unread: &[(String, String)], listing: &CertificateListing) -> usize {
+    let mut hosts: BTreeSet<&String> = unread.iter().map(|(host, _)| host).collect();
+    for line in &listing.certificates {
+        hosts.remove(&line.node);
+    }
+    hosts.len()
 }
 
 /// Returns the certificate in use that expires first, if any. `listing` must be sorted.
@@ -247,6 +251,7 @@ fn summarize_sets(sets: &[&ListedSet]) -> Option<BackupOverview> {
         verified: verified.map(|set| set.name.clone()),
         verified_taken: verified.map(|set| set.taken),
         etcd_only: verified.is_some_and(|set| set.lacks_api_check),
+        lacks_control_plane: verified.is_some_and(|set| set.lacks_control_plane),
         recovery: recoveries.max_by_key(|time| time.at),
     })
 }
@@ -270,5 +275,30 @@ fn describe_run(run: &OpenRun) -> RunningOperation {
         command: run.command_line.as_ref().unwrap_or(&run.command).clone(),
         by: run.by.as_deref().unwrap_or("an operator").to_owned(),
         waits: run.waits,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_state::PlantedState;
+    use serde_json::json;
+
+    #[test]
+    fn a_directory_in_place_of_a_workers_certificate_is_kept_for_doctor() {
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let mut planted = PlantedState::new(&cluster.cx);
+        let stored = json!({
+            "files": [], "authorities": [], "damaged": [], "misplaced_directories": ["/ca.crt"],
+        });
+        planted.plant_json(&["hosts", "node4", "certificates", "[]"], stored);
+        let workers = ["node4".to_owned()];
+
+        let (listing, unread) =
+            planted.result(|state| list_certificates(&cluster.cx.site, &workers, None, state));
+
+        let why = "/ca.crt is a directory, not a file";
+        assert_eq!(unread, [("node4".to_owned(), why.to_owned())]);
+        assert!(listing.unread.is_empty());
     }
 }

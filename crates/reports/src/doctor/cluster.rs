@@ -2,6 +2,7 @@
 
 use super::FindingSeverity::{Bad, Fine, Warning};
 use super::etcd::advise_recovery;
+use super::workloads::list_unlisted;
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use crate::cluster_status::overview::list_unreadable_backups;
 use crate::cluster_status::problems::{NO_CLUSTER, renew_kubelet_hint};
@@ -10,9 +11,8 @@ use crate::finding::{join_lines, without_host};
 use jiff::Timestamp;
 use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::certs::list_certs::{
-    CertificateLine, CertificateListing, CertificateState as Ending,
+    CertificateLine, CertificateListing, CertificateState as Ending, EXPIRY_WARNING_PERIOD,
 };
-use kopsrun_facts::certs::list_certs::{EXPIRY_WARNING_PERIOD, ExpiryLimits};
 use kopsrun_facts::node;
 use kopsrun_operations::upgrade::is_supported_skew;
 use kopsrun_state::{PlanOutcome, PlanResult, collect_all};
@@ -29,7 +29,7 @@ impl ClusterCheckup<'_> {
             self.check_etcd(),
             self.check_kubernetes(),
             Ok(self.list_unchecked().into_iter().collect()),
-            self.check_certificates(),
+            Ok(self.check_certificates()),
             self.check_backups(),
             Ok(self.check_jobs()),
             Ok(self.check_runs()),
@@ -70,7 +70,11 @@ impl ClusterCheckup<'_> {
         let site = self.site;
         let hosts = api_hosts(site);
         let finding = match &self.overview.kubernetes {
-            Some(kubernetes) => return Ok(check_nodes(site, kubernetes, &self.certificates)),
+            Some(kubernetes) => {
+                let unlisted = list_unlisted(site, self.state.nodes()?, self.state);
+                let unlisted: BTreeSet<&str> = unlisted.into_iter().map(node::name).collect();
+                return Ok(check_nodes(site, kubernetes, &self.certificates, &unlisted));
+            }
             None if self.is_cut_off(&hosts) => return Ok(Vec::new()),
             None if hosts.is_empty() && site.kubeconfig.is_none() => FindingCheck::Kubernetes
                 .on_cluster(Warning, "the inventory has no host in the group kube_control_plane")
@@ -103,23 +107,17 @@ impl ClusterCheckup<'_> {
         })
     }
 
-    fn check_certificates(&self) -> PlanResult<Vec<DoctorFinding>> {
-        // The overview has read the workers too, but it names only the servers as unread.
-        let workers = groups::plain_workers(self.site);
-        let limits = ExpiryLimits::warn_within(EXPIRY_WARNING_PERIOD);
-        let of_workers = self
-            .state
-            .certificate_listing(self.site, &workers, &[], limits, None)?;
-
+    fn check_certificates(&self) -> Vec<DoctorFinding> {
         let mut findings = check_expiry(&self.certificates);
-        let unread = self.certificates.unread.iter().chain(&of_workers.unread);
+        let of_workers = &self.overview.unread_workers;
+        let unread = self.certificates.unread.iter().chain(of_workers);
         for (host, why) in unread.filter(|(host, _)| self.hosts.has_root(host)) {
             let why = without_host(host, why);
             let message = format!("the certificates can't be read: {why}");
             let finding = FindingCheck::Certificates.on_host(host, Warning, message);
             findings.push(finding.advise(suggest_command("see the details", "kopsrun certs list")));
         }
-        Ok(findings)
+        findings
     }
 
     fn check_backups(&self) -> PlanResult<Vec<DoctorFinding>> {
@@ -199,6 +197,7 @@ fn check_nodes(
     site: &ClusterSite,
     kubernetes: &KubernetesOverview,
     certificates: &CertificateListing,
+    unlisted: &BTreeSet<&str>,
 ) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
     let server = ReleaseVersion::parse(&kubernetes.version);
@@ -237,15 +236,10 @@ fn check_nodes(
             "False" => findings.push(finding(Bad, "the node is NotReady".to_owned()).advise(
                 format!("see why: kubectl describe node {}", quote_value(&node.name)),
             )),
-            _ => findings.push(
-                finding(Bad, "the kubelet has stopped reporting".to_owned()).advise(
-                    suggest_command(
-                        "on the node: systemctl restart kubelet; if the machine is lost",
-                        "kopsrun replace-node",
-                    )
-                    .value(&name),
-                ),
-            ),
+            _ => findings.push(describe_silent_node(
+                name,
+                !unlisted.contains(node.name.as_str()),
+            )),
         }
 
         if let Some(cordon) = &node.cordoned {
@@ -300,6 +294,23 @@ fn check_nodes(
         findings.push(FindingCheck::Kubernetes.on_cluster(Fine, message));
     }
     findings
+}
+
+/// Returns the finding for a node whose kubelet doesn't report. Only a host of the inventory can be
+/// replaced.
+fn describe_silent_node(name: &str, is_listed: bool) -> DoctorFinding {
+    let mut message = "the kubelet has stopped reporting".to_owned();
+    let advice = if is_listed {
+        suggest_command(
+            "on the node: systemctl restart kubelet; if the machine is lost",
+            "kopsrun replace-node",
+        )
+    } else {
+        message.push_str(", and the node is not in the inventory");
+        suggest_command("if its machine is gone", "kopsrun remove-node")
+    };
+    let finding = FindingCheck::Node.on_host(name, Bad, message);
+    finding.advise(advice.value(name))
 }
 
 /// Returns at most one finding for each host, because one renewal fixes all of its certificates.

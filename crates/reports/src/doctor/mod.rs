@@ -4,6 +4,7 @@
 //! The checks are pure functions of the cluster's state. A fact that can't be read becomes a
 //! finding, or is skipped if another check reports the cause.
 
+mod authorities;
 mod cluster;
 mod components;
 mod etcd;
@@ -11,6 +12,7 @@ mod fence;
 mod hosts;
 mod layout;
 mod machine;
+mod roles;
 mod routes;
 mod workloads;
 
@@ -65,14 +67,17 @@ fn list_findings(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<Doc
             checkup.check_api_servers(&routes),
             checkup.check_fence_devices(state.nodes()?),
             checkup.check_likeness(),
+            Ok(checkup.check_roles(state.nodes()?)),
             checkup.check_applications(),
             checkup.check_etcd_servers(),
+            checkup.check_events_lists(),
         ]);
     } else {
         checks.push(checkup.check_fence_devices(&[]));
     }
     checks.extend([
         checkup.check_overview(),
+        Ok(checkup.check_authorities()),
         checkup.check_damaged_sets(),
         checkup.check_stored_learners(),
         checkup.check_etcd_data(),

@@ -102,6 +102,16 @@ impl ClusterCheckup<'_> {
         Ok(findings.into_iter().flatten().collect())
     }
 
+    /// Finds the API servers that run with an outdated list of the etcd members for events.
+    pub(super) fn check_events_lists(&self) -> PlanResult<Vec<DoctorFinding>> {
+        let mut hosts = groups::control_plane_hosts(self.site);
+        hosts.retain(|host| self.hosts.has_events_etcd && self.hosts.has_root(host));
+
+        let checks = hosts.iter();
+        let checks = checks.map(|host| check_events_list(self.site, host, self.state));
+        Ok(collect_all(checks)?.into_iter().flatten().collect())
+    }
+
     /// Finds the API servers that run with an outdated list of etcd members.
     pub(super) fn check_etcd_servers(&self) -> PlanResult<Vec<DoctorFinding>> {
         let Some(etcd) = self.overview.etcd.as_ref().filter(|etcd| !etcd.view.stale) else {
@@ -123,5 +133,52 @@ impl ClusterCheckup<'_> {
             }))
         }))?;
         Ok(findings.into_iter().flatten().collect())
+    }
+}
+
+/// Returns a finding if the host's API server has an outdated list of the etcd members for events.
+fn check_events_list(
+    site: &ClusterSite,
+    host: &str,
+    state: &ClusterState,
+) -> PlanResult<Option<DoctorFinding>> {
+    // A machine or an etcd for events that can't be read has a finding of its own.
+    let is_outdated = update_apiservers::has_outdated_events_list(site, host, state).attempt()?;
+    Ok((is_outdated == Ok(true)).then(|| {
+        let message =
+            "--etcd-servers-overrides of its API server differs from the list of etcd members for events";
+        FindingCheck::Api
+            .on_host(host, Warning, message)
+            .advise(suggest_command("update it", "kopsrun recover"))
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_cluster::machine::ComponentKind;
+    use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::test_cluster::view_of;
+    use serde_json::json;
+
+    #[test]
+    fn a_list_for_events_that_lacks_a_member_is_reported() {
+        let cluster = PlantedState::load_cluster("units-healthy");
+        let mut planted = PlantedState::new(&cluster.cx);
+        let mut machine = planted.result(|state| state.host("node1").machine().cloned());
+        let mut components = machine.components.iter_mut();
+        let server = components.find(|component| component.kind == ComponentKind::ApiServer);
+        let process = server.and_then(|server| server.process.as_mut());
+        let flag = "--etcd-servers-overrides=/events#https://10.0.0.1:2379;https://10.0.0.2:2379";
+        process.expect("a process").argv.push(flag.to_owned());
+        planted.plant_json(&["hosts", "node1", "machine"], json!(machine));
+
+        for (health, is_outdated) in [("++", false), ("+++", true)] {
+            let events = json!({ "view": view_of(health), "configured_on": {} });
+            planted.plant_json(&["events_etcd"], events);
+            let finding =
+                planted.result(|state| check_events_list(&cluster.cx.site, "node1", state));
+            assert_eq!(finding.is_some(), is_outdated, "{health}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 use super::FindingSeverity::{Bad, Fine, Warning};
 use super::{ClusterCheckup, DoctorFinding, FindingCheck};
 use kopsrun_cluster::common_cause::shorten_list;
-use kopsrun_cluster::kube::Node;
+use kopsrun_cluster::kube::{Node, is_unreachable};
 use kopsrun_facts::{controllers, node};
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -132,19 +132,31 @@ fn check_volumes(nodes: &[Node], state: &ClusterState) -> PlanResult<Vec<DoctorF
     Ok(findings)
 }
 
-fn check_inventory(
+/// Returns the nodes that belong to no host of the inventory.
+pub(super) fn list_unlisted<'a>(
     site: &ClusterSite,
-    nodes: &[Node],
+    nodes: &'a [Node],
     state: &ClusterState,
-) -> Option<DoctorFinding> {
+) -> Vec<&'a Node> {
     let hosts = site.inventory.hosts();
     let listed: BTreeSet<_> = hosts
         .iter()
         .filter_map(|host| state.find_node(site, nodes, host))
         .map(node::name)
         .collect();
-    let names = nodes.iter().map(node::name);
-    let unlisted = list_some(names.filter(|name| !listed.contains(name)));
+    let is_unlisted = |one: &&Node| !listed.contains(node::name(one));
+    nodes.iter().filter(is_unlisted).collect()
+}
+
+fn check_inventory(
+    site: &ClusterSite,
+    nodes: &[Node],
+    state: &ClusterState,
+) -> Option<DoctorFinding> {
+    let mut unlisted = list_unlisted(site, nodes, state);
+    // A node that has stopped reporting has a finding of its own, with the advice that fits it.
+    unlisted.retain(|one| !is_unreachable(one));
+    let unlisted = list_some(unlisted.into_iter().map(node::name));
     (!unlisted.is_empty()).then(|| {
         FindingCheck::Inventory
             .on_cluster(

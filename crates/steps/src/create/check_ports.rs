@@ -106,6 +106,11 @@ fn list_connections(creation: &CreateContext) -> Vec<(PortProbe, &PlannedNode)> 
             }
         }
     }
+
+    // Kept workers keep calling the API's port, and may fill the queue of a test listener.
+    if creation.kept_count > 0 {
+        connections.retain(|(probe, _)| probe.port != PORT);
+    }
     connections
 }
 

@@ -40,6 +40,8 @@ pub(super) struct CreateContext {
     pub(super) mark: CreationMark,
     pub(super) documents: KubeadmDocuments,
     pub(super) seed_files: Vec<SeedFile>,
+    /// The number of workers that belong to the cluster already. They are not in `spec` or `nodes`.
+    pub(super) kept_count: usize,
     /// All machines, beginning with the one on which `kubeadm init` runs.
     pub(super) nodes: Vec<PlannedNode>,
 }
@@ -129,6 +131,7 @@ impl CreateContext {
                 origin,
             },
             documents: KubeadmDocuments::new(spec, version, &seed),
+            kept_count: seed.kept_workers.len(),
             seed_files: seed.files,
         })
     }

@@ -17,7 +17,7 @@ mod ranges;
 mod steps;
 
 pub(crate) use prepare::prepare_machines;
-pub use presence::{ClusterPresence, find_cluster};
+pub use presence::{ClusterPresence, find_cluster, find_cluster_without};
 
 use crate::bundle_supply::{BundleSupply, BundleVersion};
 use crate::readiness::ReadyTimeout;
@@ -63,6 +63,8 @@ pub struct ClusterSeed {
     pub kubelet_configuration: Option<Json>,
     pub proxy_configuration: Option<Json>,
     pub files: Vec<SeedFile>,
+    /// The workers that belong to the cluster already. The creation neither asks nor changes them.
+    pub kept_workers: Vec<String>,
 }
 
 /// The steps that a [`ClusterSeed`] adds.
@@ -108,6 +110,12 @@ pub fn decide(
     ready_timeout: ReadyTimeout,
     state: &ClusterState,
 ) -> PlanResult<CreationFindings> {
+    let kept = seed.as_ref().map(|seed| seed.kept_workers.clone());
+    let kept = kept.unwrap_or_default();
+    let mut of_new_machines = spec.clone();
+    of_new_machines.workers.retain(|host| !kept.contains(host));
+    let spec = &of_new_machines;
+
     // In a rebuild, a name that looks misspelt is only a note: the lost cluster worked with this
     // inventory, and a guess must not delay its return.
     let misspelt = match check_variable_names(&cx.site, &spec.hosts()) {
@@ -115,7 +123,7 @@ pub fn decide(
         checked => checked.err().map(|why| format!("IGNORED: {}", why.message)),
     };
     preconditions::check_inventory(&cx.site, spec, seed.is_some(), state)?;
-    let presence = find_cluster(&cx.site, state)?;
+    let presence = find_cluster_without(&cx.site, &kept, state)?;
     preconditions::check_origin(&presence, seed.as_ref())?;
 
     let init_host = match &seed {

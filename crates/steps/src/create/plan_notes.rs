@@ -13,7 +13,7 @@ pub(super) fn describe_cluster(creation: &CreateContext) -> Vec<String> {
             creation.version,
             count_of(control_plane_hosts.len(), "control-plane node"),
             count_of(
-                creation.nodes.len() - control_plane_hosts.len(),
+                creation.nodes.len() + creation.kept_count - control_plane_hosts.len(),
                 "worker node"
             ),
             creation.describe_endpoint()
@@ -23,7 +23,7 @@ pub(super) fn describe_cluster(creation: &CreateContext) -> Vec<String> {
         ),
     ];
 
-    if creation.spec.workers.is_empty() {
+    if creation.spec.workers.is_empty() && creation.kept_count == 0 {
         notes
             .push("no host is in the group 'kube_node', so no node takes ordinary pods".to_owned());
     }

@@ -28,6 +28,15 @@ pub enum ClusterPresence {
 /// # Errors
 /// An unreachable machine may hold the cluster, or the machines don't belong to the same cluster.
 pub fn find_cluster(site: &ClusterSite, state: &ClusterState) -> PlanResult<ClusterPresence> {
+    find_cluster_without(site, &[], state)
+}
+
+/// Like [`find_cluster`], but doesn't ask the workers `kept`.
+pub fn find_cluster_without(
+    site: &ClusterSite,
+    kept: &[String],
+    state: &ClusterState,
+) -> PlanResult<ClusterPresence> {
     // Ask the control plane first: if a cluster exists, there is no need to wait for its workers.
     // One machine is enough to show that, so the unreachable ones are left out.
     let servers = list_control_planes(site);
@@ -37,7 +46,7 @@ pub fn find_cluster(site: &ClusterSite, state: &ClusterState) -> PlanResult<Clus
     let reachable: Vec<_> = collect_all(answers)?.into_iter().flatten().collect();
     match classify(&reachable, &servers) {
         Ok(found @ ClusterPresence::Exists { .. }) => Ok(found),
-        _ => Ok(classify(&list_machines(site, state)?, &servers)?),
+        _ => Ok(classify(&list_machines(site, kept, state)?, &servers)?),
     }
 }
 
@@ -50,11 +59,16 @@ fn list_control_planes(site: &ClusterSite) -> Vec<String> {
     control_plane_hosts
 }
 
-/// Returns the state of all nodes and etcd members of the inventory. Refuses if one is unreachable.
-fn list_machines(site: &ClusterSite, state: &ClusterState) -> PlanResult<Vec<CreationState>> {
+/// Returns the state of all nodes and etcd members of the inventory, except the workers `kept`.
+/// Refuses if one is unreachable.
+fn list_machines(
+    site: &ClusterSite,
+    kept: &[String],
+    state: &ClusterState,
+) -> PlanResult<Vec<CreationState>> {
     let mut hosts = list_control_planes(site);
     let mut workers = groups::workers(site);
-    workers.retain(|worker| !hosts.contains(worker));
+    workers.retain(|worker| !hosts.contains(worker) && !kept.contains(worker));
     hosts.extend(workers);
 
     let machines = hosts
@@ -114,7 +128,15 @@ fn classify(
 
     // Skip these checks for a verified cluster: some of its marks may be removed already.
     if !init.is_verified() {
-        if let Some(other) = used().find(|machine| machine.mark().as_ref() != Some(&mark)) {
+        // A rebuild keeps living workers without a mark, and checks their CAs itself.
+        let is_kept = |machine: &CreationState| {
+            mark.origin.is_some()
+                && !is_server(machine)
+                && machine.is_worker_node()
+                && machine.mark().is_none()
+        };
+        let new = || used().filter(|machine| !is_kept(machine));
+        if let Some(other) = new().find(|machine| machine.mark().as_ref() != Some(&mark)) {
             let why = format!(
                 "but is not part of the cluster that was begun on {}",
                 init.host
@@ -125,7 +147,7 @@ fn classify(
         }
 
         let has_run = |machine: &&CreationState| machine.has_kubelet() || machine.has_etcd_data();
-        let mut others = used().filter(|machine| machine.host != init.host);
+        let mut others = new().filter(|machine| machine.host != init.host);
         if let Some(other) = others.find(has_run)
             && !init.has_joined()
         {
@@ -188,6 +210,15 @@ mod tests {
         // A worker can't make a cluster look unfinished.
         let claimed = classify_lines([&[NODE], &[NODE], &[MARK, NODE]]);
         assert!(matches!(claimed, Ok(ClusterPresence::Exists { .. })));
+    }
+
+    #[test]
+    fn only_a_rebuild_has_workers_without_a_mark() {
+        assert!(classify_lines([&[MARK], &[MARK, DATA], &[NODE]]).is_err());
+
+        let mark = MARK.replace("null", r#""set""#);
+        let found = classify_lines([&[mark.as_str()], &[mark.as_str(), DATA], &[NODE]]);
+        assert!(matches!(found, Ok(ClusterPresence::HalfMade { .. })));
     }
 
     #[test]

@@ -34,6 +34,7 @@ fn make_context(cluster: &TestCluster) -> CreateContext {
         },
         documents: KubeadmDocuments::new(&spec, version, &ClusterSeed::default()),
         seed_files: Vec::new(),
+        kept_count: 0,
         spec,
     }
 }

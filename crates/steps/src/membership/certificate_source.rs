@@ -2,9 +2,10 @@
 
 use super::facts::CertificateSource;
 use kopsrun_cluster::machine::layout::KUBESPRAY_ETCD_CA;
-use kopsrun_facts::certificate_order::CertificateOrder;
+use kopsrun_facts::certificate_order::{CertificateOrder, usual_directories};
 use kopsrun_facts::certs::etcd_files::named_paths;
 use kopsrun_facts::certs::etcd_member_certs::FileVerdict;
+use kopsrun_facts::certs::shared_files::list_restored_keys;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
 use kopsrun_step_engine::OperationError;
 use std::collections::BTreeSet;
@@ -88,7 +89,10 @@ fn find_in_backup(order: &CertificateOrder, state: &ClusterState) -> PlanResult<
     let set = newest.set.as_ref();
     if let Some(archive) = set.and_then(|set| set.manifest.member_archive(host)) {
         let template = state.host(&order.template_host);
-        template.refuse_outdated_archive(archive)?;
+        let written = usual_directories(&order.target_settings).into_iter();
+        let written: Vec<_> = written.chain(named_paths(&order.target_settings)).collect();
+        let keys = template.newer_files(list_restored_keys(archive, &written))?;
+        keys.check_archive(archive)?;
     }
 
     match CertificateProblem::find(state.archived_certificates(order)?) {

@@ -2,6 +2,7 @@
 
 use crate::backup::snapshot::SnapshotVerdict;
 use futures::future::join_all;
+use kopsrun_backup::manifest::SetManifest;
 use kopsrun_backup::store::{self, BackupStore, CopyOutcome};
 use kopsrun_backup::{BackupSet, SetListing};
 use kopsrun_facts::backup_catalog::{LocationListing, list_locations, merge_listings};
@@ -10,6 +11,7 @@ use kopsrun_journal::EventSink;
 use kopsrun_step_engine::cluster_site::BackupLocations;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{suggest_command, suggest_options};
+use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, until_stopped};
 use tokio_util::sync::CancellationToken;
 
@@ -185,24 +187,66 @@ pub(super) async fn find_latest(
     Ok(list_names(places, &wanted, sink).await?.into_iter().next())
 }
 
-/// Returns the name of the set that the word `latest` in a command means. Says which set that is,
-/// and fails if there is none.
+/// The sets among which the word `latest` chooses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LatestScope {
+    /// A set that `restore objects --deleted` has taken counts only if it is verified.
+    Backups,
+    /// Such a set always counts, because the command reads deleted objects.
+    WithHistory,
+}
+
+/// Returns the name of the set that the word `latest` in a command means. Says which set that is
+/// and what it lacks, and fails if there is none.
 pub async fn require_latest(
     places: &BackupLocations,
     site: Option<&ClusterSite>,
+    scope: LatestScope,
     sink: &dyn EventSink,
 ) -> Result<String, OperationError> {
     let wanted = match_snapshots(site).await?;
     let (listings, closed) = list_locations(places).await?;
+    let sets = merge_listings(&listings);
     let names = select_names(&listings, &closed, &wanted, sink);
-    let Some(name) = names.into_iter().next() else {
-        let sets = merge_listings(&listings);
+    let Some(newest) = names.first() else {
         let has_other_sets = sets.iter().any(|set| set.manifest.snapshot.is_some());
         return Err(describe_missing_latest(&closed, has_other_sets));
     };
 
+    let counts = |set: &BackupSet| {
+        scope == LatestScope::WithHistory || !set.is_history() || set.read_verification().is_some()
+    };
+    let passed_over = format!("{newest} is not verified, and was taken only to undo a deletion");
+    let Some(set) = sets.iter().copied().rfind(|set| wanted(set) && counts(set)) else {
+        let failure = OperationError::new(format!("`latest` means nothing: {passed_over}"));
+        return Err(failure.hint("to use that set, give its name in place of `latest`"));
+    };
+
+    let name = &set.manifest.set;
     sink.inform(None, format!("the latest backup set is {name}"));
-    Ok(name)
+    if name != newest {
+        sink.inform(None, format!("the newer set {passed_over}"));
+    }
+    if let Some(lack) = describe_lack(&set.manifest) {
+        sink.warn(None, format!("{name} is PARTIAL: it lacks {lack}"));
+    }
+    Ok(name.clone())
+}
+
+/// Says what a set lacks for a restore of the whole cluster. Returns `None` if it lacks nothing.
+fn describe_lack(manifest: &SetManifest) -> Option<String> {
+    let mut parts = Vec::new();
+    if manifest.lacks_control_plane() {
+        parts.push("a control-plane node".to_owned());
+    }
+    if manifest.partial() {
+        let nodes = manifest.missing.iter().map(|missing| &missing.node);
+        parts.push(format!("the files of {}", list_some(nodes)));
+    }
+    if manifest.lacks_keys() {
+        parts.push("encryption keys of its Secrets".to_owned());
+    }
+    (!parts.is_empty()).then(|| parts.join(", and "))
 }
 
 /// Says why `latest` names no set. `closed` has the failures of the stores. `has_other_sets` is true
@@ -317,10 +361,25 @@ mod tests {
         assert!(of_others.contains("other clusters"), "{of_others}");
     }
 
+    #[test]
+    fn a_partial_set_names_its_missing_nodes() {
+        let manifest = serde_json::json!({
+            "version": 1, "set": "cluster-1", "taken": "2026-11-20T00:00:00Z", "paths": [], "nodes": [],
+            "missing": [{ "node": "node4", "reason": "unreachable" }],
+        });
+        let mut manifest: SetManifest = serde_json::from_value(manifest).expect("a manifest");
+        let lack = describe_lack(&manifest);
+        assert_eq!(lack.as_deref(), Some("the files of node4"));
+
+        manifest.missing.clear();
+        assert_eq!(describe_lack(&manifest), None);
+    }
+
     #[tokio::test]
     async fn a_new_controller_has_no_latest_set() {
         let cluster = TestCluster::new();
-        let latest = require_latest(&cluster.cx.site.places(), None, &NullSink).await;
+        let places = cluster.cx.site.places();
+        let latest = require_latest(&places, None, LatestScope::Backups, &NullSink).await;
 
         let text = latest.expect_err("no set").to_line();
         assert!(

@@ -28,6 +28,9 @@ use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::list_texts;
 
+/// The prefix of the name of an ordinary set.
+const CLUSTER_KIND: &str = "cluster";
+
 /// Options of `backup create`.
 #[derive(Debug, Clone)]
 pub struct CreateBackupOptions {
@@ -43,6 +46,16 @@ pub async fn create(
     what: &CreateBackupOptions,
     sink: &dyn EventSink,
 ) -> Result<BackupSet, OperationError> {
+    create_of_kind(site, what, CLUSTER_KIND, sink).await
+}
+
+/// Does the work of [`create`]. The name of the set begins with `kind`.
+async fn create_of_kind(
+    site: &ClusterSite,
+    what: &CreateBackupOptions,
+    kind: &str,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, OperationError> {
     let (etcd, source) = snapshot::choose(site, sink).await?;
     let namespace = etcd.get(kube_object::KUBE_SYSTEM).await.ok().flatten();
     let uid = namespace.and_then(|value| kube_object::uid(&value));
@@ -50,7 +63,7 @@ pub async fn create(
         etcd: &etcd,
         source: &source,
     };
-    let set = take_set(site, what, origin, uid, sink).await?;
+    let set = take_set_of_kind(site, what, kind, origin, uid, sink).await?;
     cluster_identity::note_seen(site, &etcd, &source, sink).await;
     Ok(set)
 }
@@ -59,6 +72,17 @@ pub async fn create(
 pub async fn take_set(
     site: &ClusterSite,
     what: &CreateBackupOptions,
+    origin: SnapshotSource<'_>,
+    kube_system_uid: Option<String>,
+    sink: &dyn EventSink,
+) -> Result<BackupSet, OperationError> {
+    take_set_of_kind(site, what, CLUSTER_KIND, origin, kube_system_uid, sink).await
+}
+
+async fn take_set_of_kind(
+    site: &ClusterSite,
+    what: &CreateBackupOptions,
+    kind: &str,
     origin: SnapshotSource<'_>,
     kube_system_uid: Option<String>,
     sink: &dyn EventSink,
@@ -80,6 +104,7 @@ pub async fn take_set(
     paths.extend(CONTROL_PLANE_SETTINGS.iter().map(ToString::to_string));
 
     let complete = FullBackup {
+        kind,
         origin,
         paths: &paths,
         worker_paths: &worker_paths,

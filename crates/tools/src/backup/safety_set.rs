@@ -1,29 +1,58 @@
 //! The backup set that an operation takes for its own safety. The operation must be able to decrypt
 //! it without an operator.
 
-use super::drill;
-use kopsrun_backup::{KeyDirectory, SetEncryption};
+use super::drill::{self, DrillDepth, DrillPrograms};
+use kopsrun_backup::{BackupSet, KeyDirectory, SetEncryption};
 use kopsrun_journal::EventSink;
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::wording::count_of;
 use kopsrun_step_engine::{OperationError, RunContext};
 
 /// Takes a complete set of these hosts and verifies it in a drill. Returns the step's result text.
 pub async fn take_verified(cx: &RunContext, hosts: Vec<String>) -> Result<String, OperationError> {
+    let set = take_whole_set(cx, hosts).await?;
+    drill::drill(&cx.site, &set, &DrillPrograms::default(), cx).await?;
+    Ok(format!("{} is VERIFIED", set.manifest.set))
+}
+
+/// Does the work of [`take_verified`], and has an API server read all Secrets with the set's own
+/// keys. If no API server can start, the drill warns, and the result text says so.
+pub async fn take_decryptable(
+    cx: &RunContext,
+    hosts: Vec<String>,
+) -> Result<String, OperationError> {
+    let set = take_whole_set(cx, hosts).await?;
+    let programs = DrillPrograms::default();
+    let depth = DrillDepth::ApiServer(&cx.stop);
+    let verification = Box::pin(drill::verify_set(&cx.site, &set, &programs, depth, cx)).await?;
+
+    let name = &set.manifest.set;
+    Ok(match verification.api_server.map(|reads| reads.secrets) {
+        None => format!("{name} is VERIFIED (etcd only): NO API server has decrypted its Secrets"),
+        Some(0) => format!("{name} is VERIFIED, but has no Secret to try its keys on"),
+        Some(count) => format!(
+            "{name} is VERIFIED: an API server read {} with its keys",
+            count_of(count, "Secret")
+        ),
+    })
+}
+
+/// Takes a set of these hosts, and fails if it lacks one of them.
+async fn take_whole_set(cx: &RunContext, hosts: Vec<String>) -> Result<BackupSet, OperationError> {
     let site = &cx.site;
     let options = super::CreateBackupOptions {
         hosts,
         more: Vec::new(),
         seal: choose_encryption(site, cx)?,
     };
-    let set = super::create(site, &options, cx).await?;
+    let set = Box::pin(super::create(site, &options, cx)).await?;
     if let Some(missing) = set.manifest.missing.first() {
         return Err(OperationError::new(format!(
             "the backup set lacks the files of {}: {}",
             missing.node, missing.reason
         )));
     }
-    drill::drill(site, &set, &drill::DrillPrograms::default(), cx).await?;
-    Ok(format!("{} is VERIFIED", set.manifest.set))
+    Ok(set)
 }
 
 /// Chooses the key that the operation was given, or else the controller's own. Never prompts the

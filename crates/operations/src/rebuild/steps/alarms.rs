@@ -9,7 +9,7 @@ use kopsrun_step_engine::step::StepDefinition;
 pub(super) fn step() -> StepDefinition<RebuildContext> {
     StepDefinition::once("etcd-alarms", run)
         .title("Check that etcd accepts writes")
-        .sentence("disarm the alarms of former members that the snapshot holds, then write a key")
+        .sentence("disarm the alarms of former members that the snapshot holds, write a key, and delete the lock in the snapshot")
 }
 
 async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError> {
@@ -21,5 +21,8 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError>
     .await?;
     etcd.disarm_former_members().await?;
     etcd.check_writes().await?;
+
+    let revision = rebuild_context.contents.snapshot_manifest.summary.revision;
+    etcd.delete_restored_lock(revision).await?;
     Ok("a write has succeeded".to_owned())
 }

@@ -24,7 +24,9 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError>
         return Ok("the backup set has nothing to compare with".to_owned());
     };
 
-    let hosts = rebuild_context.spec.hosts();
+    let kept = rebuild_context.kept.list_hosts();
+    let mut hosts = rebuild_context.spec.hosts();
+    hosts.retain(|host| !kept.contains(host));
     let read = hosts.iter().map(|host| async move {
         InstalledSoftware::read_from_host(&rebuild_context.cx.site.host(host).await?).await
     });

@@ -3,11 +3,14 @@
 mod alarms;
 mod compare;
 mod old_addresses;
+mod pods;
 mod restore;
 mod stale_objects;
 mod webhooks;
+mod workers;
 mod workloads;
 
+use super::kept_workers::KeptWorkers;
 use super::set_contents::SetContents;
 use constcat::concat;
 use indexmap::IndexMap;
@@ -17,9 +20,9 @@ pub(super) use kopsrun_cluster::machine::layout::ETCD_DATA;
 use kopsrun_facts::node::{self, api};
 use kopsrun_facts::spec::ClusterSpec;
 use kopsrun_facts::urls;
-use kopsrun_step_engine as engine;
 use kopsrun_step_engine::step::StepDefinition;
-use kopsrun_step_engine::{OperationError, PlanPart, RunContext};
+use kopsrun_step_engine::{OperationError, PlanPart, RunContext, pause};
+use kopsrun_steps::restored_pods::PodComparison;
 use serde_json::{Value as Json, json};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -33,9 +36,13 @@ pub(crate) struct RebuildContext {
     pub(super) spec: ClusterSpec,
     pub(super) contents: SetContents,
     pub(super) init_host: String,
+    pub(super) kept: KeptWorkers,
+    /// The kept workers that were seen Ready, for the final report.
+    pub(super) ready_workers: OnceLock<Vec<String>>,
     pub(super) workload_timeout: Duration,
     /// A text that says how many pods are running, for the final report.
     pub(super) workloads: OnceLock<String>,
+    pub(super) pods: PodComparison,
 }
 
 pub(super) fn before_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
@@ -43,6 +50,7 @@ pub(super) fn before_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
         rebuild_context,
         [compare::step(), restore::step(&rebuild_context.init_host)],
     )
+    .followed_by(workers::plan_routes(rebuild_context))
 }
 
 pub(super) fn after_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
@@ -54,13 +62,15 @@ pub(super) fn after_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
             stale_objects::step(),
         ],
     )
+    .ends_with(workers::restart_step(rebuild_context))
 }
 
 pub(super) fn after_joins(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
-    bind_steps(
+    let last = bind_steps(
         rebuild_context,
-        [workloads::step(), webhooks::enforce_step()],
-    )
+        [pods::step(), workloads::step(), webhooks::enforce_step()],
+    );
+    PlanPart::from_steps(workers::wait_step(rebuild_context)).followed_by(last)
 }
 
 fn bind_steps<const N: usize>(
@@ -114,7 +124,7 @@ impl RebuildContext {
                 .await
             {
                 Err(_) if attempt < WRITE_ATTEMPTS => {
-                    engine::pause(
+                    pause(
                         "another try to write the object",
                         Duration::from_millis(500),
                     )

@@ -78,6 +78,8 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     let host = &rebuild_context.init_host;
     let snapshot = &rebuild_context.contents.snapshot_manifest;
     let remote = rebuild_context.cx.site.host(host).await?;
+    let pods = &rebuild_context.pods;
+    pods.read_hosts_early(&rebuild_context.cx).await;
 
     // Each run has its own directory, because the restore of a killed run may still be writing.
     let staging = format!("{ETCD_DATA}/restoring-{}", rebuild_context.cx.run.id());

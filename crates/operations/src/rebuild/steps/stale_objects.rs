@@ -2,10 +2,11 @@
 //! and the old API endpoint.
 //!
 //! A node whose name is used again is kept, with its labels, taints, pod CIDR and pods. For the
-//! cluster, this looks like a reboot of its machine.
+//! cluster, this looks like a reboot of its machine. The objects of a kept worker stay as they are.
 
 use super::old_addresses::warn_of_old_addresses;
 use super::{RebuildContext, text};
+use crate::rebuild::kept_workers::to_server_address;
 use kopsrun_cluster::kube::{self, ConfigMap, KubeClient, Node};
 use kopsrun_facts::node;
 use kopsrun_facts::settings::merge_over;
@@ -19,7 +20,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The ConfigMap in kube-system that marks this step as done. It holds the name of the set, and is
-/// written last. No machine joins before that, so all that exists without the mark is old.
+/// written last. No machine joins before that, so all that exists without the mark is old, or
+/// belongs to a kept worker.
 const MARK: &str = "kopsrun-rebuild";
 const PAUSE: Duration = Duration::from_secs(1);
 /// The time limit for the mirror pod of etcd. A kubelet retries about once a minute.
@@ -56,7 +58,7 @@ async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, OperationE
 
     let mark = kube.config_map("kube-system", MARK).await?;
     let origin = mark.and_then(|map| map.data?.remove("set"));
-    let done = "the data names only the new machines";
+    let done = "the data names no lost machine";
     Ok(StepCheck::done_if(
         origin.as_ref() == Some(&manifest.set),
         done,
@@ -65,7 +67,13 @@ async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, OperationE
 
 async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     let kube = rebuild_context.kube().await?;
-    let staying = reset_nodes(rebuild_context, &kube).await?;
+    let pods = &rebuild_context.pods;
+    pods.read_objects_early(&rebuild_context.cx, &kube).await;
+    let nodes = kube.nodes().await?;
+    let site = &rebuild_context.cx.site;
+    let set = &rebuild_context.contents.set.manifest;
+    let kept = rebuild_context.kept.list_nodes(site, set, &nodes);
+    let staying = reset_nodes(rebuild_context, &kube, nodes, &kept).await?;
 
     let endpoint = format!("https://{}", rebuild_context.spec.endpoint.host_and_port());
     let proxy = "/api/v1/namespaces/kube-system/configmaps/kube-proxy";
@@ -78,6 +86,8 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
         })
         .await?;
 
+    let server = to_server_address(&rebuild_context.spec.endpoint);
+    let has_same_endpoint = rebuild_context.contents.cluster.find_server() == Some(server);
     let mut stale = Vec::new();
     let mut keep_stale = |pod: kube::Pod| {
         let Some(node) = kube::node_of(&pod) else {
@@ -88,7 +98,12 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
         let is_old_mirror = owner.0 == "Node" && node != rebuild_context.init_host.to_lowercase();
         // A kube-proxy pod may already have started with the old endpoint.
         let is_proxy = owner.0 == "DaemonSet" && owner.1 == "kube-proxy";
-        if is_old_mirror || is_proxy || !staying.contains(node) {
+        let is_stale = if kept.contains(node) {
+            is_proxy && !has_same_endpoint
+        } else {
+            is_old_mirror || is_proxy || !staying.contains(node)
+        };
+        if is_stale {
             stale.push(pod);
         }
     };
@@ -105,6 +120,9 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
         .trust_as_admin_written()
         .unwrap_or_default()
     {
+        if kept.contains(text(&attachment["spec"]["nodeName"])) {
+            continue;
+        }
         rebuild_context
             .delete_object(&format!(
                 "{attachments}/{}",
@@ -139,15 +157,22 @@ fn decide_fate(spec: &ClusterSpec, node: &Node) -> NodeFate {
     }
 }
 
-/// Deletes the nodes that do not come back, and resets the others. Returns the names of the nodes
-/// that stay.
+/// Deletes the nodes that do not come back, and resets those of the new machines. Returns the names
+/// of the latter. The nodes `kept` are left as they are.
 async fn reset_nodes(
     rebuild_context: &RebuildContext,
     kube: &KubeClient,
+    nodes: Vec<Node>,
+    kept: &BTreeSet<String>,
 ) -> Result<BTreeSet<String>, OperationError> {
     let mut staying = BTreeSet::from([rebuild_context.init_host.to_lowercase()]);
-    for node in kube.nodes().await? {
+    for node in nodes {
         let name = node::name(&node);
+        if kept.contains(name) {
+            warn_of_cordon(rebuild_context, &node);
+            continue;
+        }
+
         let NodeFate::Keep { takes_pods } = decide_fate(&rebuild_context.spec, &node) else {
             kube.delete_node(name).await?;
             continue;
@@ -173,16 +198,19 @@ async fn reset_nodes(
                 "{name} keeps the provider id {id}: if that was the old machine, delete the node and restart its kubelet"
             ));
         }
-        if kube::cordoned_by(&node).is_some() {
-            rebuild_context.cx.warn(
-                None,
-                format!(
-                    "{name} was cordoned and stays so; to use it: kopsrun node uncordon {name}"
-                ),
-            );
-        }
+        warn_of_cordon(rebuild_context, &node);
     }
     Ok(staying)
+}
+
+fn warn_of_cordon(rebuild_context: &RebuildContext, node: &Node) {
+    if kube::cordoned_by(node).is_some() {
+        let name = node::name(node);
+        rebuild_context.cx.warn(
+            None,
+            format!("{name} was cordoned and stays so; to use it: kopsrun node uncordon {name}"),
+        );
+    }
 }
 
 /// Removes the data of the old machine from a node's status, and sets Ready to Unknown. kubeadm

@@ -17,7 +17,9 @@ const PAUSE: Duration = Duration::from_secs(2);
 pub(super) fn step() -> StepDefinition<RebuildContext> {
     StepDefinition::once(ID, run)
         .title("Wait for the workloads")
-        .sentence("wait until the pods are Ready on the new machines; report those that are not, and images that differ")
+        .sentence(
+            "wait until the pods are Ready; report those that are not, and images that differ",
+        )
 }
 
 async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError> {
@@ -27,9 +29,12 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError>
 
     let mut wait = cx.wait().begin("pods");
     let workloads = loop {
-        let workloads = WorkloadSet::read_after_restore(&kube, &kube.nodes().await?, taken).await?;
-        // Pods that cannot be scheduled are not waited for, because that would not help.
-        let starting = workloads.list_starting();
+        let nodes = kube.nodes().await?;
+        let set = &rebuild_context.contents.set.manifest;
+        let kept = rebuild_context.kept.list_nodes(&cx.site, set, &nodes);
+        let workloads = WorkloadSet::read_after_restore(&kube, &nodes, taken, &kept).await?;
+        // Waiting doesn't help a pod that cannot be scheduled, or whose node is down.
+        let starting = workloads.list_starting_on_ready_nodes();
         if starting.is_empty() || wait.duration() > rebuild_context.workload_timeout {
             break workloads;
         }

@@ -1,5 +1,6 @@
 //! The step that starts the control-plane components that were stopped together with etcd.
 
+use super::node_marks;
 use crate::restore_etcd::restore_context::RestoreContext;
 use kopsrun_facts::etcd::member_host;
 use kopsrun_step_engine::step::StepDefinition;
@@ -19,7 +20,19 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
 }
 
 async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
+    restore.pods.read_hosts_early(&restore.cx).await;
     restore.run_part_everywhere("control-plane").await?;
     let cx = &restore.cx;
-    supervise::start_control_planes(&cx.site, &restore.all_hosts(), cx.wait()).await
+    let hosts = restore.all_hosts();
+    let start = supervise::start_control_planes(&cx.site, &hosts, cx.wait());
+
+    // The next step repeats this work, so it may be dropped at any point.
+    let set_marks = async {
+        Box::pin(node_marks::set_early(restore)).await;
+        std::future::pending::<Result<(), OperationError>>().await
+    };
+    tokio::select! {
+        result = start => result,
+        result = set_marks => result,
+    }
 }

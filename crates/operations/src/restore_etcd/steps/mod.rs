@@ -4,9 +4,11 @@ mod aside;
 mod authorities;
 mod backup;
 mod control_plane;
-pub(super) mod fenced_nodes;
+pub(super) mod health;
 pub(super) mod keys;
 mod kubelets;
+pub(super) mod node_marks;
+mod pods;
 mod prepare;
 mod restore;
 mod revision;
@@ -42,9 +44,12 @@ pub(super) fn steps(restore: &Arc<RestoreContext>) -> Vec<SharedStep> {
         revision::step(),
         verify::step(),
         control_plane::step(),
+        node_marks::step(restore),
         kubelets::step(restore),
         authorities::step(),
+        pods::step(),
         backup::step(),
+        health::step(),
     ];
 
     let mut all = Vec::new();

@@ -29,7 +29,7 @@ async fn check(restore: &RestoreContext) -> Result<StepCheck, OperationError> {
         };
     }
 
-    let past = set_revision(restore);
+    let past = restore.set_revision();
     Ok(if etcd.is_compacted(past).await? {
         StepCheck::Done(format!("revision {revision}, revision {past} is compacted"))
     } else {
@@ -61,10 +61,4 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     }
     // Keep the last revision: etcd 3.4 returns no hash if the data is compacted up to its end.
     Ok(etcd.compact(restore.intent.revision - 1).await?)
-}
-
-/// Returns the revision of the backup set's snapshot, or 0 if it has no snapshot.
-fn set_revision(restore: &RestoreContext) -> i64 {
-    let snapshot = restore.set.manifest.snapshot.as_ref();
-    snapshot.map_or(0, |s| s.summary.revision)
 }

@@ -57,6 +57,8 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
 
     remember(restore, &view)?;
     etcd.check_writes().await?;
+    // The lock is one of the set's keys, so it must stay until they are counted.
+    etcd.delete_restored_lock(restore.set_revision()).await?;
     restore.verified.get_or_init(|| sentence);
     Ok(())
 }

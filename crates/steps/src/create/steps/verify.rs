@@ -81,7 +81,10 @@ async fn verify_cluster(creation: &CreateContext) -> Result<(), OperationError> 
         .await?;
 
     if let Some(dns) = kube.object(DNS_DEPLOYMENT).await? {
-        spread_dns(creation, &kube).await?;
+        // The pods on kept workers must keep running.
+        if creation.kept_count == 0 {
+            spread_dns(creation, &kube).await?;
+        }
         wait_for_dns(
             creation,
             &kube,

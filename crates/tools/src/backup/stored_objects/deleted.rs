@@ -1,10 +1,13 @@
 //! `--deleted`: a new backup set saves etcd's history before it is compacted.
 
-use super::select::{DEFINITIONS, HistorySelector, NAMESPACES, TypeMatching, list_containers};
+use super::select::{
+    DEFINITIONS, HistorySelector, NAMESPACES, TypeMatching, is_recreated, list_containers,
+};
 use super::{ObjectSelection, OpenSnapshot};
-use crate::backup::{CreateBackupOptions, backup_locations, create, safety_set};
-use kopsrun_backup::BackupSet;
-use kopsrun_backup::snapshot::history::ObjectKey;
+use crate::backup::{CreateBackupOptions, backup_locations, create_of_kind, safety_set};
+use jiff::SignedDuration;
+use kopsrun_backup::snapshot::history::{ObjectHistory, ObjectKey};
+use kopsrun_backup::{BackupSet, HISTORY_KIND};
 use kopsrun_facts::api_resources::list_resources;
 use kopsrun_facts::{cluster_identity, node};
 use kopsrun_journal::EventSink;
@@ -14,6 +17,9 @@ use kopsrun_step_engine::{OperationError, groups};
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The longest time for which etcd keeps a deleted object.
+const HISTORY_LENGTH: SignedDuration = SignedDuration::from_mins(10);
 
 /// An object that was deleted within a snapshot's history.
 #[derive(Debug, Serialize)]
@@ -29,7 +35,7 @@ pub struct RecentDeletion {
     pub contents: Option<usize>,
 }
 
-/// Saves etcd's history in a new backup set. The set includes the files of the etcd and
+/// Returns a backup set with etcd's present history. The set includes the files of the etcd and
 /// control-plane hosts, because they hold the encryption keys of the Secrets.
 pub async fn save_history(
     site: &ClusterSite,
@@ -45,7 +51,11 @@ pub async fn save_history(
         seal: safety_set::choose_encryption(site, sink)?,
     };
 
-    let set = Box::pin(create(site, &options, sink)).await?;
+    let mut set = Box::pin(create_of_kind(site, &options, HISTORY_KIND, sink)).await?;
+    if let Some(earlier) = Box::pin(find_equal_set(site, &set)).await {
+        set.remove()?;
+        set = earlier;
+    }
     sink.inform(
         None,
         format!(
@@ -54,6 +64,30 @@ pub async fn save_history(
         ),
     );
     Ok(set)
+}
+
+/// Returns the set of the previous try, or `None` if an object was created or deleted since then.
+/// Only a new snapshot can show that: the live keys hide an object that came and went.
+async fn find_equal_set(site: &ClusterSite, new: &BackupSet) -> Option<BackupSet> {
+    let sets = kopsrun_backup::list(&site.backups).ok()?.sets;
+    let earlier = sets.into_iter().rfind(|set| {
+        set.is_history()
+            && set.manifest.set != new.manifest.set
+            && set.manifest.cluster == new.manifest.cluster
+            && set.manifest.is_complete()
+            && new.manifest.taken.duration_since(set.manifest.taken) < HISTORY_LENGTH
+    })?;
+
+    let before = read_restorable_history(site, &earlier).await?;
+    let now = read_restorable_history(site, new).await?;
+    (before == now).then_some(earlier)
+}
+
+/// Returns the history of the objects that a restore may create, or `None` if it can't be read.
+async fn read_restorable_history(site: &ClusterSite, set: &BackupSet) -> Option<ObjectHistory> {
+    let mut history = OpenSnapshot::read(site, set).await.ok()?.history;
+    history.retain(|key, lifetimes| !lifetimes.iter().all(|one| is_recreated(key, one)));
+    Some(history)
 }
 
 /// Lists the deletions in the history of `set`, newest first.

@@ -59,6 +59,8 @@ pub struct SelectedObjects {
     pub unreadable: Vec<(ObjectKey, String)>,
     /// Objects that were deleted in the same minutes, but were not selected.
     pub other_deletions: Vec<ObjectKey>,
+    /// Objects that were selected because they were deleted right before their namespace.
+    pub deleted_earlier: Vec<ObjectKey>,
     /// Objects for which the history also has an older object of the same name.
     pub deleted_twice: Vec<ObjectKey>,
 }

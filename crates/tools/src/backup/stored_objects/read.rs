@@ -1,12 +1,14 @@
 //! Reads the selected objects through the temporary API server, each at its revision.
 
 use super::select::{
-    CLAIMS, DEFINITIONS, HistorySelector, KeyRevisions, VOLUMES, is_recreated, list_containers,
+    CLAIMS, DEFINITIONS, HistorySelector, KeyRevisions, NAMESPACES, VOLUMES, is_recreated,
+    list_containers,
 };
 use super::{ObjectRole, ObjectSelection, SelectedObjects, SnapshotObject};
 use crate::backup::drill_api_server::read_objects::visit_pages;
 use futures::{StreamExt, stream};
 use http::Method;
+use jiff::{SignedDuration, Timestamp};
 use kopsrun_backup::snapshot::history::ObjectKey;
 use kopsrun_cluster::kube::KubeClient;
 use kopsrun_facts::api_resources::{ServedResource, is_plain, list_resources};
@@ -17,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const AT_ONCE: usize = 8;
+/// The longest pause between two deletions that count as one accident.
+const DELETION_GAP: SignedDuration = SignedDuration::from_secs(60);
 
 pub(super) struct SnapshotObjectReader<'a> {
     kube: KubeClient,
@@ -98,7 +102,13 @@ impl<'a> SnapshotObjectReader<'a> {
         }
 
         let mut keys = selector.select_contents(&roots);
+        if selection.is_deleted && !selection.names.is_empty() {
+            let earlier = self.select_earlier_deletions(&roots).await;
+            self.found.deleted_earlier = earlier.keys().cloned().collect();
+            keys.extend(earlier);
+        }
         keys.extend(roots.clone());
+
         let recreated = keys.extract_if(.., |key, at| {
             selector
                 .find_lifetime(key, *at)
@@ -168,6 +178,41 @@ impl<'a> SnapshotObjectReader<'a> {
             objects,
             ..self.found
         })
+    }
+
+    /// Returns the objects that were deleted right before one of the namespaces among `roots`.
+    /// `kubectl delete -f` does that if the Namespace is last in the file.
+    async fn select_earlier_deletions(&self, roots: &KeyRevisions) -> KeyRevisions {
+        let deleted = roots
+            .iter()
+            .filter(|(key, at)| key.resource == NAMESPACES && **at < self.selector.end);
+        let mut selected = KeyRevisions::new();
+        for (namespace, moment) in deleted {
+            let mut later = self.read_time(*moment).await;
+            for (key, revision) in self.selector.list_earlier_deletions(namespace, *moment) {
+                // Without a time the object is selected, and the plan names it.
+                let time = self.read_time(revision).await;
+                if let Some((time, later)) = time.zip(later)
+                    && later.duration_since(time) > DELETION_GAP
+                {
+                    break;
+                }
+                later = time.or(later);
+                selected.insert(key, revision);
+            }
+        }
+        selected
+    }
+
+    /// Returns the time of a revision, or `None` if it is unknown. etcd records no times, but the
+    /// controller manager renews its Lease every two seconds.
+    async fn read_time(&self, revision: i64) -> Option<Timestamp> {
+        let key = ObjectKey::new(Some("kube-system"), "leases", "kube-controller-manager");
+        self.selector.find_lifetime(&key, revision)?;
+        let keys = [&key];
+        let leases = self.read_list(&keys, revision, ObjectRole::Required).await;
+        let lease = leases.ok()?.pop()?;
+        to_text(&lease.body["spec"]["renewTime"]).parse().ok()
     }
 
     /// Replaces the record of a Helm release with its state before `helm uninstall`. That command

@@ -6,6 +6,7 @@ use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::hint::suggest_options;
 use kopsrun_step_engine::wording::list_some;
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub const NAMESPACES: &str = "namespaces";
@@ -79,6 +80,16 @@ pub(super) fn is_recreated(key: &ObjectKey, lifetime: &ObjectLifetime) -> bool {
         || resource == "secrets"
             && key.namespace.as_deref() == Some("kube-system")
             && key.name.starts_with("bootstrap-token-")
+        // These are kopsrun's own test workloads. Some of them fit no node on purpose.
+        || ["pods", "deployments"].contains(&resource)
+            && key.namespace.as_deref() == Some("kube-system")
+            && key.name.starts_with("kopsrun-")
+            && key.name.contains("-probe")
+}
+
+/// Returns true for an object of the kind that Kubernetes controllers delete all the time.
+fn is_routine(key: &ObjectKey, lifetime: &ObjectLifetime) -> bool {
+    is_recreated(key, lifetime) || lifetime.has_owner == Some(true) || key.resource == "endpoints"
 }
 
 /// Returns the keys of the object's namespace and CustomResourceDefinition, if it has them.
@@ -257,6 +268,33 @@ impl HistorySelector<'_> {
         self.history.keys().filter_map(select).collect()
     }
 
+    /// Lists the objects of a namespace that were already deleted at `moment`, the last deletion
+    /// first. Each comes with the revision before its deletion.
+    pub(super) fn list_earlier_deletions(
+        &self,
+        namespace: &ObjectKey,
+        moment: i64,
+    ) -> Vec<(ObjectKey, i64)> {
+        let Some(container) = self.find_lifetime(namespace, moment) else {
+            return Vec::new();
+        };
+
+        let select = |key: &ObjectKey| {
+            let revision = self.find_last_revision(key, moment)?;
+            let lifetime = self.find_lifetime(key, revision)?;
+            let is_earlier = (container.created..moment).contains(&revision);
+            (is_earlier && !is_routine(key, lifetime)).then(|| (key.clone(), revision))
+        };
+        let mut deletions: Vec<_> = self
+            .history
+            .keys()
+            .filter(|key| key.namespace.as_ref() == Some(&namespace.name))
+            .filter_map(select)
+            .collect();
+        deletions.sort_by_key(|(_, revision)| Reverse(*revision));
+        deletions
+    }
+
     /// Returns the objects that one of `owners` may own. Only the API server can read the actual
     /// owners, because some objects are encrypted.
     pub(super) fn select_possible_children(&self, owners: &KeyRevisions) -> KeyRevisions {
@@ -290,10 +328,7 @@ impl HistorySelector<'_> {
         let select = |key: &ObjectKey| {
             let revision = self.find_deletion(key)?;
             let lifetime = self.find_lifetime(key, revision)?;
-            let is_routine = is_recreated(key, lifetime)
-                || lifetime.has_owner == Some(true)
-                || key.resource == "endpoints";
-            (!is_routine).then(|| (key.clone(), revision))
+            (!is_routine(key, lifetime)).then(|| (key.clone(), revision))
         };
         self.history.keys().filter_map(select).collect()
     }
@@ -348,6 +383,21 @@ mod tests {
     fn namespace_comes_back_as_it_was_when_its_deletion_began() {
         assert_eq!(select_in(&SHOP, &["namespaces/shop"]), "shop@19, db@19");
         assert_eq!(select_in(&SHOP, &[]), "shop@19, db@19, revoked@9");
+    }
+
+    #[test]
+    fn earlier_deletions_are_those_of_the_same_namespace() {
+        let more = [("secrets/shop/last", 5, 19), ("secrets/other/y", 6, 18)];
+        let history = make_history(&[&SHOP[..], &more[..]].concat());
+        let selector = HistorySelector {
+            history: &history,
+            end: 99,
+        };
+
+        let shop = ObjectKey::new(None, NAMESPACES, "shop");
+        let earlier = selector.list_earlier_deletions(&shop, 19);
+        let names = earlier.iter().map(|(key, at)| format!("{}@{at}", key.name));
+        assert_eq!(list_some(names), "last@18, revoked@9");
     }
 
     #[test]

@@ -1,0 +1,215 @@
+//! Plans a recovery when all control-plane machines are empty: a rebuild where the layout allows
+//! one, and advice where it doesn't.
+
+use super::DisasterFacts;
+use crate::rebuild;
+use crate::replace_node::ReplaceOptions;
+use kopsrun_cluster::machine::ComponentKind;
+use kopsrun_facts::backup_catalog::ListedSet;
+use kopsrun_facts::creation::CreationState;
+use kopsrun_journal::EventSink;
+use kopsrun_state::{ClusterHost, ClusterState, PlanOutcome, PlanResult, StateReader, collect_all};
+use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
+use kopsrun_step_engine::report::OperationStop;
+use kopsrun_step_engine::{OperationError, RunContext, groups};
+use kopsrun_steps::host_key;
+
+/// Returns the backup set of the rebuild that was begun on this machine, or `None` if there is none.
+fn find_begun_set(machine: &CreationState) -> Option<String> {
+    let mark = machine.mark()?;
+    let is_first = mark.init_host == machine.host && mark.init_machine == machine.machine_id();
+    if is_first { mark.origin } else { None }
+}
+
+/// Returns the backup set of an unfinished rebuild, or `None` if no host shows one. The machines
+/// keep their marks until the last step, so another controller finds it too. A report has no marks.
+pub(super) fn find_interrupted_rebuild(
+    hosts: &[String],
+    state: &ClusterState,
+) -> PlanResult<Option<String>> {
+    if state.is_for_report() {
+        return Ok(None);
+    }
+
+    // A machine that can't be read must not stop the recovery of the others.
+    let machines = hosts.iter();
+    let machines = collect_all(machines.map(|host| state.host(host).creation_state().attempt()))?;
+    Ok(machines.into_iter().flatten().find_map(find_begun_set))
+}
+
+/// Returns true if `replace-node` was typed for the only control-plane node, and its machine is
+/// empty. There is no cluster to join then, so `recover` takes over.
+pub(crate) async fn takes_over(
+    replacement: &ReplaceOptions,
+    cx: &RunContext,
+) -> Result<bool, OperationStop> {
+    let (old, new) = replacement.hosts();
+    // The plan of a parent run has not shown the data loss of a recovery.
+    let is_typed = cx.run.meta().parent.is_none() && cx.site.recording.is_none();
+    if !is_typed || old != new || groups::control_plane_hosts(&cx.site) != [old] {
+        return Ok(false);
+    }
+
+    host_key::prepare(cx, new, &replacement.key_consent()).await?;
+    let mut reader = StateReader::new(cx);
+    let is_empty = reader.decide(|state| is_empty_or_rebuilding(state.host(new)));
+    let is_empty = is_empty.await?;
+    if is_empty {
+        let text = format!(
+            "{new} is the only control-plane node, and its machine is empty: `recover` takes over, and runs no hooks"
+        );
+        cx.inform(None, text);
+    }
+    Ok(is_empty)
+}
+
+/// Returns true if the machine is empty, or has an unfinished rebuild. Returns false if it can't be
+/// read.
+fn is_empty_or_rebuilding(host: ClusterHost<'_>) -> PlanResult<bool> {
+    let model = host.machine().attempt();
+    let Ok(machine) = host.creation_state().attempt()? else {
+        return Ok(false);
+    };
+
+    // A control plane with unusual paths leaves no traces.
+    let lacks_api_server =
+        model?.is_ok_and(|model| model.component(ComponentKind::ApiServer).is_none());
+    Ok(machine.traces.is_empty() && lacks_api_server || find_begun_set(machine).is_some())
+}
+
+impl DisasterFacts<'_> {
+    /// Returns the backup set from which the control plane is rebuilt. Returns `None` if a machine
+    /// has something of the cluster, or if no set allows a rebuild.
+    pub(super) fn choose_rebuild(&self, notes: &mut Vec<String>) -> PlanResult<Option<String>> {
+        if self.hosts.is_empty() || !self.data.is_empty() || self.known.is_none() {
+            return Ok(None);
+        }
+        let (hosts, unreachable) = self.state.split_reachable(groups::servers(self.site))?;
+        let are_empty = collect_all(hosts.iter().map(|host| {
+            let machine = self.state.host(host).creation_state().attempt()?;
+            Ok(machine.is_ok_and(|machine| machine.traces.is_empty()))
+        }))?;
+        if are_empty.contains(&false) {
+            return Ok(None);
+        }
+
+        let catalog = self.state.all_sets()?;
+        for failure in &catalog.store_failures {
+            let warning = format!("there may be newer backup sets: {failure}");
+            self.state.warn(None, warning);
+        }
+        let sets = catalog.list_sets_of(self.known);
+        let Some(set) = choose_set(&sets) else {
+            return Ok(None);
+        };
+
+        // This check downloads and decrypts the set, so a report does without it.
+        if !self.state.is_for_report()
+            && let Err(why) = rebuild::check_layout(self.site, &set.name, self.state).attempt()?
+        {
+            let warning = format!("the control plane can't be rebuilt: {}", why.message);
+            self.state.warn(None, warning);
+            return Ok(None);
+        }
+        if !unreachable.is_empty() {
+            let names: Vec<_> = unreachable.iter().map(|(host, _)| host.as_str()).collect();
+            return Err(refuse_missing_machines(&names.join(", ")).into());
+        }
+
+        notes.push(format!(
+            "all control-plane machines are empty: {}",
+            hosts.join(", ")
+        ));
+        notes.extend(describe_choice(set, &sets));
+        Ok(Some(set.name.clone()))
+    }
+
+    /// Returns the operator's tasks if etcd has the data of Kubernetes, but no control-plane host
+    /// has an API server. Otherwise the list is empty.
+    pub(super) fn describe_missing_control_plane(&self) -> PlanResult<Vec<OperatorHint>> {
+        let hosts = groups::control_plane_hosts(self.site);
+        let (hosts, _) = self.state.split_reachable(hosts)?;
+        let machines = collect_all(hosts.iter().map(|host| self.state.host(host).machine()))?;
+        let has_api_server = machines
+            .iter()
+            .any(|machine| machine.component(ComponentKind::ApiServer).is_some());
+        if hosts.is_empty() || has_api_server {
+            return Ok(Vec::new());
+        }
+
+        let cluster = self.state.expected_cluster()?;
+        if cluster.is_none_or(|cluster| cluster.fingerprint.kube_system_uid.is_none()) {
+            return Ok(Vec::new());
+        }
+        let sets = self.state.controller_sets()?.list_sets_of(cluster);
+        Ok(advise_installation(&hosts.join(", "), &sets))
+    }
+}
+
+/// Chooses among `sets`, the oldest first: the newest verified one that has a control plane, or else
+/// the newest unverified one. A drill is no way out here, because no host has an etcd for it.
+fn choose_set<'a>(sets: &[&'a ListedSet]) -> Option<&'a ListedSet> {
+    let sets = sets.iter().copied();
+    sets.filter(|set| set.has_stacked_control_plane)
+        .max_by_key(|set| (set.verification.is_some(), set.taken))
+}
+
+/// Returns notes on the `chosen` set, and on the newest of `sets` if that is another one.
+fn describe_choice(chosen: &ListedSet, sets: &[&ListedSet]) -> Vec<String> {
+    let mut notes = vec![format!(
+        "best recovery source: the backup taken {}, at revision {}",
+        chosen.taken.strftime("%F %T UTC"),
+        chosen.revision
+    )];
+    if chosen.verification.is_none() {
+        notes.push(format!(
+            "backup set {} is not verified, but no verified set has the control plane",
+            chosen.name
+        ));
+    }
+
+    if let Some(newest) = sets.last().filter(|set| set.taken > chosen.taken) {
+        let name = &newest.name;
+        notes.push(if newest.has_stacked_control_plane {
+            format!(
+                "backup set {name} is newer, but not verified; to use it: kopsrun rebuild {name}"
+            )
+        } else {
+            format!("backup set {name} is newer, but lacks the files or keys of the control plane")
+        });
+    }
+    notes
+}
+
+fn refuse_missing_machines(hosts: &str) -> OperationError {
+    OperationError::new(format!(
+        "a rebuild needs a machine for each control-plane host, but none is reachable for {hosts}"
+    ))
+    .hint("start empty machines for them, then run this command again")
+    .hint("or remove hosts from the inventory, so that 1, 3 or 5 control-plane hosts remain")
+}
+
+/// Returns the way on for the empty control-plane `hosts`. `sets` are those of the cluster, the
+/// oldest first.
+fn advise_installation(hosts: &str, sets: &[&ListedSet]) -> Vec<OperatorHint> {
+    let mut hints = vec![OperatorHint::from(format!(
+        "etcd has the cluster's data, but Kubernetes is down: no API server is installed on {hosts}"
+    ))];
+    let versioned = sets.iter().rfind(|set| set.kubernetes_version.is_some());
+    if let Some(set) = versioned.or(sets.last()) {
+        let name = &set.name;
+        let version = match &set.kubernetes_version {
+            Some(version) => format!("backup set {name} is from Kubernetes {version}"),
+            None => format!("backup set {name} doesn't record the Kubernetes version"),
+        };
+        let fetch = suggest_command("get the old CAs, keys and settings", "kopsrun backup fetch");
+        hints.push(version.into());
+        hints.push(fetch.value(name).words("--to DIR"));
+    }
+
+    hints.push(
+        "install the control plane with the tool that made the cluster, in the old version and with the old keys".into(),
+    );
+    hints.push(suggest_command("then", "kopsrun recover"));
+    hints
+}

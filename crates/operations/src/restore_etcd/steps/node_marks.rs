@@ -1,0 +1,398 @@
+//! The step that gives the nodes their newest roles, taints and cordons. The backup set has old
+//! ones, and lacks the nodes that have joined since.
+//!
+//! A kubelet whose Node is missing registers it at its next start, without role and taints. So such
+//! a Node is created here, before the kubelets restart. The kubelet then takes it over.
+
+use crate::restore_etcd::COMMAND;
+use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
+use http::Method;
+use jiff::Timestamp;
+use kopsrun_backup::BackupSet;
+use kopsrun_cluster::kube::{self, CORDON, KubeClient, Node, NodeTaint, cordoned_by};
+use kopsrun_facts::fence::OUT_OF_SERVICE;
+use kopsrun_facts::machine::read_machine;
+use kopsrun_facts::node;
+use kopsrun_journal::MessageLevel;
+use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
+use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::fan_out::join_hosts;
+use kopsrun_step_engine::step::StepDefinition;
+use kopsrun_step_engine::wording::list_some;
+use kopsrun_step_engine::{OperationError, groups, pause};
+use kopsrun_steps::labels_taints::{NodeMarks, ROLE, is_temporary};
+use kopsrun_steps::maintenance_cordon::is_maintenance_label;
+use kopsrun_steps::taints::retaint;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The file in the run record that holds the [`NewestNodes`], or `null` if they are unknown.
+pub(crate) const INTENT: &str = "nodes.json";
+
+/// The nodes as they were before the restore stopped Kubernetes.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct NewestNodes {
+    read_at: Timestamp,
+    nodes: Vec<Node>,
+}
+
+/// Returns the live nodes if `is_live` is true and Kubernetes answers, or else those that an
+/// unfinished attempt has recorded. Returns `None` if no nodes newer than the set are known.
+pub(crate) fn find_newest_nodes(
+    set: &BackupSet,
+    is_live: bool,
+    state: &ClusterState,
+) -> PlanResult<Option<NewestNodes>> {
+    if is_live
+        && state.has_kubernetes().attempt()? == Ok(true)
+        && let Ok(nodes) = state.nodes().attempt()?
+    {
+        return Ok(Some(NewestNodes {
+            read_at: state.now(),
+            nodes: nodes.to_vec(),
+        }));
+    }
+
+    let recorded = state.read_input(&["restore_nodes"], |reader| {
+        let cx = reader.require_run()?;
+        let found = cx.find_intent::<Option<NewestNodes>>(&[COMMAND], INTENT, |_| true)?;
+        Ok(found.and_then(|(_, nodes)| nodes))
+    })?;
+    let is_newer = |newest: &NewestNodes| newest.read_at >= set.manifest.taken;
+    Ok(recorded.clone().filter(is_newer))
+}
+
+pub(super) fn step(restore: &RestoreContext) -> StepDefinition<RestoreContext> {
+    let sentence = if restore.newest_nodes.is_some() {
+        "keep the roles, taints and cordons from before the restore, and delete the nodes that were removed since the backup"
+    } else {
+        "give control-plane nodes that are newer than the backup the role and the taint of the others"
+    };
+    StepDefinition::once("node-marks", run)
+        .title("Set the roles and taints of the nodes")
+        .sentence(sentence)
+}
+
+/// Sets the marks. A failure is only a warning: its cause may be a webhook whose pods can't start
+/// before the kubelets restart. The last step tries again, and fails if it can't.
+async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
+    match connect_and_set(restore).await {
+        Ok(result) => Ok(result),
+        Err(why) => {
+            let text = format!("the roles and taints of the nodes are not set yet: {why}");
+            restore.note(MessageLevel::Warning, text);
+            Ok("left to the last step".to_owned())
+        }
+    }
+}
+
+/// Sets the marks as soon as one API server answers, because a kubelet that has restarted by itself
+/// registers at that moment. The scheduler must first wait for the Lease in the set to expire.
+pub(super) async fn set_early(restore: &RestoreContext) {
+    while connect_and_set(restore).await.is_err() {
+        pause("an API server", PAUSE).await;
+    }
+}
+
+async fn connect_and_set(restore: &RestoreContext) -> Result<String, OperationError> {
+    let Some(kube) = node::open_if_there(&restore.cx.site).await? else {
+        return Ok("there is no API server".to_owned());
+    };
+    let nodes = kube.nodes().await?;
+    set_marks(restore, &kube, &nodes).await?;
+    Ok(String::new())
+}
+
+/// Brings the `restored` nodes up to date. It writes only where something differs.
+pub(super) async fn set_marks(
+    restore: &RestoreContext,
+    kube: &KubeClient,
+    restored: &[Node],
+) -> Result<(), OperationError> {
+    let site = &restore.cx.site;
+    let Some(newest) = &restore.newest_nodes else {
+        let hosts = groups::control_plane_hosts(site);
+        let copies = hosts
+            .iter()
+            .map(|host| copy_role(restore, kube, restored, host));
+        let results = join_hosts(copies.collect()).await;
+        return results.into_iter().collect();
+    };
+
+    // Delete first, because a newer node may have the pod CIDR of a removed one.
+    let removed = list_removed(site, &newest.nodes, restored, restore.set.manifest.taken);
+    let deletions = removed.iter().map(|name| kube.delete_node(name));
+    let deletions = join_hosts(deletions.collect()).await;
+
+    let by_name: BTreeMap<_, _> = restored.iter().map(|one| (node::name(one), one)).collect();
+    let updates = newest.nodes.iter().map(|wanted| {
+        let present = by_name.get(node::name(wanted)).copied();
+        update_node(kube, wanted, present)
+    });
+    let updates = join_hosts(updates.collect()).await;
+
+    for result in deletions {
+        result?;
+    }
+    if !removed.is_empty() {
+        let names = list_some(&removed);
+        let text = format!("deleted the nodes that were removed since the backup: {names}");
+        restore.note(MessageLevel::Warning, text);
+    }
+    updates.into_iter().collect()
+}
+
+/// Returns true if the node is older than the set, so it has not registered after the restore.
+fn is_from_set(node: &Node, taken: Timestamp) -> bool {
+    let created = node.metadata.creation_timestamp.as_ref();
+    created.is_some_and(|time| time.0 <= taken)
+}
+
+/// Returns the names of the restored nodes that are known to be gone: neither the newest nodes nor
+/// the inventory have them. A node that may belong to an autoscaler is left out.
+fn list_removed(
+    site: &ClusterSite,
+    newest: &[Node],
+    restored: &[Node],
+    taken: Timestamp,
+) -> Vec<String> {
+    let names: BTreeSet<_> = newest.iter().map(node::name).collect();
+    let mut returned = restored.to_vec();
+    returned.retain(|one| {
+        !names.contains(node::name(one))
+            && is_from_set(one, taken)
+            && kube::provider_id(one).use_for_this_node_only().is_none()
+    });
+    // If working nodes were missing from the inventory, it proves nothing about the others.
+    if returned.is_empty() || !node::list_unlisted(site, newest).is_empty() {
+        return Vec::new();
+    }
+
+    // The newest nodes take part in the search, because one may have the address of a removed node.
+    let all = [newest, returned.as_slice()].concat();
+    let names = returned.iter().map(node::name);
+    names
+        .filter(|name| !site.inventory.has_host(name) && node::host(site, &all, name).is_none())
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Returns true for a taint that a person or kopsrun sets. Controllers maintain the others.
+fn is_lasting(taint: &NodeTaint) -> bool {
+    !is_temporary(taint) || taint.key == OUT_OF_SERVICE
+}
+
+/// Returns the taints `present`, with the lasting ones replaced by those of `wanted`.
+fn merge_taints(present: &[NodeTaint], wanted: &Node) -> Vec<NodeTaint> {
+    let mut added = kube::taints(wanted);
+    let mut merged = present.to_vec();
+    merged.retain(|taint| !is_lasting(taint) || added.contains(taint));
+    added.retain(|taint| is_lasting(taint) && !present.contains(taint));
+    merged.extend(added);
+    merged
+}
+
+/// Returns the changes to the labels of roles and of maintenance. `None` removes a label.
+fn compare_labels(present: &Node, wanted: &Node) -> BTreeMap<String, Option<String>> {
+    let present = kube::labels(present).use_for_this_node_only();
+    let wanted = kube::labels(wanted).use_for_this_node_only();
+    let mut changes = BTreeMap::new();
+    for (key, value) in present.iter().chain(wanted) {
+        let is_mark = key.starts_with(ROLE) || is_maintenance_label(key, value);
+        if is_mark && present.get(key) != wanted.get(key) {
+            changes.insert(key.clone(), wanted.get(key).cloned());
+        }
+    }
+    changes
+}
+
+/// Returns the Node to create for one that the set lacks. It has no conditions, so it is not Ready
+/// before its kubelet reports. It keeps its pod CIDR, in which its pods have their addresses.
+fn build_node(wanted: &Node) -> Json {
+    let old = json!(wanted);
+    let mut new = json!({
+        "apiVersion": "v1",
+        "kind": "Node",
+        "metadata": { "name": node::name(wanted), "labels": old["metadata"]["labels"] },
+        "spec": old["spec"],
+        "status": { "addresses": old["status"]["addresses"], "nodeInfo": old["status"]["nodeInfo"] },
+    });
+    new["spec"]["taints"] = json!(merge_taints(&[], wanted));
+    if let Some(cordon) = cordoned_by(wanted) {
+        new["metadata"]["annotations"] = json!({ CORDON: cordon.by });
+    }
+    new
+}
+
+/// Creates the Node, unless its kubelet is faster. Returns the Node that exists afterwards.
+async fn create_node(kube: &KubeClient, name: &str, body: &Json) -> Result<Node, OperationError> {
+    let what = format!("create the node {name}");
+    let created = kube.send(&what, Method::POST, "/api/v1/nodes", body).await;
+    if let Some(present) = kube.node(name).await? {
+        return Ok(present);
+    }
+
+    created?;
+    Err(OperationError::new(format!(
+        "the node {name} no longer exists"
+    )))
+}
+
+/// Gives a node the marks of `wanted`. `present` is `None` if the restored cluster lacks the node.
+async fn update_node(
+    kube: &KubeClient,
+    wanted: &Node,
+    present: Option<&Node>,
+) -> Result<(), OperationError> {
+    let name = node::name(wanted);
+    let present = match present {
+        Some(present) => present.clone(),
+        // An autoscaler or a cloud controller was about to delete it.
+        None if wanted.metadata.deletion_timestamp.is_some() => return Ok(()),
+        None => create_node(kube, name, &build_node(wanted)).await?,
+    };
+
+    // The node is cordoned first and uncordoned last, so that it takes no pod in between.
+    let cordon = cordoned_by(wanted).map(|cordon| cordon.by);
+    let old_cordon = cordoned_by(&present).map(|cordon| cordon.by);
+    if let Some(by) = &cordon
+        && cordon != old_cordon
+    {
+        kube.cordon(name, by).await?;
+    }
+
+    let taints = kube::taints(&present);
+    if merge_taints(&taints, wanted) != taints {
+        retaint(kube, name, |now: &[NodeTaint]| {
+            Ok(merge_taints(now, wanted))
+        })
+        .await?;
+    }
+    let labels = compare_labels(&present, wanted);
+    if !labels.is_empty() {
+        kube.label(name, &labels).await?;
+    }
+
+    if cordon.is_none() && old_cordon.is_some() {
+        kube.uncordon(name).await?;
+    }
+    Ok(())
+}
+
+/// Gives a control-plane host whose Node the set lacks the role and the taint of its peers.
+async fn copy_role(
+    restore: &RestoreContext,
+    kube: &KubeClient,
+    nodes: &[Node],
+    host: &str,
+) -> Result<(), OperationError> {
+    let site = &restore.cx.site;
+    let own = node::find(site, nodes, host);
+    let role = NodeMarks::find_missing_role(site, nodes, host);
+    let taken = restore.set.manifest.taken;
+    if role == NodeMarks::default() || own.is_some_and(|own| is_from_set(own, taken)) {
+        return Ok(());
+    }
+
+    let marks = role.with_inventory(site, host)?;
+    if let Some(own) = own {
+        return marks.put_on(kube, node::name(own)).await;
+    }
+    if !can_create_node(restore, nodes, host).await? {
+        return Ok(());
+    }
+
+    let name = host.to_lowercase();
+    let body = json!({
+        "apiVersion": "v1",
+        "kind": "Node",
+        "metadata": { "name": name, "labels": marks.labels },
+        "spec": { "taints": marks.taints },
+    });
+    create_node(kube, &name, &body).await?;
+    marks.put_on(kube, &name).await
+}
+
+/// Returns true if the host has a kubelet that would register under the host's name. A cloud
+/// initializes only the nodes that their kubelets have registered, so none is created there.
+async fn can_create_node(
+    restore: &RestoreContext,
+    nodes: &[Node],
+    host: &str,
+) -> Result<bool, OperationError> {
+    let site = &restore.cx.site;
+    let is_plain = |peer: &String| {
+        node::find(site, nodes, peer).is_none_or(|own| {
+            node::name(own).eq_ignore_ascii_case(peer)
+                && kube::provider_id(own).trust_as_admin_written().is_none()
+        })
+    };
+    let takes_part = restore.all_hosts().iter().any(|name| name == host);
+    if !takes_part || !groups::control_plane_hosts(site).iter().all(is_plain) {
+        return Ok(false);
+    }
+
+    let remote = site.host(host).await?;
+    let machine = read_machine(&remote).await?;
+    node::has_kubeconfig(&remote, &machine).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_step_engine::test_cluster::TestCluster;
+
+    fn make_node(name: &str, labels: &Json, spec: &Json) -> Node {
+        let created = "2026-01-01T00:00:00Z";
+        let metadata = json!({ "name": name, "labels": labels, "creationTimestamp": created });
+        serde_json::from_value(json!({ "metadata": metadata, "spec": spec })).expect("a node")
+    }
+
+    #[test]
+    fn the_newest_marks_replace_those_of_the_set() {
+        let taint = |key: &str| json!({ "key": key, "effect": "NoExecute" });
+        let unreachable = "node.kubernetes.io/unreachable";
+        let old = make_node(
+            "node4",
+            &json!({ "node-role.kubernetes.io/ingress": "", "disk": "ssd" }),
+            &json!({ "taints": [taint(OUT_OF_SERVICE), taint(unreachable)] }),
+        );
+        let new = make_node(
+            "node4",
+            &json!({ "node-role.kubernetes.io/gpu": "" }),
+            &json!({ "taints": [taint("gpu"), taint("node.kubernetes.io/not-ready")], "podCIDR": "10.1.0.0/24" }),
+        );
+
+        let merged = merge_taints(&kube::taints(&old), &new);
+        let keys: Vec<_> = merged.iter().map(|taint| taint.key.as_str()).collect();
+        assert_eq!(keys, [unreachable, "gpu"]);
+        assert_eq!(merge_taints(&merged, &new), merged);
+        assert_eq!(
+            json!(compare_labels(&old, &new)),
+            json!({ "node-role.kubernetes.io/gpu": "", "node-role.kubernetes.io/ingress": null })
+        );
+
+        assert_eq!(
+            build_node(&new)["spec"],
+            json!({ "taints": [taint("gpu")], "podCIDR": "10.1.0.0/24" })
+        );
+    }
+
+    #[test]
+    fn only_a_node_that_is_known_to_be_gone_is_deleted() {
+        let cluster = TestCluster::with_inventory("[kube_node]\nnode4\nnode5\n");
+        let site = &cluster.cx.site;
+        let plain = |name: &str| make_node(name, &json!({}), &json!({}));
+        let scaled = make_node("scaled", &json!({}), &json!({ "providerID": "aws:///i-1" }));
+        let restored = [plain("node4"), plain("node5"), plain("gone"), scaled];
+        let taken: Timestamp = "2026-02-01T00:00:00Z".parse().expect("a time");
+
+        let newest = [plain("node4")];
+        assert_eq!(list_removed(site, &newest, &restored, taken), ["gone"]);
+        assert!(list_removed(site, &newest, &restored, Timestamp::UNIX_EPOCH).is_empty());
+
+        let with_stranger = [plain("node4"), plain("stranger")];
+        assert!(list_removed(site, &with_stranger, &restored, taken).is_empty());
+    }
+}
