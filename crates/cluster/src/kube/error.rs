@@ -64,17 +64,22 @@ impl KubeError {
             Self::Api { status, .. } => {
                 status.code != 503
                     && !status.message.contains("apiserver is shutting down")
-                    && !self.asked_a_learner()
+                    && !self.is_passing_etcd_fault()
             }
             Self::Config(_) | Self::Refused(_) => true,
             _ => false,
         }
     }
 
-    /// Returns true if the API server sent the request to an etcd learner. A retry goes to another
-    /// member.
-    pub(super) fn asked_a_learner(&self) -> bool {
-        matches!(self, Self::Api { status, .. } if status.message.contains("not supported for learner"))
+    /// Returns true if etcd has rejected the request for a reason that passes in a moment: it went
+    /// to a learner, or the members were electing a leader.
+    pub(super) fn is_passing_etcd_fault(&self) -> bool {
+        let texts = [
+            "not supported for learner",
+            "etcdserver: leader changed",
+            "etcdserver: no leader",
+        ];
+        matches!(self, Self::Api { status, .. } if texts.iter().any(|text| status.message.contains(text)))
     }
 
     /// Returns the HTTP status code of the response, or 0 if the error has none.

@@ -173,6 +173,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_election_in_etcd_fails_no_list() {
+        let has_failed = AtomicBool::new(false);
+        let kube = serve(move |_| {
+            if has_failed.swap(true, Ordering::Relaxed) {
+                return (200, json!({ "metadata": {}, "items": [1] }));
+            }
+            let message = "etcdserver: leader changed";
+            let status = json!({ "status": "Failure", "message": message, "code": 500 });
+            (500, status)
+        });
+
+        let all = kube.list::<Value>("list", "/api/v1/pods");
+        assert_eq!(all.await.expect("a list"), [1]);
+    }
+
+    #[tokio::test]
     async fn a_list_without_a_last_page_is_refused() {
         let kube = serve(|_| (200, json!({ "metadata": { "continue": "x" } })));
         let why = kube.nodes().await.expect_err("a refusal").to_string();

@@ -279,7 +279,7 @@ impl KubeClient {
                 return Err(error);
             }
 
-            if error.asked_a_learner() && begin.elapsed() < CALL_LIMIT {
+            if error.is_passing_etcd_fault() && begin.elapsed() < CALL_LIMIT {
                 tokio::time::sleep(PAUSE).await;
             } else {
                 tries -= 1;
