@@ -1,6 +1,7 @@
 //! The step that raises the revision and compacts the history, so that clients notice the restore
 //! and don't keep using their caches.
 
+use super::verify;
 use crate::restore_etcd::restore_context::{PAUSE, RestoreContext};
 use kopsrun_journal::{EventSink, RunEvent};
 use kopsrun_step_engine::step::StepDefinition;
@@ -55,7 +56,10 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
         }
     };
 
-    if etcd.revision().await? < restore.intent.revision {
+    // The keys are counted before the writes, during which leases may end.
+    let (revision, keys) = etcd.count().await?;
+    verify::check_key_count(restore, revision, keys)?;
+    if revision < restore.intent.revision {
         etcd.raise_revision(restore.intent.revision, &progress)
             .await?;
     }

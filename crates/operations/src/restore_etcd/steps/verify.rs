@@ -7,10 +7,10 @@ use kopsrun_cluster::ClusterView;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::count_of;
 use kopsrun_step_engine::{OperationError, StepCheck};
+use std::collections::BTreeMap;
 
 pub(super) fn step() -> StepDefinition<RestoreContext> {
-    let sentence =
-        "check that all members have the same hash, and at least as many keys as the backup set";
+    let sentence = "check that all members have the same hash, and the keys of the backup set";
     StepDefinition::new("verify", check, run)
         .title("Verify the etcd cluster")
         .sentence(sentence)
@@ -37,7 +37,8 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
         )));
     }
 
-    let (_, keys) = etcd.count().await?;
+    let (counted_at, keys) = etcd.count().await?;
+    check_key_count(restore, counted_at, keys)?;
     let wanted = restore
         .set
         .manifest
@@ -50,10 +51,6 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
         count_of(keys, "key"),
         wanted.unwrap_or_default()
     );
-    // Only kopsrun has written since the restore, unless an earlier attempt started the cluster.
-    if !restore.running && wanted.is_some_and(|wanted| keys < wanted) {
-        return Err(OperationError::new(sentence));
-    }
 
     remember(restore, &view)?;
     etcd.check_writes().await?;
@@ -61,6 +58,46 @@ async fn run(restore: &RestoreContext) -> Result<(), OperationError> {
     etcd.delete_restored_lock(restore.set_revision()).await?;
     restore.verified.get_or_init(|| sentence);
     Ok(())
+}
+
+/// Fails if the restored cluster, which has `keys` at `revision`, lacks keys of the set.
+pub(super) fn check_key_count(
+    restore: &RestoreContext,
+    revision: i64,
+    keys: u64,
+) -> Result<(), OperationError> {
+    let Some(snapshot) = &restore.set.manifest.snapshot else {
+        return Ok(());
+    };
+    let restored_revision = match restore.intent.bump {
+        Some(_) => restore.intent.revision,
+        None => restore.set_revision(),
+    };
+
+    // The end of a lease deletes keys, and raises the revision as each write does.
+    let wanted = if revision <= restored_revision {
+        snapshot.summary.keys
+    } else if restore.running {
+        // Clients may have deleted any key since an earlier attempt started the cluster.
+        0
+    } else {
+        count_lasting_keys(&snapshot.summary.resources)
+    };
+    if keys < wanted {
+        return Err(OperationError::new(format!(
+            "etcd has {} at revision {revision}, but the backup has {}",
+            count_of(keys, "key"),
+            snapshot.summary.keys
+        )));
+    }
+    Ok(())
+}
+
+/// Counts the keys that can't have a lease. Any key outside of Kubernetes may have one.
+fn count_lasting_keys(resources: &BTreeMap<String, u64>) -> u64 {
+    let may_expire = |name: &str| name == "other" || name == "events" || name.ends_with("leases");
+    let lasting = resources.iter().filter(|(name, _)| !may_expire(name));
+    lasting.map(|(_, count)| count).sum()
 }
 
 /// Records the new ID of the cluster on the controller. The earlier IDs are kept, so that older
@@ -105,4 +142,16 @@ fn remember(restore: &RestoreContext, view: &ClusterView) -> Result<(), Operatio
     let mut known = KnownClusters::read(&restore.cx.site.backups)?;
     known.0.insert(restore.cx.site.cluster.clone(), now);
     Ok(known.write(&restore.cx.site.backups)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_with_a_lease_need_not_be_there() {
+        let names = ["pods", "secrets", "events", "masterleases", "other"];
+        let resources = BTreeMap::from(names.map(|name| (name.to_owned(), 5)));
+        assert_eq!(count_lasting_keys(&resources), 10);
+    }
 }
