@@ -13,6 +13,7 @@ use kopsrun_cluster::kube::{self, CORDON, KubeClient, Node, NodeTaint, cordoned_
 use kopsrun_facts::fence::OUT_OF_SERVICE;
 use kopsrun_facts::machine::read_machine;
 use kopsrun_facts::node;
+use kopsrun_facts::template::container_runtime::SOCKET_ANNOTATION;
 use kopsrun_journal::MessageLevel;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
@@ -121,7 +122,9 @@ pub(super) async fn set_marks(
     };
 
     // Delete first, because a newer node may have the pod CIDR of a removed one.
-    let removed = list_removed(site, &newest.nodes, restored, restore.set.manifest.taken);
+    let taken = restore.set.manifest.taken;
+    let mut removed = list_removed(site, &newest.nodes, restored, taken);
+    removed.extend(list_reset(site, &newest.nodes, restored, taken).await);
     let deletions = removed.iter().map(|name| kube.delete_node(name));
     let deletions = join_hosts(deletions.collect()).await;
 
@@ -178,6 +181,31 @@ fn list_removed(
         .collect()
 }
 
+/// Returns the names of the restored nodes that were removed, but whose hosts are still in the
+/// inventory: the newest nodes lack them, and their machines are no longer set up as nodes. A node
+/// whose machine can't be read stays.
+async fn list_reset(
+    site: &ClusterSite,
+    newest: &[Node],
+    restored: &[Node],
+    taken: Timestamp,
+) -> Vec<String> {
+    let names: BTreeSet<_> = newest.iter().map(node::name).collect();
+    let returned = restored
+        .iter()
+        .filter(|one| !names.contains(node::name(one)) && is_from_set(one, taken));
+    let checks = returned.map(|one| async move {
+        let name = node::name(one);
+        let host = node::host(site, restored, name)?;
+        let remote = site.host(&host).await.ok()?;
+        let machine = read_machine(&remote).await.ok()?;
+        let is_node = node::has_kubeconfig(&remote, &machine).await.ok()?;
+        (!is_node).then(|| name.to_owned())
+    });
+    let found = join_hosts(checks.collect()).await;
+    found.into_iter().flatten().collect()
+}
+
 /// Returns true for a taint that a person or kopsrun sets. Controllers maintain the others.
 fn is_lasting(taint: &NodeTaint) -> bool {
     !is_temporary(taint) || taint.key == OUT_OF_SERVICE
@@ -221,6 +249,10 @@ fn build_node(wanted: &Node) -> Json {
     new["spec"]["taints"] = json!(merge_taints(&[], wanted));
     if let Some(cordon) = cordoned_by(wanted) {
         new["metadata"]["annotations"] = json!({ CORDON: cordon.by });
+    }
+    // Without this annotation kubeadm doesn't upgrade the node.
+    if let Some(socket) = old["metadata"]["annotations"].get(SOCKET_ANNOTATION) {
+        new["metadata"]["annotations"][SOCKET_ANNOTATION] = socket.clone();
     }
     new
 }
