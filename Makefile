@@ -89,8 +89,8 @@ test test-full test-long:
 	if [ "$(IS_ROOT)" ]; then trap './lab/lab down --like $(TEST_LABS)' EXIT; ./lab/lab down --like $(TEST_LABS); ./lab/lab tidy; fi; \
 	KOPSRUN_ETCD=$$(./lab/lab fetch-etcd 34)/etcd ./.ci/test $@
 
-chaos: root programs lab  ## a random history of operations and faults on real machines (as root); SEED=7: that one; MINUTES=60: more, and shrink a failure
-	KOPSRUN_CHAOS=$${SEED:-$$RANDOM}:$${MINUTES:-0} cargo nextest run --workspace --profile chaos --run-ignored only --no-capture -E 'binary(lab) & test(/^chaos::/)'
+chaos: root programs lab  ## a random history of operations and faults on real machines (as root); SEED=7: that one; MINUTES=60: more, and shrink a failure; HISTORY='…': these events
+	KOPSRUN_CHAOS_HISTORY="$$HISTORY" KOPSRUN_CHAOS=$${SEED:-$$RANDOM}:$${MINUTES:-0} cargo nextest run --workspace --profile chaos --run-ignored only --no-capture -E 'binary(lab) & test(/^chaos::/)'
 
 hostile: programs  ## parsers and what reads from hosts get hostile input, a minute each; KOPSRUN_HOSTILE=SECONDS:SEED for more
 	KOPSRUN_HOSTILE=$${KOPSRUN_HOSTILE:-60:$$RANDOM} cargo nextest run --workspace --lib --no-fail-fast --success-output immediate hostile
