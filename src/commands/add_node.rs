@@ -47,6 +47,7 @@ pub(super) fn run(args: &AddNode, context: &CommandContext) -> Result<u8, CliFai
         hooks: args.guards.hooks(context),
         backup_age: args.guards.backup_age(),
         ready_timeout: args.patience.limit(),
+        replacement: None,
     };
     let mode = args.planning.mode();
     let runs = options.split_into_runs(&site);

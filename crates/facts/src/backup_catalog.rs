@@ -3,11 +3,13 @@
 use crate::cluster_identity;
 use futures::future::join_all;
 use jiff::Timestamp;
+use kopsrun_backup::manifest::{NodeArchive, SetManifest};
 use kopsrun_backup::store::{self, BackupStore};
 use kopsrun_backup::{
     BackupError, BackupSet, ClusterFingerprint, DrillVerification, KnownCluster, SetDirectory,
     SetListing, UnpackDirectory,
 };
+use kopsrun_cluster::machine::layout::{MANIFESTS, MANIFESTS_ASIDE};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::BackupLocations;
 use serde::{Deserialize, Serialize};
@@ -88,6 +90,9 @@ pub struct SetCatalog {
     /// quote a login.
     #[serde(skip)]
     pub store_failures: Vec<OperationError>,
+    /// The names of the sets in stores that are damaged or not trusted. They are not recorded.
+    #[serde(skip)]
+    pub unusable_in_stores: Vec<String>,
 }
 
 /// A backup set in a [`SetCatalog`].
@@ -110,6 +115,9 @@ pub struct ListedSet {
     /// True if the set has all that a new control plane with stacked etcd needs.
     #[serde(default)]
     pub has_stacked_control_plane: bool,
+    /// True if the set has all files of a control plane in static pods, and etcd is none of them.
+    #[serde(default)]
+    pub has_external_etcd: bool,
     /// The version of the API servers, or `None` if the set doesn't record it.
     #[serde(default)]
     pub kubernetes_version: Option<String>,
@@ -131,11 +139,14 @@ impl SetCatalog {
         let sets = merge_listings(listings).into_iter();
         let on_controller = listings.iter().filter(|listing| listing.store.is_none());
         let damaged = on_controller.flat_map(|listing| &listing.found.damaged);
+        let in_stores = listings.iter().filter(|listing| listing.store.is_some());
+        let unusable = in_stores.flat_map(|listing| &listing.found.damaged);
         Self {
             sets: sets.filter_map(ListedSet::new).collect(),
             damaged: damaged.map(|(name, _)| name.clone()).collect(),
             has_stores: listings.iter().any(|listing| listing.store.is_some()),
             store_failures,
+            unusable_in_stores: unusable.map(|(name, _)| name.clone()).collect(),
         }
     }
 
@@ -162,6 +173,23 @@ impl SetCatalog {
     }
 }
 
+/// Returns true if the node ran the API server as a static pod, but not etcd.
+pub fn uses_external_etcd(node: &NodeArchive) -> bool {
+    let has_pod = |name: &str| {
+        let paths = [MANIFESTS, MANIFESTS_ASIDE].map(|dir| format!("{dir}/{name}.yaml"));
+        paths.iter().any(|path| node.file(path).is_some())
+    };
+    has_pod("kube-apiserver") && !has_pod("etcd")
+}
+
+fn has_external_etcd(manifest: &SetManifest) -> bool {
+    let archives = manifest.control_planes(&[]);
+    archives.iter().any(|node| uses_external_etcd(node))
+        && !manifest.has_stacked_control_plane()
+        && manifest.has_kubernetes()
+        && manifest.is_complete()
+}
+
 impl ListedSet {
     /// Returns `None` if the set has no snapshot, or lacks one of its files.
     fn new(set: &BackupSet) -> Option<Self> {
@@ -178,6 +206,7 @@ impl ListedSet {
             cluster_id: snapshot.cluster_id.clone(),
             revision: snapshot.summary.revision,
             has_stacked_control_plane: set.manifest.has_stacked_control_plane(),
+            has_external_etcd: has_external_etcd(&set.manifest),
             kubernetes_version: set.manifest.kubernetes_version.clone(),
             lacks_api_check: verification
                 .as_ref()

@@ -24,6 +24,9 @@ pub struct CreationMark {
     /// The machine ID of `init_host`, because hosts of two inventories may have the same name.
     pub init_machine: String,
     pub origin: Option<String>,
+    /// True if the control plane uses an etcd that runs already, and that the creation leaves alone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_etcd: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +72,16 @@ impl CreationState {
 
     pub fn has_etcd_data(&self) -> bool {
         self.traces.iter().any(|path| path.ends_with("/member"))
+    }
+
+    /// Returns the state without the traces that an etcd service has, or that its restore leaves.
+    /// `list_node_traces` in `functions.sh` leaves out the same.
+    #[must_use]
+    pub fn hide_etcd_traces(mut self) -> Self {
+        let ends = ["/member", "/ca.crt", "/etcd.env", "/etcd/ssl"];
+        self.traces
+            .retain(|path| !ends.iter().any(|end| path.ends_with(end)));
+        self
     }
 
     pub fn has_kubelet(&self) -> bool {

@@ -5,8 +5,8 @@ use crate::machine::read_machine;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::join_all;
-use kopsrun_cluster::RemoteHost;
-use kopsrun_cluster::machine::MachineModel;
+use kopsrun_cluster::machine::{ComponentKind, ComponentState, MachineModel};
+use kopsrun_cluster::{ReleaseVersion, RemoteHost};
 use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
@@ -65,6 +65,19 @@ pub async fn list_authority_keys(remote: &RemoteHost) -> Result<Vec<String>, Ope
         .iter()
         .map(PemBlock::key_hash)
         .collect())
+}
+
+/// Returns the version of the kubelet program that runs after the next restart.
+pub async fn read_version(remote: &RemoteHost) -> Result<ReleaseVersion, OperationError> {
+    let machine = read_machine(remote).await?;
+    let kubelet = machine.component(ComponentKind::Kubelet);
+    let program = kubelet.and_then(ComponentState::program_on_host);
+    let program = program.as_deref().unwrap_or("kubelet");
+
+    let output = remote.query(&[program, "--version"]).await?.output;
+    ReleaseVersion::parse(&output).ok_or_else(|| {
+        OperationError::new(format!("{}: the kubelet shows no version", remote.name))
+    })
 }
 
 /// Returns the reachable nodes whose kubelet should run but doesn't, each with the unit's name.

@@ -35,6 +35,9 @@ pub struct AddOptions {
     /// The maximum age of the latest verified backup, or `None` if no backup is required.
     pub backup_age: Option<Duration>,
     pub ready_timeout: readiness::ReadyTimeout,
+    /// The replacement that this run is the first half of. The new node inherits from its old one.
+    #[serde(skip)]
+    pub replacement: Option<ReplaceOptions>,
 }
 
 pub(crate) struct AddFindings {
@@ -173,9 +176,11 @@ impl AddOptions {
     }
 
     fn build_member_request(&self, host: &str) -> MembershipRequest {
+        let replacement = self.replacement.as_ref();
         MembershipRequest {
             node: host.to_owned(),
             adds: true,
+            discard_data: replacement.is_some_and(|options| options.discard_data),
             backup_age: self.backup_age,
             ..MembershipRequest::default()
         }
@@ -260,9 +265,14 @@ impl AddOptions {
         };
 
         if !self.nodes.iter().all(needs_no_node) {
+            let mut before = None;
+            if let Some((old, new)) = self.replacement.as_ref().map(ReplaceOptions::hosts) {
+                let now = node::find(&cx.site, all, old);
+                before = Some(state_before_replacement(old, new, now, state)?);
+            }
             let request = JoinRequest {
                 hosts: &self.nodes,
-                replaces: None,
+                replaces: before.as_ref(),
                 patience: self.ready_timeout,
                 is_unconfirmed,
             };

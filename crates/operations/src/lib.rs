@@ -24,6 +24,7 @@ mod child_run;
 pub mod configure;
 pub(crate) mod driver;
 pub mod fence_node;
+mod move_control_plane;
 mod operation;
 pub mod patch;
 pub mod rebuild;

@@ -2,6 +2,7 @@
 //! one. The daemons do not: they start a kopsrun command instead.
 
 use crate::Operation;
+use crate::move_control_plane::ControlPlaneMove;
 use crate::recovery::{self, RecoverOptions};
 use crate::{OperationRequest, driver};
 use kopsrun_facts::copy_binary;
@@ -146,6 +147,11 @@ impl OperationRequest {
                     .await?
             {
                 return Box::pin(RecoverOptions::default().run_actions(cx)).await;
+            }
+            if let Self::ReplaceNode(options) = self
+                && let Some(found) = ControlPlaneMove::find(options, &cx.site)
+            {
+                return Box::pin(found.execute_move(cx)).await;
             }
             self.execute(cx).await
         };

@@ -1,6 +1,7 @@
 //! The facts about the machines of a cluster that is being created.
 
 use super::{ClusterHost, PlanResult};
+use kopsrun_cluster::ReleaseVersion;
 use kopsrun_facts::creation::CreationState;
 use kopsrun_facts::kubelet;
 use kopsrun_facts::name_resolution::{self, PodResolver};
@@ -21,6 +22,14 @@ impl<'a> ClusterHost<'a> {
             kubelet::list_authority_keys(remote).await
         })
         .map(Vec::as_slice)
+    }
+
+    /// Returns the version of the installed kubelet. Unlike that of its node, it needs no API server.
+    pub fn kubelet_version(self) -> PlanResult<ReleaseVersion> {
+        self.observe(&["kubelet_version"], async |remote| {
+            kubelet::read_version(remote).await
+        })
+        .copied()
     }
 
     /// Returns true if the machine has an nginx configuration that is not that of a local load

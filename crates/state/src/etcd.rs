@@ -7,6 +7,7 @@ use kopsrun_cluster::{ClusterView, EtcdCluster};
 use kopsrun_facts::etcd::corruption::{self, DataAgreement};
 use kopsrun_facts::etcd::detect_quorum::{self, MemberCensus};
 use kopsrun_facts::etcd::status::{self, EtcdAccess, EtcdStatus};
+use kopsrun_facts::etcd::stored_control_plane::StoredControlPlane;
 use kopsrun_facts::etcd::{connect_all, events};
 use kopsrun_journal::LockHolder;
 use kopsrun_step_engine::{OperationError, pause};
@@ -168,6 +169,13 @@ impl ClusterState {
             let mut census = Box::pin(detect_quorum::majority(&reader.site, &remotes)).await?;
             hide_health_reasons(&mut census.members);
             Ok(census)
+        })
+    }
+
+    /// Returns what the data in etcd says about the control plane. Its settings may have secrets.
+    pub fn stored_control_plane(&self) -> PlanResult<&StoredControlPlane> {
+        self.observe_secret(&["stored_control_plane"], async |reader| {
+            StoredControlPlane::read(reader.etcd().await?).await
         })
     }
 

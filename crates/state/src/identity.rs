@@ -2,8 +2,10 @@
 
 use super::{ClusterState, PlanOutcome, PlanResult, collect_all};
 use kopsrun_backup::{ClusterFingerprint, KnownCluster};
+use kopsrun_cluster::etcd::kube_object;
 use kopsrun_facts::cluster_identity;
 use kopsrun_journal::RunSummary;
+use kopsrun_step_engine::OperationError;
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::groups;
 use kopsrun_step_engine::run_identity::RunIdentity;
@@ -41,6 +43,19 @@ impl ClusterState {
         let disks = self.disk_fingerprints(site)?;
         self.observe(&["last_seen_cluster"], async move |reader| {
             cluster_identity::last_seen(&reader.site, &disks)
+        })
+        .map(Option::as_ref)
+    }
+
+    /// Returns the UID of the namespace kube-system in the running etcd, or `None` if etcd has no
+    /// such namespace. Fails if the namespace is encrypted.
+    pub fn kube_system_uid(&self) -> PlanResult<Option<&String>> {
+        self.observe(&["kube_system_uid"], async |reader| {
+            let Some(value) = reader.etcd().await?.get(kube_object::KUBE_SYSTEM).await? else {
+                return Ok(None);
+            };
+            let uid = kube_object::uid(&value).map(Some);
+            uid.ok_or_else(|| OperationError::new("the UID of kube-system can't be read"))
         })
         .map(Option::as_ref)
     }

@@ -9,6 +9,8 @@ cluster_admin_server: ""
 cluster_is_control_plane: false
 # etcd has the data of a backup set.
 cluster_is_restored: false
+# etcd runs already, as a service or on other hosts.
+cluster_keeps_etcd: false
 # A stage that is done, and what is noted with it.
 cluster_stage: ""
 cluster_stage_note: ""

@@ -8,23 +8,30 @@
       take_lock
       ! has_mark || exit 0
       trace=$(list_traces | head -n 1)
+      [ -z "$keeps_etcd" ] || trace=$(list_node_traces | head -n 1)
       [ -z "$trace" ] || { echo "the machine is no longer empty: it has $trace" >&2; exit 1; }
       find $dir -type f ! -name lock -delete
       record_stage mark "$mark"
   environment:
     mark: "{{ cluster_mark | string }}"
+    keeps_etcd: "{{ 'yes' if cluster_keeps_etcd else '' }}"
   tags: mark
 
 # Only once: the checks fail on a machine where kubeadm has begun.
+# A restore of etcd has brought the certificates of the old API server too. kubeadm would keep them, with their old names and dates.
 - name: Run kubeadm's preflight checks
   shell:
     cmd: |
       {{ lookup('file', 'functions.sh') }}
       begin
+      if [ -n "$keeps_etcd" ] && [ ! -e $dir/checked ]; then
+        for name in apiserver apiserver-kubelet-client front-proxy-client; do rm -f $kube/pki/$name.crt $kube/pki/$name.key; done
+      fi
       [ -e $dir/checked ] || run_kubeadm init phase preflight --config $dir/preflight.yaml
       record_stage checked ''
   environment:
     mark: "{{ cluster_mark | string }}"
+    keeps_etcd: "{{ 'yes' if cluster_keeps_etcd else '' }}"
   tags: preflight
 
 - name: Restore the snapshot

@@ -10,7 +10,7 @@ use std::process::Command;
 
 impl ClusterCheck<'_> {
     pub(super) fn etcd(&self) -> Vec<String> {
-        let first = &self.control_planes[0];
+        let first = &self.members[0];
         let ask = |words: &[&str]| -> Value {
             let text = self.lab.etcdctl(first, &[words, &["-w", "json"]].concat());
             serde_json::from_str(&text).expect("JSON")
@@ -28,7 +28,7 @@ impl ClusterCheck<'_> {
             })
             .collect();
         let wanted = self
-            .control_planes
+            .members
             .iter()
             .map(|host| format!("https://{}:2380", self.address(host)));
         let wanted: BTreeSet<String> = wanted.collect();

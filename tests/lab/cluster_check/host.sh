@@ -1,4 +1,5 @@
 # Prints what is wrong with this host, a line each. `plane` isn't empty on a control-plane node; `planes` has the addresses of all.
+# `etcd` is that word on the host of a member, and otherwise empty.
 # Else each openssl reads the 140 public CAs of the machine first.
 export SSL_CERT_FILE=/dev/null
 starts() { case $(systemctl is-enabled "$1" 2>/dev/null) in enabled) return;; esac
@@ -9,7 +10,7 @@ shows() { [ -e "$2" ] || return 0
   openssl verify -CAfile "$3" "$2" >/dev/null 2>&1 || echo "$2 isn't good with $3"; }
 for part in containerd kubelet; do starts $part; systemctl is-active -q $part || echo "$part doesn't run"; done
 if [ "$plane" ]; then
-  for part in etcd kube-apiserver kube-controller-manager kube-scheduler; do
+  for part in $etcd kube-apiserver kube-controller-manager kube-scheduler; do
     starts $part; pgrep -x "$(printf %.15s $part)" >/dev/null || echo "$part doesn't run"; done
   [ "$(curl -sk --max-time 5 https://127.0.0.1:6443/readyz)" = ok ] || echo "its API server isn't ready"
   shows 6443 /etc/kubernetes/ssl/apiserver.crt /etc/kubernetes/ssl/ca.crt

@@ -21,6 +21,8 @@ pub const STORED_LEARNER: &str = "the stored member list has it as a learner";
 pub struct ClusterCheck<'a> {
     lab: &'a TestLab,
     control_planes: Vec<String>,
+    /// The hosts of the etcd members.
+    members: Vec<String>,
     nodes: Vec<String>,
     /// Findings that this scenario is known to have.
     known: Vec<&'static str>,
@@ -41,6 +43,7 @@ impl<'a> ClusterCheck<'a> {
         Self {
             lab,
             control_planes: owned(control_planes),
+            members: owned(control_planes),
             nodes: owned(nodes),
             known: Vec::new(),
             pod_seconds: 30,
@@ -51,6 +54,12 @@ impl<'a> ClusterCheck<'a> {
     /// For an etcd without Kubernetes.
     pub fn of_etcd(lab: &'a TestLab, members: &[&str]) -> Self {
         Self::of(lab, members, &[])
+    }
+
+    /// For an etcd that is not on the control-plane nodes.
+    pub fn with_members(mut self, members: &[&str]) -> Self {
+        self.members = members.iter().map(|&name| name.to_owned()).collect();
+        self
     }
 
     /// For nodes that use a second interface.
@@ -164,8 +173,10 @@ impl<'a> ClusterCheck<'a> {
             .collect();
         let is_control_plane = self.control_planes.iter().any(|plane| plane == host);
         let plane = if is_control_plane { "yes" } else { "" };
+        let is_member = self.members.iter().any(|member| member == host);
+        let etcd = if is_member { "etcd" } else { "" };
         let script = format!(
-            "plane={plane}; planes='{}'\n{HOST}",
+            "etcd={etcd}; plane={plane}; planes='{}'\n{HOST}",
             control_planes.join(" ")
         );
         let said = self.lab.sh(host, &script);

@@ -2,6 +2,10 @@
 //! Also the loss of the only control-plane machine of a kubeadm cluster.
 #![allow(clippy::print_stderr, reason = "people read the time")]
 
+mod changed_nodes;
+
+mod external_etcd;
+
 use crate::cluster_check::ClusterCheck;
 use crate::machines::TestLab;
 use crate::machines::kubernetes::{KubeCluster, NODES, OLD, ObjectWriter, PLANES};
@@ -189,7 +193,13 @@ struct SmallCluster {
 impl SmallCluster {
     /// `endpoint` is the address at which the API server comes back.
     fn start(name: &str, endpoint: &str) -> Self {
-        let lab = TestLab::with(name, &format!("packages-{OLD}"), &["node1", "node4"]);
+        Self::start_changed(name, endpoint, |_| {})
+    }
+
+    /// `change` runs before the pod starts and the backup set is taken.
+    fn start_changed(name: &str, endpoint: &str, change: impl FnOnce(&mut TestLab)) -> Self {
+        let mut lab = TestLab::with(name, &format!("packages-{OLD}"), &["node1", "node4"]);
+        change(&mut lab);
         let file = lab.write("web.yml", WEB_SERVER);
         let file = file.to_str().expect("a path");
         lab.patiently(&["kubectl", "apply", "--validate=false", "-f", file]);
@@ -216,8 +226,14 @@ impl SmallCluster {
 
     /// `empty_since` is the time of [`Self::read_clock`] at which the machine `control_plane` was empty.
     fn assert_recovered(&self, control_plane: &str, empty_since: &str) {
+        self.assert_recovered_with(control_plane, control_plane, empty_since);
+    }
+
+    /// `member` is the host of etcd.
+    fn assert_recovered_with(&self, control_plane: &str, member: &str, empty_since: &str) {
         let lab = &self.lab;
         ClusterCheck::of(lab, &[control_plane], &[control_plane, "node4"])
+            .with_members(&[member])
             .assert_healthy("the loss of the control plane");
         assert_eq!(describe_container(lab), self.container);
 
@@ -275,4 +291,38 @@ fn the_only_control_plane_machine_comes_back_at_a_new_address() {
     eprintln!("{ran}");
     ran.says(0, &["was interrupted", "nothing is left to recover"]);
     cluster.assert_recovered("node2", &empty_since);
+}
+
+/// The kubelet starts etcd again, and the API server fills it. `recover` is killed while the empty
+/// cluster's data is still in place.
+#[test]
+#[ignore = "make test-full"]
+fn the_only_member_starts_again_without_its_data() {
+    let cluster = SmallCluster::start("emptied", "10.99.0.11");
+    let lab = &cluster.lab;
+    let path = "-o=jsonpath={.items[*].metadata.uid}";
+    let objects = ["pod/web", "node/node1", "node/node4"];
+    let list_uids = || lab.patiently(&[&["kubectl", "get", path], &objects[..]].concat());
+    let before = list_uids();
+
+    lab.sh(
+        "node1",
+        "pkill -KILL -x kube-apiserver; pkill -KILL -x etcd; rm -rf /var/lib/etcd/member",
+    );
+    let ready = "https://127.0.0.1:6443/readyz";
+    lab.patiently(&["sh", "node1", "curl", "-skf", "-m", "3", ready]);
+
+    let planned = lab.kopsrun(&["recover", "--plan"]);
+    planned.says(0, &["has started empty", "--rollback", "LOST: everything"]);
+    for text in ["undone:", "a working cluster", "delete the nodes"] {
+        assert!(!planned.text().contains(text), "{planned}");
+    }
+
+    let recover = ["recover", "--yes"];
+    lab.kill_after(&recover, "stop");
+    let ran = lab.kopsrun(&recover);
+    eprintln!("{ran}");
+    ran.says(0, &["was interrupted", "nothing is left to recover"]);
+    assert_eq!(list_uids(), before);
+    ClusterCheck::of(lab, &["node1"], &["node1", "node4"]).assert_healthy("an empty start");
 }

@@ -230,6 +230,7 @@ impl ApplyContext {
                 hooks: rolling.hooks,
                 backup_age: rolling.backup_age,
                 ready_timeout: rolling.ready_timeout,
+                replacement: None,
             }),
             DifferenceKind::Remove => {
                 let host = facts.surplus_host(action.hosts.first()?)?;

@@ -78,11 +78,21 @@ impl RecordedCluster {
                 "its kubeadm configuration is not v1beta4, as that of Kubernetes 1.31 and newer is",
             );
         }
-        if !self.configuration["etcd"]["external"].is_null() {
-            return Some("its etcd is external");
-        }
         dir.is_some_and(|dir| dir.trim_end_matches('/') != KUBEADM_PKI)
             .then_some(concat!("its certificates are not in ", KUBEADM_PKI))
+    }
+
+    /// Returns true if kubeadm did not run etcd. A rebuild then uses the etcd that is there.
+    pub(super) fn has_external_etcd(&self) -> bool {
+        !self.configuration["etcd"]["external"].is_null()
+    }
+
+    /// Returns the paths of the CA, the certificate and the key for an external etcd.
+    pub(super) fn list_etcd_files(&self) -> Vec<&str> {
+        let external = &self.configuration["etcd"]["external"];
+        let paths = ["caFile", "certFile", "keyFile"].map(|key| external[key].as_str());
+        let paths = paths.into_iter().flatten();
+        paths.filter(|path| !path.is_empty()).collect()
     }
 
     /// Returns kubeadm's `controlPlaneEndpoint`, or `None` if it is not set.
@@ -311,6 +321,9 @@ fn adopt_manifest(cluster: &mut Json, old: &RecordedCluster) {
 /// example.
 fn protect_from_overrides(overrides: &mut Json, cluster: &Json) {
     remove_key(overrides, "networking");
+    if !cluster["etcd"]["external"].is_null() {
+        remove_key(overrides, "etcd");
+    }
     if let Some(etcd) = overrides.pointer_mut("/etcd/local") {
         remove_key(etcd, "dataDir");
     }

@@ -140,9 +140,13 @@ fn an_endpoint_follows_its_machine_and_a_name_stays() {
 }
 
 #[test]
-fn external_etcd_is_refused() {
+fn external_etcd_stays_and_the_layout_of_kubespray_is_refused() {
     let mut old = recorded_cluster();
-    assert_eq!(old.unsupported_layout(), None);
     old.configuration["etcd"] = json!({ "external": {} });
+    assert_eq!(old.unsupported_layout(), None);
+    let variables = json!({ "kubeadm_cluster_configuration": { "etcd": { "local": {} } } });
+    assert!(configure(&variables, &old).spec.cluster_overrides["etcd"].is_null());
+
+    old.configuration["certificatesDir"] = json!("/etc/kubernetes/ssl");
     assert!(old.unsupported_layout().is_some());
 }

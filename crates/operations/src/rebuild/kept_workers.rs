@@ -141,6 +141,7 @@ impl KeptWorkers {
     pub(super) fn list_notes(
         &self,
         endpoint: &ApiEndpoint,
+        keeps_etcd: bool,
         state: &ClusterState,
     ) -> PlanResult<Vec<String>> {
         let mut notes = Vec::new();
@@ -149,6 +150,8 @@ impl KeptWorkers {
                 "living workers are kept, and nothing is reset there: {}",
                 list_some(self.living.iter().map(|route| &route.host))
             ));
+        }
+        if !self.living.is_empty() && !keeps_etcd {
             notes.push(
                 "their pods keep running, but Kubernetes stops or replaces those that are newer than the backup set"
                     .to_owned(),

@@ -2,11 +2,13 @@
 //!
 //! A rebuild is a cluster creation with a seed: kubeadm finds the old CAs and keys, and an etcd
 //! with the old data. References to the old machines in that data are corrected before any other
-//! machine joins.
+//! machine joins. An external etcd must run already, and keeps its data.
 
 mod configuration;
 mod differences;
+mod external_etcd;
 mod kept_workers;
+mod newer_versions;
 mod old_cluster;
 mod seed_files;
 mod set_contents;
@@ -28,6 +30,7 @@ use kopsrun_step_engine::{OperationError, OperationPlan, PlanPart, RunContext, S
 use kopsrun_steps::create::{self, ClusterPresence, ClusterSeed};
 use kopsrun_steps::readiness::ReadyTimeout;
 use kopsrun_steps::set_changes::{LatestEtcdData, compare_set};
+use newer_versions::compare_versions;
 use serde::{Deserialize, Serialize};
 use set_contents::SetContents;
 use std::sync::{Arc, OnceLock};
@@ -64,14 +67,19 @@ impl Operation for RebuildOptions {
         COMMAND
     }
 
-    /// Takes no cluster lock, because there is no etcd yet.
+    /// Takes no cluster lock, because there may be no etcd yet.
     async fn prepare(&self, _: &RunContext) -> Result<(), OperationStop> {
         Ok(())
     }
 
     fn decide(&self, cx: &RunContext, state: &ClusterState) -> PlanResult<Self::Facts> {
         let mut declared = ClusterSpec::read(&cx.site)?;
-        let contents = SetContents::decide(&self.set, &declared.control_plane_hosts, state)?;
+        let mut contents = SetContents::decide(&self.set, &declared.control_plane_hosts, state)?;
+        let keeps_etcd = contents.cluster.has_external_etcd();
+        if keeps_etcd {
+            external_etcd::adopt_live_data(&cx.site, &mut contents, state)?;
+        }
+
         let (presence, kept) = find_survivors(&cx.site, &contents, state)?;
         let init_host = create::choose_init_host(&declared, &presence);
         declared.endpoint =
@@ -89,18 +97,19 @@ impl Operation for RebuildOptions {
             state,
         );
         let repository = kept.suggest_repository(&cx.site, state);
+        let version = contents.cluster.version;
+        let versions = compare_versions(&contents.set.manifest, version, &kept, state);
         PlanChecks::default()
             .and(&silence)
+            .and(&versions)
             .and(&seed_files::require_named_files(&spec, &contents, state))
             .finish()?;
 
         let files = seed_files::select_files(&contents);
-        // The new machines have the set's own files, so they show nothing about the old cluster.
-        let changes = compare_set(&cx.site, state.backup_set(&self.set)?, &[], None, state)?;
         let notes = [
-            changes.describe_changes(&LatestEtcdData::default(), state)?,
-            describe_loss(&contents.set, &spec, state)?,
-            kept.list_notes(&spec.endpoint, state)?,
+            compare_with_set(&cx.site, &contents, &spec, state)?,
+            versions?,
+            kept.list_notes(&spec.endpoint, keeps_etcd, state)?,
             configuration.notes,
             contents.notes.clone(),
             seed_files::describe_outside(&files),
@@ -108,6 +117,11 @@ impl Operation for RebuildOptions {
 
         let rebuild_context = Arc::new(RebuildContext {
             cx: cx.clone(),
+            init_machine: state
+                .host(&init_host)
+                .creation_state()?
+                .machine_id()
+                .to_owned(),
             init_host,
             kept,
             ready_workers: OnceLock::new(),
@@ -125,6 +139,7 @@ impl Operation for RebuildOptions {
             proxy_configuration: rebuild_context.contents.cluster.proxy.clone(),
             files,
             kept_workers: rebuild_context.kept.list_hosts(),
+            keeps_etcd,
         };
 
         let timeout = ReadyTimeout::default();
@@ -137,10 +152,6 @@ impl Operation for RebuildOptions {
                     why
                 }
             })?;
-        let source_node = &rebuild_context.contents.source_node;
-        if let Some(archive) = changes.set.manifest.node(source_node) {
-            changes.check_keys(archive)?;
-        }
 
         Ok(RebuildFindings {
             context: rebuild_context,
@@ -155,8 +166,13 @@ impl Operation for RebuildOptions {
             after_init: steps::after_init(&facts.context),
             after_joins: steps::after_joins(&facts.context),
         })?;
+        let what = if facts.context.keeps_etcd() {
+            "control plane"
+        } else {
+            "cluster"
+        };
         Ok(OperationPlan::new(
-            format!("Rebuild the cluster from {}", self.set),
+            format!("Rebuild the {what} from {}", self.set),
             PlanPart::from_notes(facts.notes.clone()).followed_by(creation),
         ))
     }
@@ -168,14 +184,23 @@ impl Operation for RebuildOptions {
         ended: StepsEnd,
     ) -> Result<OperationReport, OperationStop> {
         let rebuild = &facts.context;
+        let result = if rebuild.keeps_etcd() {
+            "the control plane is back, with the data that etcd had".to_owned()
+        } else {
+            let taken = format_time(rebuild.contents.set.manifest.taken);
+            format!("the cluster is back as it was at {taken}")
+        };
         let done = OperationReport::done(format!(
-            "the cluster is back as it was at {}: {}, {}",
-            format_time(rebuild.contents.set.manifest.taken),
+            "{result}: {}, {}",
             describe_nodes(rebuild),
             rebuild.workloads.get().map_or("", String::as_str)
         ))
         .hints(advise_on_workers(rebuild))
-        .hint("restore the contents of volumes from their own backups")
+        .hint(if rebuild.keeps_etcd() {
+            "if the lost machines had volumes, restore them from their own backups"
+        } else {
+            "restore the contents of volumes from their own backups"
+        })
         .hint(suggest_command(
             "back up the new machines",
             "kopsrun backup create",
@@ -184,10 +209,53 @@ impl Operation for RebuildOptions {
     }
 }
 
-/// Refuses if the cluster of the backup set `set` can't be rebuilt, for example because its etcd is
-/// external. It asks no machine.
-pub(crate) fn check_layout(site: &ClusterSite, set: &str, state: &ClusterState) -> PlanResult<()> {
-    SetContents::decide(set, &groups::control_plane_hosts(site), state).map(drop)
+/// Refuses if the cluster of the backup set `set` can't be rebuilt, for example because kubespray
+/// made it. `keeps_etcd` is true if the caller expects an external etcd. It asks no machine.
+pub(crate) fn check_layout(
+    site: &ClusterSite,
+    set: &str,
+    keeps_etcd: bool,
+    state: &ClusterState,
+) -> PlanResult<()> {
+    let contents = SetContents::decide(set, &groups::control_plane_hosts(site), state)?;
+    if contents.cluster.has_external_etcd() == keeps_etcd {
+        return Ok(());
+    }
+    let why = format!(
+        "the ConfigMap kubeadm-config and the manifests in {set} disagree on where etcd runs"
+    );
+    Err(OperationError::new(why).into())
+}
+
+/// Returns the notes with which the plan begins. Refuses if a CA or a key was replaced since the set.
+fn compare_with_set(
+    site: &ClusterSite,
+    contents: &SetContents,
+    spec: &ClusterSpec,
+    state: &ClusterState,
+) -> PlanResult<Vec<String>> {
+    let set = &contents.set;
+    let keeps_etcd = contents.cluster.has_external_etcd();
+    // The new machines have the set's own files, so only an etcd that is kept shows the old cluster.
+    let mut members = Vec::new();
+    if keeps_etcd {
+        members = state.split_reachable(groups::etcd_hosts(site))?.0;
+    }
+
+    // The API server's certificate for etcd is useless if the members have another CA now.
+    let changes = compare_set(site, set, &members, None, state)?;
+    for host in members.iter().chain([&contents.source_node]) {
+        if let Some(archive) = set.manifest.node(host) {
+            changes.check_keys(archive)?;
+        }
+    }
+    if keeps_etcd {
+        return Ok(external_etcd::describe_sources(&set.manifest));
+    }
+
+    let mut notes = changes.describe_changes(&LatestEtcdData::default(), state)?;
+    notes.extend(describe_loss(set, spec, state)?);
+    Ok(notes)
 }
 
 /// Returns the state of the new machines, and the workers that are kept. Refuses if a control-plane
@@ -197,13 +265,15 @@ fn find_survivors(
     contents: &SetContents,
     state: &ClusterState,
 ) -> PlanResult<(ClusterPresence, KeptWorkers)> {
-    let of_servers = create::find_cluster_without(site, &groups::plain_workers(site), state)?;
+    let keeps_etcd = contents.cluster.has_external_etcd();
+    let workers = groups::plain_workers(site);
+    let of_servers = create::find_cluster_without(site, &workers, keeps_etcd, state)?;
     if let ClusterPresence::Exists { evidence } = &of_servers {
         return Err(refuse_existing_cluster(evidence).into());
     }
 
     let kept = KeptWorkers::find_workers(site, contents, state)?;
-    let presence = create::find_cluster_without(site, &kept.list_hosts(), state)?;
+    let presence = create::find_cluster_without(site, &kept.list_hosts(), keeps_etcd, state)?;
     Ok((presence, kept))
 }
 

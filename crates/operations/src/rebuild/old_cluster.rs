@@ -102,12 +102,13 @@ fn list_ports(
         .command
         .flag("secure-port")
         .and_then(|port| port.parse().ok());
-    let ports = [api_port.unwrap_or(PORT), ETCD_PORT];
-    let mut all: BTreeSet<_> = old
-        .addresses
-        .iter()
-        .flat_map(|address| ports.map(|port| (address.clone(), port)))
-        .collect();
+    let mut all = BTreeSet::new();
+    for address in &old.addresses {
+        all.insert((address.clone(), api_port.unwrap_or(PORT)));
+        if !old.has_external_etcd() {
+            all.insert((address.clone(), ETCD_PORT));
+        }
+    }
 
     match presence {
         ClusterPresence::Absent => {

@@ -10,6 +10,7 @@ use kopsrun_backup::fingerprint::{history_path, parse_history};
 use kopsrun_backup::manifest::{NodeArchive, SetManifest};
 use kopsrun_cluster::etcd::etcd_settings::MANIFESTS_ASIDE;
 use kopsrun_cluster::machine::layout::{KUBE_DIR, KUBEADM_PKI, MANIFESTS};
+use kopsrun_facts::backup_catalog::uses_external_etcd;
 use kopsrun_facts::certs::credential_file::PemBlock;
 use kopsrun_facts::spec::ClusterSpec;
 use kopsrun_safe_types::foreign::HostPath;
@@ -58,7 +59,9 @@ fn is_shared(path: &str, cluster: &RecordedCluster) -> bool {
         let dir = mount["hostPath"].as_str();
         dir.is_some_and(|dir| relative_path(path, dir).is_some())
     });
-    (is_mounted || relative_path(path, KUBEADM_PKI).is_some()) && !belongs_to_machine(path)
+    let is_needed = is_mounted || relative_path(path, KUBEADM_PKI).is_some();
+    // kubeadm issues no client certificate for an external etcd.
+    is_needed && !belongs_to_machine(path) || cluster.list_etcd_files().contains(&path)
 }
 
 /// Returns a CA file without the other CAs that its rotation history lists. A set taken during a
@@ -123,9 +126,17 @@ fn output_files(cluster: &RecordedCluster) -> Vec<HostPath> {
         .collect()
 }
 
+/// Returns the paths of those [`KEYS`] that the node's control plane needs.
+fn list_keys(node: &NodeArchive) -> Vec<String> {
+    let is_stacked = !uses_external_etcd(node);
+    let names = KEYS.split(' ');
+    let names = names.filter(|name| is_stacked || !name.starts_with("etcd/"));
+    names.map(|name| format!("{KUBEADM_PKI}/{name}")).collect()
+}
+
 /// Returns the path of the first file of [`KEYS`] that the archive lacks, or `None` if it has all.
 pub(super) fn missing_key(node: &NodeArchive) -> Option<String> {
-    let mut paths = KEYS.split(' ').map(|name| format!("{KUBEADM_PKI}/{name}"));
+    let mut paths = list_keys(node).into_iter();
     paths.find(|path| node.file(path).is_none_or(|file| file.sha256.is_empty()))
 }
 
@@ -141,7 +152,7 @@ pub(super) fn require_same_keys(
         Some(certified.unwrap_or(&file.sha256).clone())
     };
 
-    for path in KEYS.split(' ').map(|name| format!("{KUBEADM_PKI}/{name}")) {
+    for path in list_keys(&source) {
         let ours = key(&source, &path);
         let mut others = control_plane_hosts
             .iter()

@@ -125,7 +125,7 @@ fn describe_cluster(
 fn refuse_layout(set: &BackupSet, why: &str) -> OperationError {
     let name = &set.manifest.set;
     OperationError::new(format!(
-        "a rebuild needs a kubeadm cluster with stacked etcd, and {name} is not from one: {why}"
+        "a rebuild needs a cluster in kubeadm's layout, and {name} is not from one: {why}"
     ))
     .hint(
         suggest_command("get the old CAs and keys", "kopsrun backup fetch")
@@ -196,7 +196,7 @@ mod tests {
 
         let unit = make_backup_set(&["node1"], &["/etc/systemd/system/kube-apiserver.service"]);
         let why = choose_source(&unit, &[]).expect_err("a unit");
-        let expected = "needs a kubeadm cluster with stacked etcd, and cluster-1 is not from one: no control-plane node";
+        let expected = "needs a cluster in kubeadm's layout, and cluster-1 is not from one: no control-plane node";
         assert!(why.message.contains(expected), "{why}");
     }
 

@@ -143,7 +143,9 @@ impl RecoverOptions {
             // never for one that appears after an action.
             let replaces_data = matches!(
                 action,
-                RecoveryAction::Restore(_) | RecoveryAction::FromSurvivor(_)
+                RecoveryAction::Restore(_)
+                    | RecoveryAction::RestoreOverEmptied(_)
+                    | RecoveryAction::FromSurvivor(_)
             );
             let is_rebuild = matches!(action, RecoveryAction::Rebuild(_));
             if done.actions.contains(&action) || (replaces_data || is_rebuild) && has_begun {
@@ -198,10 +200,18 @@ impl RecoverOptions {
                 self.require_no_new_writes(cx, &set).await?;
                 self.recover_etcd_options(None).restore_options(set).into()
             }
-            RecoveryAction::Rebuild(set) => OperationRequest::from(RebuildOptions {
-                set,
-                ..RebuildOptions::default()
-            }),
+            // The log of an emptied member grows all the time, so it must not stop a resumed run.
+            RecoveryAction::RestoreOverEmptied(set) => {
+                let mut options = self.recover_etcd_options(None).restore_options(set);
+                options.overrides.rollback = true;
+                options.into()
+            }
+            RecoveryAction::Rebuild(set) | RecoveryAction::RebuildBesideEtcd(set) => {
+                OperationRequest::from(RebuildOptions {
+                    set,
+                    ..RebuildOptions::default()
+                })
+            }
             RecoveryAction::Reclaim => MemberChange::Reclaim {}.into(),
             RecoveryAction::RemoveCorrupt { ids, .. } => MemberChange::RemoveCorrupt(ids).into(),
             RecoveryAction::RemoveMember(id) => MemberChange::Remove(id).into(),

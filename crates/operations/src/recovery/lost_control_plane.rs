@@ -1,14 +1,16 @@
 //! Plans a recovery when all control-plane machines are empty: a rebuild where the layout allows
 //! one, and advice where it doesn't.
 
-use super::DisasterFacts;
+use super::{DisasterFacts, RecoveryAction, describe_unreached};
 use crate::rebuild;
 use crate::replace_node::ReplaceOptions;
 use kopsrun_cluster::machine::ComponentKind;
 use kopsrun_facts::backup_catalog::ListedSet;
 use kopsrun_facts::creation::CreationState;
+use kopsrun_facts::etcd::separate_control_planes;
 use kopsrun_journal::EventSink;
 use kopsrun_state::{ClusterHost, ClusterState, PlanOutcome, PlanResult, StateReader, collect_all};
+use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::hint::{OperatorHint, suggest_command};
 use kopsrun_step_engine::report::OperationStop;
 use kopsrun_step_engine::{OperationError, RunContext, groups};
@@ -35,6 +37,30 @@ pub(super) fn find_interrupted_rebuild(
     let machines = hosts.iter();
     let machines = collect_all(machines.map(|host| state.host(host).creation_state().attempt()))?;
     Ok(machines.into_iter().flatten().find_map(find_begun_set))
+}
+
+/// Returns the action that finishes an interrupted rebuild. Returns `None` if there is no such
+/// rebuild, or if its external etcd has no quorum. `members` are the reachable etcd hosts.
+pub(super) fn choose_resumption(
+    site: &ClusterSite,
+    members: &[String],
+    state: &ClusterState,
+) -> PlanResult<Option<RecoveryAction>> {
+    let mut hosts = separate_control_planes::list(site);
+    hosts.extend_from_slice(members);
+    let Some(set) = find_interrupted_rebuild(&hosts, state)? else {
+        return Ok(None);
+    };
+
+    let machines = hosts.iter();
+    let machines = collect_all(machines.map(|host| state.host(host).creation_state().attempt()))?;
+    let machines = machines.into_iter().flatten();
+    let mut marks = machines.filter_map(CreationState::mark);
+    if !marks.any(|mark| mark.keeps_etcd) {
+        return Ok(Some(RecoveryAction::Rebuild(set)));
+    }
+    let has_quorum = state.etcd_census(members)?.quorum.is_some();
+    Ok(has_quorum.then_some(RecoveryAction::RebuildBesideEtcd(set)))
 }
 
 /// Returns true if `replace-node` was typed for the only control-plane node, and its machine is
@@ -105,7 +131,8 @@ impl DisasterFacts<'_> {
 
         // This check downloads and decrypts the set, so a report does without it.
         if !self.state.is_for_report()
-            && let Err(why) = rebuild::check_layout(self.site, &set.name, self.state).attempt()?
+            && let Err(why) =
+                rebuild::check_layout(self.site, &set.name, false, self.state).attempt()?
         {
             let warning = format!("the control plane can't be rebuilt: {}", why.message);
             self.state.warn(None, warning);
@@ -124,16 +151,87 @@ impl DisasterFacts<'_> {
         Ok(Some(set.name.clone()))
     }
 
+    /// Returns the backup set whose files rebuild the control plane beside an external etcd. Returns
+    /// `None` if a machine has something of a node, or if no set allows a rebuild.
+    pub(super) fn choose_external_rebuild(
+        &self,
+        notes: &mut Vec<String>,
+    ) -> PlanResult<Option<String>> {
+        let hosts = groups::control_plane_hosts(self.site);
+        let (hosts, unreachable) = self.state.split_reachable(hosts)?;
+        if hosts.is_empty() || !self.have_only_etcd(&hosts)? {
+            return Ok(None);
+        }
+
+        let cluster = match self.known {
+            None => self.state.expected_cluster().attempt()?.unwrap_or_default(),
+            known => known,
+        };
+        if cluster.is_none_or(|cluster| cluster.fingerprint.kube_system_uid.is_none()) {
+            return Ok(None);
+        }
+        // A drill would prove only the snapshot, so the newest files are the best.
+        let sets = self.state.all_sets()?.list_sets_of(cluster);
+        let Some(set) = sets.into_iter().rfind(|set| set.has_external_etcd) else {
+            return Ok(None);
+        };
+
+        // The check of the layout downloads and decrypts the set, so a report does without it.
+        let mut obstacle = None;
+        if !unreachable.is_empty() {
+            let names: Vec<_> = unreachable.iter().map(|(host, _)| host.as_str()).collect();
+            obstacle = Some(refuse_missing_machines(&names.join(", ")));
+        } else if !self.state.is_for_report() {
+            let layout = rebuild::check_layout(self.site, &set.name, true, self.state);
+            obstacle = layout.attempt()?.err();
+        }
+        // This is no refusal, because etcd may still need repair.
+        if let Some(why) = obstacle {
+            let warning = format!("the control plane can't be rebuilt: {}", why.message);
+            self.state.warn(None, warning);
+            return Ok(None);
+        }
+
+        notes.push(format!(
+            "no control-plane machine has Kubernetes: {}",
+            hosts.join(", ")
+        ));
+        Ok(Some(set.name.clone()))
+    }
+
+    /// Returns true if none of the `hosts` has an API server, or another trace of a node.
+    fn have_only_etcd(&self, hosts: &[String]) -> PlanResult<bool> {
+        let models = hosts.iter();
+        let models = collect_all(models.map(|host| self.state.host(host).machine().attempt()))?;
+        let lack_api_server = models.into_iter().all(|model| {
+            model.is_ok_and(|model| model.component(ComponentKind::ApiServer).is_none())
+        });
+        if !lack_api_server {
+            return Ok(false);
+        }
+
+        let are_empty = collect_all(hosts.iter().map(|host| {
+            let Ok(mut machine) = self.state.host(host).creation_state().cloned().attempt()? else {
+                return Ok(false);
+            };
+            if groups::is_member(self.site, host) {
+                machine = machine.hide_etcd_traces();
+            }
+            Ok(machine.traces.is_empty())
+        }))?;
+        Ok(!are_empty.contains(&false))
+    }
+
     /// Returns the operator's tasks if etcd has the data of Kubernetes, but no control-plane host
     /// has an API server. Otherwise the list is empty.
     pub(super) fn describe_missing_control_plane(&self) -> PlanResult<Vec<OperatorHint>> {
         let hosts = groups::control_plane_hosts(self.site);
-        let (hosts, _) = self.state.split_reachable(hosts)?;
+        let (hosts, unreachable) = self.state.split_reachable(hosts)?;
         let machines = collect_all(hosts.iter().map(|host| self.state.host(host).machine()))?;
         let has_api_server = machines
             .iter()
             .any(|machine| machine.component(ComponentKind::ApiServer).is_some());
-        if hosts.is_empty() || has_api_server {
+        if has_api_server || hosts.is_empty() && unreachable.is_empty() {
             return Ok(Vec::new());
         }
 
@@ -141,16 +239,26 @@ impl DisasterFacts<'_> {
         if cluster.is_none_or(|cluster| cluster.fingerprint.kube_system_uid.is_none()) {
             return Ok(Vec::new());
         }
-        let sets = self.state.controller_sets()?.list_sets_of(cluster);
-        Ok(advise_installation(&hosts.join(", "), &sets))
+
+        // The unreachable etcd hosts are listed already.
+        let unreached = unreachable.iter().map(|(host, _)| host);
+        let unreached = unreached.filter(|host| !groups::is_member(self.site, host));
+        let mut hints: Vec<_> = unreached.map(|host| describe_unreached(host)).collect();
+        if !hosts.is_empty() {
+            let sets = self.state.controller_sets()?.list_sets_of(cluster);
+            hints.extend(advise_installation(&hosts.join(", "), &sets));
+        }
+        Ok(hints)
     }
 }
 
 /// Chooses among `sets`, the oldest first: the newest verified one that has a control plane, or else
 /// the newest unverified one. A drill is no way out here, because no host has an etcd for it.
 fn choose_set<'a>(sets: &[&'a ListedSet]) -> Option<&'a ListedSet> {
-    let sets = sets.iter().copied();
-    sets.filter(|set| set.has_stacked_control_plane)
+    // The sets from before etcd became external are of no use.
+    let sets = sets.iter().rev().copied();
+    sets.take_while(|set| !set.has_external_etcd)
+        .filter(|set| set.has_stacked_control_plane)
         .max_by_key(|set| (set.verification.is_some(), set.taken))
 }
 

@@ -4,10 +4,14 @@
 
 mod carry_out;
 mod certificates;
+mod emptied_cluster;
 mod fence_hosts;
 mod lost_control_plane;
 mod new_writes;
 mod nodes;
+mod other_sets;
+#[cfg(test)]
+mod table_tests;
 #[cfg(test)]
 mod tests;
 mod with_quorum;
@@ -59,8 +63,12 @@ pub enum RecoveryAction {
     /// Recover from the data of this host or, if `None`, of the host with the most advanced log.
     FromSurvivor(Option<String>),
     Restore(String),
+    /// Restore this backup set over the only member, which runs without the cluster's data.
+    RestoreOverEmptied(String),
     /// Rebuild the control plane on empty machines from this backup set.
     Rebuild(String),
+    /// Do the same beside an external etcd, which keeps its data.
+    RebuildBesideEtcd(String),
     Reclaim,
     RemoveCorrupt {
         ids: Vec<u64>,
@@ -81,7 +89,8 @@ impl fmt::Display for RecoveryAction {
             Self::FromSurvivor(None) => write!(f, "recover etcd from a surviving member"),
             Self::FromSurvivor(Some(host)) => write!(f, "recover etcd from the data on {host}"),
             Self::Restore(set) => write!(f, "restore etcd {set}"),
-            Self::Rebuild(set) => write!(f, "rebuild {set}"),
+            Self::RestoreOverEmptied(set) => write!(f, "restore etcd {set} --rollback"),
+            Self::Rebuild(set) | Self::RebuildBesideEtcd(set) => write!(f, "rebuild {set}"),
             Self::Reclaim => write!(f, "etcd reclaim"),
             Self::RemoveCorrupt {
                 has_alarm: true, ..
@@ -170,10 +179,10 @@ fn assess(
     let data = collect_all(data.map(|host| state.host(host).member_with_data(site.etcd_cluster)));
     let census = state.etcd_census(&hosts);
     let known = state.last_seen_cluster(site);
-    if let Some(set) = lost_control_plane::find_interrupted_rebuild(&hosts, state)? {
+    if let Some(action) = lost_control_plane::choose_resumption(site, &hosts, state)? {
         plan.notes
             .push("a rebuild was interrupted and will be finished first".to_owned());
-        plan.actions.push(RecoveryAction::Rebuild(set));
+        plan.actions.push(action);
         return Ok(plan);
     }
 
@@ -200,6 +209,12 @@ fn assess(
         plan.notes
             .push("a restore was interrupted and will be finished first".to_owned());
         plan.actions.push(action);
+    } else if let Some(host) = facts.find_emptied_host(census.quorum.as_ref())? {
+        if let Some(why) = refuse_unreachable(closed) {
+            return Err(why.into());
+        }
+        let action = facts.choose_set_for_emptied(host, &mut plan.notes)?;
+        plan.actions.push(action);
     } else if census.quorum.is_some() {
         facts.with_quorum(&mut plan)?;
     } else {
@@ -219,8 +234,11 @@ fn assess(
 
         // A rebuild joins all empty machines itself.
         let is_rebuild = matches!(action, Ok(RecoveryAction::Rebuild(_)));
+        let is_restore = matches!(action, Ok(RecoveryAction::Restore(_)));
         plan.actions.push(action?);
-        if !is_rebuild {
+        if is_restore && let Some(set) = facts.choose_external_rebuild(&mut plan.notes)? {
+            plan.actions.push(RecoveryAction::RebuildBesideEtcd(set));
+        } else if !is_rebuild {
             plan.actions
                 .extend(empty_hosts?.into_iter().map(RecoveryAction::ReplaceNode));
         }
@@ -324,7 +342,8 @@ impl DisasterFacts<'_> {
         let old_data = collect_all(old_data.map(|host| self.state.host(host).old_etcd_data()))?;
         let mut old_data = old_data.into_iter().flatten();
         let has_begun = self.data.iter().any(|(_, identity)| identity.cluster == id)
-            || old_data.any(|(path, _)| path.ends_with(&intent.old_data_name()));
+            || old_data.any(|(path, _)| path.ends_with(&intent.old_data_name()))
+            || serving.is_none() && self.has_emptied_data(intent)?;
 
         // Once the restored cluster has served, its data is newer than the set.
         let has_served = self.known.is_some_and(|seen| seen.had_cluster_id(id));

@@ -165,6 +165,15 @@ impl DisasterFacts<'_> {
         ));
         self.plan_for_members(view, plan)?;
 
+        // Kubernetes comes before the lost members, because their replacement may need it.
+        if view.alarms.is_empty()
+            && !plan.actions.contains(&RecoveryAction::StartEtcd)
+            && let Some(set) = self.choose_external_rebuild(&mut plan.notes)?
+        {
+            plan.actions
+                .insert(0, RecoveryAction::RebuildBesideEtcd(set));
+        }
+
         let unhealthy = view.members.iter().filter(|seen| !seen.healthy());
         plan.problems.extend(unhealthy.map(|seen| {
             suggest_command(

@@ -46,7 +46,7 @@ impl DisasterFacts<'_> {
             return Ok(RecoveryAction::Restore(set));
         }
         let Some((stored, host, _)) = best else {
-            return Err(OperationError::new("no voter has usable data, and this controller has no verified backup of the cluster").hint(suggest_command("look for a backup, also in the stores", "kopsrun backup list").followed_by(suggest_command("then", "kopsrun restore etcd SET"))).hint(suggest_command("or, if all control-plane machines of a kubeadm cluster are empty", "kopsrun rebuild SET")).into());
+            return Err(self.refuse_without_data()?.into());
         };
 
         let voters = known.voters();

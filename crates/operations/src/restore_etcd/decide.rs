@@ -2,6 +2,7 @@
 //! restored. No I/O.
 
 use super::choose_hosts::{ChosenHosts, choose_control_plane_hosts, choose_hosts};
+use super::emptied_member::{find_emptied_revision, is_emptied_disk};
 use super::facts::{RestoreFacts, RestoreIntent};
 use super::restore_context::RestoreContext;
 use super::{COMMAND, INTENT, RestoreEtcdOptions, RestoreFindings, plan, steps};
@@ -59,7 +60,8 @@ pub(super) fn decide(
         changes.describe_changes(&input.find_latest_data(&facts)?, state)
     };
 
-    let is_live = facts.quorum.is_some() && !plan.running;
+    // An emptied cluster has no nodes, or only those that have registered without their marks.
+    let is_live = facts.quorum.is_some() && !plan.running && facts.emptied_revision.is_none();
     let newest_nodes = steps::node_marks::find_newest_nodes(set, is_live, state);
     let (control_plane_hosts, unreached_notes) = choose_control_plane_hosts(site, state)?;
     let all_hosts = member_host::all_hosts(&chosen.hosts, &control_plane_hosts);
@@ -178,13 +180,22 @@ impl RestoreInput<'_> {
         let known = known?;
         let earlier = earlier?;
 
+        let mut emptied_revision =
+            find_emptied_revision(self.site, census.quorum.as_ref(), self.state)?;
         let restored_id = earlier.map(RestoreIntent::cluster_id);
         let mut alive = census.alive.clone();
         let mut notes = Vec::new();
         if census.quorum.is_none() {
             self.add_disk_revisions(restored_id, &mut alive, &mut notes)?;
-            let archived = self.manifest.summary.revision;
-            if alive.iter().any(|(_, revision, _)| *revision > archived) {
+            let revisions = alive.iter().map(|(_, revision, _)| *revision);
+            let highest = revisions.max().unwrap_or_default();
+
+            // An earlier attempt may have stopped the emptied member.
+            if let Some((begun, known)) = earlier.zip(known)
+                && is_emptied_disk(begun, known, highest)
+            {
+                emptied_revision = begun.emptied_revision;
+            } else if highest > self.manifest.summary.revision {
                 let advice =
                     "a member has newer data than the backup; to keep that data: kopsrun recover";
                 notes.push(advice.to_owned());
@@ -213,6 +224,7 @@ impl RestoreInput<'_> {
             verified: sets?.is_verified(&self.set.manifest.set),
             foreign: self.check_origin(known, earlier)?,
             quorum: census.quorum.clone(),
+            emptied_revision,
             machines: hosts.map(|host| host.machine.clone()).collect(),
             closed: closed
                 .map(|(host, why)| (host.clone(), why.message.clone()))
@@ -236,6 +248,13 @@ impl RestoreInput<'_> {
         // Each restore changes the cluster ID, and raises the revision without any write.
         let mut latest = LatestEtcdData::default();
         let own_id = &self.manifest.cluster_id;
+        if facts.emptied_revision.is_some() {
+            // The writes and objects of an emptied member say nothing about what the cluster had.
+            let seen = newer.filter(|seen| seen.fingerprint.etcd_cluster_id == *own_id);
+            latest.revision = Some(last_seen(self.manifest, seen, &[]));
+            return Ok(latest);
+        }
+
         if prints.all(|print| print.etcd_cluster_id.is_empty() || print.etcd_cluster_id == *own_id)
         {
             latest.revision = Some((facts.seen_revision, facts.seen_where.clone()));
@@ -466,6 +485,7 @@ mod tests {
             members: Vec::new(),
             bump: None,
             revision: 1_000,
+            emptied_revision: None,
         };
         let cluster = TestCluster::new();
         let mut state = PlantedState::new(&cluster.cx);

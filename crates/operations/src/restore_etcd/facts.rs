@@ -19,6 +19,9 @@ pub struct RestoreIntent {
     pub bump: Option<u64>,
     /// The revision that the new cluster must reach before it is used.
     pub revision: i64,
+    /// The revision of the emptied member that the restore replaces, if it replaces one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub emptied_revision: Option<i64>,
 }
 
 impl RestoreIntent {
@@ -73,6 +76,8 @@ pub struct RestoreFacts {
     /// The reason why the set is not known to belong to this cluster, or `None` if it does belong.
     pub foreign: Option<String>,
     pub quorum: Option<AnsweringMajority>,
+    /// The revision of the only member, if it has lost the cluster's data and has started empty.
+    pub emptied_revision: Option<i64>,
     pub machines: Vec<RestoreMachine>,
     /// The unreachable hosts of the etcd group, each with the reason.
     pub closed: Vec<(String, String)>,

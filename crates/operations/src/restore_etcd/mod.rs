@@ -6,6 +6,7 @@
 
 mod choose_hosts;
 pub(crate) mod decide;
+pub(crate) mod emptied_member;
 pub(crate) mod facts;
 mod plan;
 mod restore_context;
@@ -261,6 +262,7 @@ mod tests {
                 members: Vec::new(),
                 bump: None,
                 revision: 0,
+                emptied_revision: None,
             },
             running: is_running,
             left: Vec::new(),

@@ -156,6 +156,14 @@ fn gates(facts: &RestoreFacts, overrides: &RestoreOverrides) -> Result<(), Opera
             .hint(STOP));
         }
 
+        if facts.emptied_revision.is_some() && facts.foreign.is_none() {
+            let why = "the only etcd member has lost the cluster's data, and has started empty";
+            let rollback = suggest_command("or restore this set over it", "kopsrun restore etcd");
+            return Err(OperationError::new(why)
+                .hint(suggest_command("find the best data", "kopsrun recover"))
+                .hint(rollback.value(&facts.set).words("--rollback")));
+        }
+
         // The revision only falls if etcd has lost its data.
         if let Some((revision, keys)) = now.has
             && revision < facts.set_revision
@@ -360,6 +368,7 @@ fn decide(facts: &RestoreFacts, token: &str) -> RestoreIntent {
         members: facts.machines.iter().map(|m| m.place.clone()).collect(),
         bump,
         revision,
+        emptied_revision: facts.emptied_revision,
     }
 }
 
@@ -375,7 +384,9 @@ fn notes(
     overrides: &RestoreOverrides,
 ) -> Vec<String> {
     let mut notes = Vec::new();
-    if facts.quorum.is_some() {
+    if facts.emptied_revision.is_some() {
+        notes.push("REPLACED: the etcd that has started empty, with all that was written to it since. Don't go on if its old disk is only unmounted, or if you created this cluster again on purpose".to_owned());
+    } else if facts.quorum.is_some() {
         notes.push("ROLLBACK of a working cluster: its API is down meanwhile, newer pods end, and the data in volumes is not set back".to_owned());
     }
 

@@ -42,6 +42,7 @@ fn lost() -> RestoreFacts {
         verified: true,
         foreign: None,
         quorum: None,
+        emptied_revision: None,
         machines: ["a", "b", "c"].map(machine).to_vec(),
         closed: Vec::new(),
         strangers: Vec::new(),
@@ -166,6 +167,21 @@ fn single_member_that_came_back_empty_is_not_taken_for_healthy() {
             "systemctl stop etcd",
         ],
     );
+
+    // Its revision may have passed that of the set.
+    let emptied = RestoreFacts {
+        quorum: serves(7, 1, 1),
+        emptied_revision: Some(500),
+        ..facts.clone()
+    };
+    refused(&emptied, &RestoreOverrides::default(), &["kopsrun recover"]);
+    let rollback = RestoreOverrides {
+        rollback: true,
+        ..RestoreOverrides::default()
+    };
+    let planned = plan(&emptied, &rollback, "t").expect("a plan");
+    assert_eq!(planned.intent.emptied_revision, Some(500));
+    assert!(planned.notes[0].contains("has started empty"));
 
     // The error does not advise stopping a healthy cluster if the backup is of another cluster.
     facts.foreign = Some("its CA".to_owned());

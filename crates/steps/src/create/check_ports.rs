@@ -9,11 +9,13 @@ use kopsrun_facts::spec::ApiEndpoint;
 use kopsrun_state::{ClusterState, PlanResult, collect_all};
 use kopsrun_step_engine::OperationError;
 
-fn list_ports(node: &PlannedNode) -> Vec<u16> {
+fn list_ports(creation: &CreateContext, node: &PlannedNode) -> Vec<u16> {
     let mut ports = Vec::new();
     if node.registration.is_control_plane {
         ports.push(PORT);
-        ports.extend(ETCD_PORTS);
+        if !creation.mark.keeps_etcd {
+            ports.extend(ETCD_PORTS);
+        }
     }
     ports.push(KUBELET_PORT);
     ports
@@ -21,11 +23,15 @@ fn list_ports(node: &PlannedNode) -> Vec<u16> {
 
 /// Refuses a machine on which a needed port is in use. kubeadm checks that too, but only after the
 /// packages are installed.
-fn refuse_used_ports(node: &PlannedNode, state: &ClusterState) -> PlanResult<()> {
+fn refuse_used_ports(
+    creation: &CreateContext,
+    node: &PlannedNode,
+    state: &ClusterState,
+) -> PlanResult<()> {
     let used = state.host(&node.host).listening_ports()?;
     let ignored = node.registration.ignored_errors.join(",");
     let is_ignored = |port: u16| machine_rules::ignores_check(&ignored, &format!("Port-{port}"));
-    let mut needed = list_ports(node).into_iter();
+    let mut needed = list_ports(creation, node).into_iter();
     let Some(port) = needed.find(|port| used.contains(port) && !is_ignored(*port)) else {
         return Ok(());
     };
@@ -50,11 +56,15 @@ pub(super) fn check_ports(
     state: &ClusterState,
 ) -> PlanResult<Vec<String>> {
     let nodes = &creation.nodes;
-    collect_all(nodes.iter().map(|node| refuse_used_ports(node, state)))?;
+    collect_all(
+        nodes
+            .iter()
+            .map(|node| refuse_used_ports(creation, node, state)),
+    )?;
 
     let listeners = nodes.iter().map(|node| PortListener {
         host: node.host.clone(),
-        ports: list_ports(node),
+        ports: list_ports(creation, node),
     });
     let connections = list_connections(creation);
     let endpoint = find_endpoint_probe(creation);
@@ -98,7 +108,7 @@ fn list_connections(creation: &CreateContext) -> Vec<(PortProbe, &PlannedNode)> 
             .iter()
             .filter(|node| node.host != server.host);
         for other in others {
-            for port in list_ports(other) {
+            for port in list_ports(creation, other) {
                 connections.push((probe(server, other, port), other));
             }
             if !other.registration.is_control_plane {

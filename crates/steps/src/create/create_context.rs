@@ -129,6 +129,7 @@ impl CreateContext {
                 init_host: init_host.to_owned(),
                 init_machine: init_machine.machine_id().to_owned(),
                 origin,
+                keeps_etcd: seed.keeps_etcd,
             },
             documents: KubeadmDocuments::new(spec, version, &seed),
             kept_count: seed.kept_workers.len(),
@@ -278,6 +279,7 @@ impl CreateContext {
                 json!(node.registration.is_control_plane),
             ),
             ("cluster_is_restored", json!(self.has_seed())),
+            ("cluster_keeps_etcd", json!(self.mark.keeps_etcd)),
             ("cluster_stage", json!(stage)),
             ("cluster_stage_note", json!(note)),
         ]);

@@ -65,6 +65,9 @@ pub struct ClusterSeed {
     pub files: Vec<SeedFile>,
     /// The workers that belong to the cluster already. The creation neither asks nor changes them.
     pub kept_workers: Vec<String>,
+    /// True if `cluster_configuration` names an external etcd, which runs and has the data. Its
+    /// members may be on the control-plane machines, so no file that exists there is replaced.
+    pub keeps_etcd: bool,
 }
 
 /// The steps that a [`ClusterSeed`] adds.
@@ -122,8 +125,9 @@ pub fn decide(
         Err(why) if seed.is_none() => return Err(why.into()),
         checked => checked.err().map(|why| format!("IGNORED: {}", why.message)),
     };
-    preconditions::check_inventory(&cx.site, spec, seed.is_some(), state)?;
-    let presence = find_cluster_without(&cx.site, &kept, state)?;
+    preconditions::check_inventory(&cx.site, spec, seed.as_ref(), state)?;
+    let keeps_etcd = seed.as_ref().is_some_and(|seed| seed.keeps_etcd);
+    let presence = find_cluster_without(&cx.site, &kept, keeps_etcd, state)?;
     preconditions::check_origin(&presence, seed.as_ref())?;
 
     let init_host = match &seed {

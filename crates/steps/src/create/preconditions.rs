@@ -22,18 +22,22 @@ use std::net::IpAddr;
 pub(super) fn check_inventory(
     site: &ClusterSite,
     spec: &ClusterSpec,
-    has_seed: bool,
+    seed: Option<&ClusterSeed>,
     state: &ClusterState,
 ) -> PlanResult<()> {
     let members = groups::require_etcd_hosts(site).unwrap_or_default();
+    let is_stacked = seed.is_none_or(|seed| !seed.keeps_etcd);
     let mut checks = PlanChecks::default()
-        .and(&check_layout(spec, &members))
+        .and(&check_layout(
+            spec,
+            is_stacked.then_some(members.as_slice()),
+        ))
         .and(&kubespray_variables::refuse_unsupported(
             site,
             &spec.hosts(),
         ));
     // A restored cluster has its add-ons already.
-    if !has_seed {
+    if seed.is_none() {
         checks = checks.and(&check_manifests(spec, state));
     }
     checks.finish()
@@ -48,14 +52,7 @@ fn check_manifests(spec: &ClusterSpec, state: &ClusterState) -> PlanResult<()> {
     state.declared_manifests(spec).map(drop)
 }
 
-fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), OperationError> {
-    let version = spec.require_version()?;
-    if version.major != 1 || version.minor < OLDEST_MINOR {
-        return Err(OperationError::new(format!(
-            "the version is {version}, but a new cluster needs 1.{OLDEST_MINOR} or newer"
-        )));
-    }
-
+fn check_stacked_members(spec: &ClusterSpec, members: &[String]) -> Result<(), OperationError> {
     if ![1, 3, 5].contains(&spec.control_plane_hosts.len()) {
         return Err(OperationError::new(format!(
             "the group 'kube_control_plane' has {} hosts, but a new cluster needs 1, 3 or 5",
@@ -68,6 +65,21 @@ fn check_layout(spec: &ClusterSpec, members: &[String]) -> Result<(), OperationE
     if members != control_plane_hosts {
         return Err(OperationError::new("the groups 'etcd' and 'kube_control_plane' differ, but etcd runs on the control-plane nodes of a new cluster")
             .hint(format!("list exactly these hosts in the group 'etcd': {}", spec.control_plane_hosts.join(", "))));
+    }
+    Ok(())
+}
+
+/// Checks the version, the groups and the names. `members` is `None` if etcd is external.
+fn check_layout(spec: &ClusterSpec, members: Option<&[String]>) -> Result<(), OperationError> {
+    let version = spec.require_version()?;
+    if version.major != 1 || version.minor < OLDEST_MINOR {
+        return Err(OperationError::new(format!(
+            "the version is {version}, but a new cluster needs 1.{OLDEST_MINOR} or newer"
+        )));
+    }
+
+    if let Some(members) = members {
+        check_stacked_members(spec, members)?;
     }
 
     if !["systemd", "cgroupfs"].contains(&spec.cgroup_driver.as_str()) {
@@ -126,11 +138,21 @@ pub(super) fn check_origin(
             Err(OperationError::new(format!(
                 "{what} was begun on {init_host} and is not finished"
             ))
-            .hint(format!("to discard it, run on all its machines: {RESET}"))
+            .hint(advise_discarding(origin.is_some()))
             .hint(finish))
         }
         _ => Ok(()),
     }
+}
+
+/// Says how to discard a half-made cluster. A reset would destroy the external etcd of a rebuild.
+fn advise_discarding(is_rebuild: bool) -> String {
+    let machines = if is_rebuild {
+        "its new machines, but NEVER on one with an external etcd"
+    } else {
+        "all its machines"
+    };
+    format!("to discard it, run on {machines}: {RESET}")
 }
 
 /// Checks the settings and all machines. The problems of the machines are one refusal.
@@ -155,7 +177,7 @@ pub(super) fn check_machines(creation: &CreateContext, state: &ClusterState) -> 
 }
 
 fn refuse_external_etcd(creation: &CreateContext) -> Result<(), OperationError> {
-    if creation.documents.cluster["etcd"]["external"].is_null() {
+    if creation.mark.keeps_etcd || creation.documents.cluster["etcd"]["external"].is_null() {
         return Ok(());
     }
     Err(OperationError::new(
@@ -174,9 +196,7 @@ fn check_fixed_settings(creation: &CreateContext, state: &ClusterState) -> PlanR
             "the cluster was begun with other settings: {begun}"
         ))
         .hint("restore these in the inventory until the cluster is finished")
-        .hint(format!(
-            "to discard it instead, run on all its machines: {RESET}"
-        ))
+        .hint(advise_discarding(creation.has_seed()))
         .into());
     }
     Ok(())
@@ -382,15 +402,21 @@ mod tests {
         let mut spec =
             ClusterSpec::from_variables(&json!({ "kube_version": "1.35.1" })).expect("a spec");
         let refusal = |spec: &ClusterSpec, members: &[String]| {
-            check_layout(spec, members).expect_err("refused").message
+            check_layout(spec, Some(members))
+                .expect_err("refused")
+                .message
         };
         assert!(refusal(&spec, &spec.control_plane_hosts).contains("1, 3 or 5"));
+        assert_eq!(check_layout(&spec, None), Ok(()), "external etcd");
         spec.control_plane_hosts.push("cp3".to_owned());
         assert!(
             refusal(&spec, &spec.control_plane_hosts[..1])
                 .contains("but etcd runs on the control-plane nodes")
         );
-        assert_eq!(check_layout(&spec, &spec.control_plane_hosts), Ok(()));
+        assert_eq!(
+            check_layout(&spec, Some(spec.control_plane_hosts.as_slice())),
+            Ok(())
+        );
         spec.workers.push("w_2".to_owned());
         assert!(
             refusal(&spec, &spec.control_plane_hosts).contains("'w_2' can't be the name of a node")
@@ -434,7 +460,7 @@ mod tests {
         variables[name] = json!(value);
         let mut spec = ClusterSpec::from_variables(&variables).expect("a spec");
         spec.control_plane_hosts.push("cp3".to_owned());
-        check_layout(&spec, &spec.control_plane_hosts)
+        check_layout(&spec, Some(spec.control_plane_hosts.as_slice()))
     }
 
     #[test]

@@ -259,8 +259,11 @@ impl MachinePreparation {
     /// by a cluster other than the one that is being created.
     fn needs_work(&self, state: &CreationState) -> Result<bool, OperationError> {
         let host = &state.host;
-        let is_in_use =
-            !state.traces.is_empty() && (self.mark.is_none() || state.mark() != self.mark);
+        let is_empty = match &self.mark {
+            Some(mark) if mark.keeps_etcd => state.clone().hide_etcd_traces().traces.is_empty(),
+            _ => state.traces.is_empty(),
+        };
+        let is_in_use = !is_empty && (self.mark.is_none() || state.mark() != self.mark);
         // `kubeadm reset` removes the balancer, but not the file with the hash.
         let lacks_balancer = self.balancer_of(host).is_some() && state.stage("balancer").is_none();
         let is_prepared =

@@ -28,25 +28,46 @@ pub enum ClusterPresence {
 /// # Errors
 /// An unreachable machine may hold the cluster, or the machines don't belong to the same cluster.
 pub fn find_cluster(site: &ClusterSite, state: &ClusterState) -> PlanResult<ClusterPresence> {
-    find_cluster_without(site, &[], state)
+    find_cluster_without(site, &[], false, state)
 }
 
-/// Like [`find_cluster`], but doesn't ask the workers `kept`.
+/// Like [`find_cluster`], but doesn't ask the workers `kept`. If `keeps_etcd` is true, an etcd
+/// member is no sign of a cluster.
 pub fn find_cluster_without(
     site: &ClusterSite,
     kept: &[String],
+    keeps_etcd: bool,
     state: &ClusterState,
 ) -> PlanResult<ClusterPresence> {
     // Ask the control plane first: if a cluster exists, there is no need to wait for its workers.
     // One machine is enough to show that, so the unreachable ones are left out.
-    let servers = list_control_planes(site);
+    let mut servers = list_control_planes(site);
     let answers = servers
         .iter()
         .map(|host| state.host(host).creation_state().cloned().attempt());
-    let reachable: Vec<_> = collect_all(answers)?.into_iter().flatten().collect();
-    match classify(&reachable, &servers) {
+    let mut reachable: Vec<_> = collect_all(answers)?.into_iter().flatten().collect();
+
+    // No refusal may advise a reset of the etcd members that an unfinished rebuild uses.
+    let is_marked = |machine: &CreationState| machine.mark().is_some_and(|mark| mark.keeps_etcd);
+    let keeps_etcd = keeps_etcd || reachable.iter().any(is_marked);
+    if keeps_etcd {
+        servers = groups::control_plane_hosts(site);
+        reachable.retain(|machine| servers.contains(&machine.host));
+    }
+    let classify_nodes = |machines: Vec<CreationState>| {
+        let nodes = machines.into_iter().map(|machine| {
+            if keeps_etcd && groups::is_member(site, &machine.host) {
+                machine.hide_etcd_traces()
+            } else {
+                machine
+            }
+        });
+        classify(&nodes.collect::<Vec<_>>(), &servers)
+    };
+
+    match classify_nodes(reachable) {
         Ok(found @ ClusterPresence::Exists { .. }) => Ok(found),
-        _ => Ok(classify(&list_machines(site, kept, state)?, &servers)?),
+        _ => Ok(classify_nodes(list_machines(site, &servers, kept, state)?)?),
     }
 }
 
@@ -59,14 +80,15 @@ fn list_control_planes(site: &ClusterSite) -> Vec<String> {
     control_plane_hosts
 }
 
-/// Returns the state of all nodes and etcd members of the inventory, except the workers `kept`.
-/// Refuses if one is unreachable.
+/// Returns the state of the `servers` and of all workers except those `kept`. Refuses if one is
+/// unreachable.
 fn list_machines(
     site: &ClusterSite,
+    servers: &[String],
     kept: &[String],
     state: &ClusterState,
 ) -> PlanResult<Vec<CreationState>> {
-    let mut hosts = list_control_planes(site);
+    let mut hosts = servers.to_vec();
     let mut workers = groups::workers(site);
     workers.retain(|worker| !hosts.contains(worker) && !kept.contains(worker));
     hosts.extend(workers);
@@ -165,6 +187,8 @@ fn classify(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use kopsrun_state::PlantedState;
+    use kopsrun_step_engine::test_cluster::TestCluster;
 
     const MARK: &str = r#"mark {"init_host":"cp2","init_machine":"id-cp2","origin":null}"#;
     const NODE: &str = "trace /etc/kubernetes/kubelet.conf";
@@ -219,6 +243,28 @@ mod tests {
         let mark = MARK.replace("null", r#""set""#);
         let found = classify_lines([&[mark.as_str()], &[mark.as_str(), DATA], &[NODE]]);
         assert!(matches!(found, Ok(ClusterPresence::HalfMade { .. })));
+    }
+
+    #[test]
+    fn an_etcd_that_is_kept_is_no_sign_of_a_cluster() {
+        let cluster = TestCluster::with_inventory("[kube_control_plane]\ncp2\n[etcd]\ncp2\ne1\n");
+        let find = |lines: &[&str], keeps_etcd: bool| {
+            let mut state = PlantedState::new(&cluster.cx);
+            for (host, text) in [("cp2", lines.join("\n")), ("e1", DATA.to_owned())] {
+                let machine = CreationState::parse(host, &format!("id id-{host}\n{text}"));
+                state.plant(&["hosts", host, "creation_state"], machine);
+            }
+            state.result(|state| find_cluster_without(&cluster.cx.site, &[], keeps_etcd, state))
+        };
+
+        let restored = [DATA, "trace /etc/kubernetes/pki/ca.crt"];
+        assert_eq!(find(&restored, true), ClusterPresence::Absent);
+        assert_ne!(find(&restored, false), ClusterPresence::Absent);
+        assert_ne!(find(&[DATA, NODE], true), ClusterPresence::Absent);
+
+        let mark = MARK.replace("null", r#""set","keeps_etcd":true"#);
+        let found = find(&[mark.as_str(), DATA, NODE], false);
+        assert!(matches!(found, ClusterPresence::HalfMade { .. }));
     }
 
     #[test]

@@ -31,6 +31,7 @@ fn make_context(cluster: &TestCluster) -> CreateContext {
             init_host: "node1".to_owned(),
             init_machine: String::new(),
             origin: None,
+            keeps_etcd: false,
         },
         documents: KubeadmDocuments::new(&spec, version, &ClusterSeed::default()),
         seed_files: Vec::new(),

@@ -266,14 +266,16 @@ impl NodeRemoval<'_> {
         if !self.identity.leaves_etcd(self.options) {
             return Ok(None);
         }
-        etcd_membership::find_member(&self.cx.site, self.host.name, self.state)
+        let has_successor = self.options.successor.is_some();
+        etcd_membership::find_member(&self.cx.site, self.host.name, has_successor, self.state)
     }
 
     fn find_events_member(&self) -> PlanResult<Option<EventsMembership>> {
         if !self.identity.leaves_etcd(self.options) {
             return Ok(None);
         }
-        etcd_membership::find_events_member(self.cx, self.host.name, self.state)
+        let has_successor = self.options.successor.is_some();
+        etcd_membership::find_events_member(self.cx, self.host.name, has_successor, self.state)
     }
 
     /// Returns the name of the backup that must exist before a live member is removed, or `None` if
@@ -464,6 +466,7 @@ impl NodeRemoval<'_> {
             node: identity.node.clone(),
             has_machine: self.has_machine(),
             is_retired: self.is_removal() && !losses::comes_back(options),
+            has_successor: options.successor.is_some(),
             is_server: identity.is_control_plane || identity.member,
             own_units,
             member_id: member.map(|member| member.id),

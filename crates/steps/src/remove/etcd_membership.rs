@@ -4,12 +4,14 @@
 use super::RemoveContext;
 use crate::members;
 use crate::membership::remove_member::MemberRemoval;
+use kopsrun_cluster::etcd::quorum::may_remove;
 use kopsrun_cluster::{ClusterView, EtcdCluster, ObservedMember};
 use kopsrun_facts::connections::RunConnections;
 use kopsrun_facts::etcd::host_members::identify_member;
 use kopsrun_facts::etcd::{events, status};
 use kopsrun_state::{ClusterState, PlanChecks, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
+use kopsrun_step_engine::wording::count_of;
 use kopsrun_step_engine::{OperationError, RunContext};
 
 /// A member that may be removed.
@@ -24,6 +26,25 @@ pub(super) struct EventsMembership {
     cx: RunContext,
     /// `None` if an earlier run has removed the member.
     id: Option<u64>,
+    has_successor: bool,
+}
+
+/// Checks that the member may be removed, and returns the notes for the plan. A healthy member whose
+/// successor has joined may leave a cluster that tolerates no failure, as it was before.
+fn check_leaving_member(
+    view: &ClusterView,
+    id: u64,
+    has_successor: bool,
+) -> Result<Vec<String>, OperationError> {
+    if !has_successor || !view.by_id(id).is_some_and(ObservedMember::healthy) {
+        return members::can_remove(view, id);
+    }
+
+    members::check_quorum(view)?;
+    let after = may_remove(view.voters(), false);
+    let after = after.map_err(|why| OperationError::new(why.to_string()))?;
+    let voters = count_of(after.total, "voter");
+    Ok(vec![format!("afterwards: {voters}, as before the move")])
 }
 
 /// Returns true if an earlier run has removed the host's member.
@@ -36,6 +57,7 @@ pub(super) fn is_removed(site: &ClusterSite, host: &str, state: &ClusterState) -
 pub(super) fn find_member(
     site: &ClusterSite,
     host: &str,
+    has_successor: bool,
     state: &ClusterState,
 ) -> PlanResult<Option<LeavingMember>> {
     let view = state.etcd()?;
@@ -44,7 +66,7 @@ pub(super) fn find_member(
     };
 
     let id = member.member.id;
-    let notes = members::can_remove(view, id);
+    let notes = check_leaving_member(view, id, has_successor);
     let mut checks = PlanChecks::default().and(&notes);
     // Without a quorum the data can't be compared, and the attempt would only delay the refusal.
     if notes.is_ok() || !view.stale {
@@ -63,6 +85,7 @@ fn check_consistency(view: &ClusterView, state: &ClusterState) -> PlanResult<()>
 pub(super) fn find_events_member(
     cx: &RunContext,
     host: &str,
+    has_successor: bool,
     state: &ClusterState,
 ) -> PlanResult<Option<EventsMembership>> {
     let Some(view) = state.events_etcd()? else {
@@ -72,9 +95,13 @@ pub(super) fn find_events_member(
     let member = identify_member(&cx.site, view, host).map_err(events::label_failure)?;
     let id = member.map(|member| member.member.id);
     if let Some(id) = id {
-        members::can_remove(view, id).map_err(events::label_failure)?;
+        check_leaving_member(view, id, has_successor).map_err(events::label_failure)?;
     }
-    Ok(Some(EventsMembership { cx: cx.clone(), id }))
+    Ok(Some(EventsMembership {
+        cx: cx.clone(),
+        id,
+        has_successor,
+    }))
 }
 
 impl MemberRemoval for RemoveContext {
@@ -96,7 +123,7 @@ impl MemberRemoval for RemoveContext {
         view: &ClusterView,
         member: &ObservedMember,
     ) -> Result<(), OperationError> {
-        members::can_remove(view, member.member.id).map(drop)
+        check_leaving_member(view, member.member.id, self.has_successor).map(drop)
     }
 }
 
@@ -119,7 +146,21 @@ impl MemberRemoval for EventsMembership {
         view: &ClusterView,
         member: &ObservedMember,
     ) -> Result<(), OperationError> {
-        let allowed = members::can_remove(view, member.member.id);
+        let allowed = check_leaving_member(view, member.member.id, self.has_successor);
         allowed.map(drop).map_err(events::label_failure)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kopsrun_step_engine::test_cluster::view_of;
+
+    #[test]
+    fn one_of_two_members_leaves_only_for_a_healthy_successor() {
+        assert!(check_leaving_member(&view_of("++"), 1, true).is_ok());
+        assert!(check_leaving_member(&view_of("++"), 1, false).is_err());
+        assert!(check_leaving_member(&view_of("+-"), 1, true).is_err());
+        assert!(check_leaving_member(&view_of("+"), 1, true).is_err());
     }
 }

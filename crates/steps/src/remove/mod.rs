@@ -54,8 +54,8 @@ pub struct RemoveOptions {
     /// True if the node is replaced. The replacement then takes care of its machine and its roles.
     #[serde(skip)]
     pub replaced: bool,
-    /// With `replaced`, the other host that takes the node's place, or `None` if the node comes
-    /// back under its own name.
+    /// The other host that takes the node's place, or `None` if there is none. Without `replaced`,
+    /// it has joined already, so etcd may shrink to the size that it had before.
     #[serde(skip)]
     pub successor: Option<String>,
     /// Only for showing a plan: true if the machine at the host's address has a new host key, and
@@ -80,6 +80,8 @@ pub struct RemoveContext {
     has_machine: bool,
     /// True if the node is removed and doesn't come back under its name.
     is_retired: bool,
+    /// True if another host takes the node's place.
+    has_successor: bool,
     /// True for a control-plane node, or a node with an etcd member.
     is_server: bool,
     /// The systemd units of the node's etcd members and of kube-proxy, without `.service`.
@@ -108,6 +110,11 @@ impl RemoveFindings {
     /// Returns the node's name in Kubernetes.
     pub fn node_name(&self) -> &str {
         &self.facts.node
+    }
+
+    /// Returns the settings of the drain, with the losses to which the operator has agreed.
+    pub fn drain_settings(&self) -> &drain::DrainSettings {
+        &self.options.drain
     }
 
     /// Returns true if the machine that was this node is still reachable.

@@ -85,6 +85,24 @@ pub fn decide(
     Ok(findings)
 }
 
+/// Refuses if a node would lose the API server when `leaving` goes, even after another control-plane
+/// node has joined.
+pub fn check_movable_clients(
+    site: &ClusterSite,
+    leaving: &str,
+    state: &ClusterState,
+) -> PlanResult<()> {
+    // The route of the leaving node counts too, because its successor gets a copy.
+    let (routes, _) = list_routes(site, None, state)?;
+    let leaving_node = LeavingControlPlane::with_all_addresses(leaving);
+    let Some(why) = find_cut_off_node(site, leaving_node, &routes, true, state)? else {
+        return Ok(());
+    };
+    let purpose = "if that needs the new control-plane node, add it first";
+    let hint = suggest_command(purpose, "kopsrun add-node NODE");
+    Err(why.hint(hint).into())
+}
+
 /// Returns the routes of all nodes of the inventory other than `except`, and the hosts whose route
 /// can't be read.
 fn list_routes(

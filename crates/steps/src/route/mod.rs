@@ -9,7 +9,7 @@ pub mod move_endpoint;
 mod virtual_address;
 
 pub(crate) use decide::choose_endpoint;
-pub use decide::decide;
+pub use decide::{check_movable_clients, decide};
 
 use kopsrun_step_engine::PlanPart;
 use kopsrun_step_engine::RunContext;

@@ -12,6 +12,24 @@ pub(super) fn step() -> StepDefinition<RebuildContext> {
         .sentence("disarm the alarms of former members that the snapshot holds, write a key, and delete the lock in the snapshot")
 }
 
+/// Returns the step for an external etcd. It is the last one that can stop before the control plane
+/// starts.
+pub(super) fn external_step() -> StepDefinition<RebuildContext> {
+    StepDefinition::once("external-etcd", check_external)
+        .title("Check that etcd accepts writes")
+        .sentence("write a key of kopsrun; the data of Kubernetes stays as it is")
+}
+
+async fn check_external(rebuild_context: &RebuildContext) -> Result<String, OperationError> {
+    let cx = &rebuild_context.cx;
+    // The data may come from a restore of etcd, which had no API server to compare the pods with.
+    rebuild_context.pods.read_hosts_early(cx).await;
+
+    let (etcd, _) = status::open(&cx.site).await?;
+    etcd.check_writes().await?;
+    Ok("a write has succeeded".to_owned())
+}
+
 async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError> {
     let etcd = status::open_through(&[rebuild_context
         .cx

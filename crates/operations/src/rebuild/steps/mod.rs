@@ -14,7 +14,7 @@ use super::kept_workers::KeptWorkers;
 use super::set_contents::SetContents;
 use constcat::concat;
 use indexmap::IndexMap;
-use kopsrun_cluster::kube::{KubeClient, PORT};
+use kopsrun_cluster::kube::{KubeClient, Node, PORT};
 use kopsrun_cluster::machine::layout::ADMIN_KUBECONFIG;
 pub(super) use kopsrun_cluster::machine::layout::ETCD_DATA;
 use kopsrun_facts::node::{self, api};
@@ -24,6 +24,7 @@ use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::{OperationError, PlanPart, RunContext, pause};
 use kopsrun_steps::restored_pods::PodComparison;
 use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ pub(crate) struct RebuildContext {
     pub(super) spec: ClusterSpec,
     pub(super) contents: SetContents,
     pub(super) init_host: String,
+    /// The machine ID of `init_host`.
+    pub(super) init_machine: String,
     pub(super) kept: KeptWorkers,
     /// The kept workers that were seen Ready, for the final report.
     pub(super) ready_workers: OnceLock<Vec<String>>,
@@ -46,23 +49,24 @@ pub(crate) struct RebuildContext {
 }
 
 pub(super) fn before_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
-    bind_steps(
-        rebuild_context,
-        [compare::step(), restore::step(&rebuild_context.init_host)],
-    )
-    .followed_by(workers::plan_routes(rebuild_context))
+    let data = if rebuild_context.keeps_etcd() {
+        alarms::external_step()
+    } else {
+        restore::step(&rebuild_context.init_host)
+    };
+    bind_steps(rebuild_context, [compare::step(), data])
+        .followed_by(workers::plan_routes(rebuild_context))
 }
 
 pub(super) fn after_init(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
-    bind_steps(
-        rebuild_context,
-        [
-            alarms::step(),
-            webhooks::exempt_step(),
-            stale_objects::step(),
-        ],
-    )
-    .ends_with(workers::restart_step(rebuild_context))
+    let mut first = PlanPart::default();
+    if !rebuild_context.keeps_etcd() {
+        first = bind_steps(rebuild_context, [alarms::step()]);
+    }
+    let objects = [webhooks::exempt_step(), stale_objects::step()];
+    first
+        .followed_by(bind_steps(rebuild_context, objects))
+        .ends_with(workers::restart_step(rebuild_context))
 }
 
 pub(super) fn after_joins(rebuild_context: &Arc<RebuildContext>) -> PlanPart {
@@ -85,6 +89,29 @@ fn text(value: &Json) -> &str {
 }
 
 impl RebuildContext {
+    /// Returns true if etcd is external, so that no data comes from the set.
+    pub(super) fn keeps_etcd(&self) -> bool {
+        self.contents.cluster.has_external_etcd()
+    }
+
+    /// Returns the names of the nodes whose objects stay as they are. In the data of an external
+    /// etcd, those are all workers that have no new machine.
+    fn list_kept_nodes(&self, nodes: &[Node]) -> BTreeSet<String> {
+        if !self.keeps_etcd() {
+            let set = &self.contents.set.manifest;
+            return self.kept.list_nodes(&self.cx.site, set, nodes);
+        }
+
+        let kept = self.kept.list_hosts();
+        let mut new_hosts = self.spec.hosts();
+        new_hosts.retain(|host| !kept.contains(host));
+        let workers = nodes.iter().filter(|one| !node::is_control_plane(one));
+        let names = workers.map(|one| node::name(one).to_owned());
+        names
+            .filter(|name| !new_hosts.iter().any(|host| host.eq_ignore_ascii_case(name)))
+            .collect()
+    }
+
     /// Returns the IP address of the first control-plane host, in the form that a URL needs.
     fn init_address(&self) -> Result<String, OperationError> {
         let address = node::address(&self.cx.site, &self.init_host).ok_or_else(|| {

@@ -60,7 +60,7 @@ async fn check(rebuild_context: &RebuildContext) -> Result<StepCheck, OperationE
     let origin = mark.and_then(|map| map.data?.remove("set"));
     let done = "the data names no lost machine";
     Ok(StepCheck::done_if(
-        origin.as_ref() == Some(&manifest.set),
+        origin == Some(format_mark(rebuild_context)),
         done,
     ))
 }
@@ -70,9 +70,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     let pods = &rebuild_context.pods;
     pods.read_objects_early(&rebuild_context.cx, &kube).await;
     let nodes = kube.nodes().await?;
-    let site = &rebuild_context.cx.site;
-    let set = &rebuild_context.contents.set.manifest;
-    let kept = rebuild_context.kept.list_nodes(site, set, &nodes);
+    let kept = rebuild_context.list_kept_nodes(&nodes);
     let staying = reset_nodes(rebuild_context, &kube, nodes, &kept).await?;
 
     let endpoint = format!("https://{}", rebuild_context.spec.endpoint.host_and_port());
@@ -132,8 +130,21 @@ async fn run(rebuild_context: &RebuildContext) -> Result<(), OperationError> {
     }
 
     warn_of_old_addresses(rebuild_context, &kube).await?;
-    wait_for_etcd_pod(rebuild_context, &kube).await?;
+    if !rebuild_context.keeps_etcd() {
+        wait_for_etcd_pod(rebuild_context, &kube).await?;
+    }
     write_mark(rebuild_context, &kube).await
+}
+
+/// Returns the text of [`MARK`]. An external etcd may have that of an earlier rebuild from the same
+/// set, so the text then names the machine too.
+fn format_mark(rebuild_context: &RebuildContext) -> String {
+    let set = &rebuild_context.contents.set.manifest.set;
+    if rebuild_context.keeps_etcd() {
+        format!("{set} {}", rebuild_context.init_machine)
+    } else {
+        set.clone()
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -311,13 +322,7 @@ async fn write_mark(
     let mut map: ConfigMap = earlier.unwrap_or_default();
     map.metadata.namespace = Some("kube-system".to_owned());
     map.metadata.name = Some(MARK.to_owned());
-    map.data = Some(
-        [(
-            "set".to_owned(),
-            rebuild_context.contents.set.manifest.set.clone(),
-        )]
-        .into(),
-    );
+    map.data = Some([("set".to_owned(), format_mark(rebuild_context))].into());
 
     if exists {
         kube.replace_config_map(&map).await?

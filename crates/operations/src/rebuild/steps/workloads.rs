@@ -30,8 +30,7 @@ async fn run(rebuild_context: &RebuildContext) -> Result<String, OperationError>
     let mut wait = cx.wait().begin("pods");
     let workloads = loop {
         let nodes = kube.nodes().await?;
-        let set = &rebuild_context.contents.set.manifest;
-        let kept = rebuild_context.kept.list_nodes(&cx.site, set, &nodes);
+        let kept = rebuild_context.list_kept_nodes(&nodes);
         let workloads = WorkloadSet::read_after_restore(&kube, &nodes, taken, &kept).await?;
         // Waiting doesn't help a pod that cannot be scheduled, or whose node is down.
         let starting = workloads.list_starting_on_ready_nodes();

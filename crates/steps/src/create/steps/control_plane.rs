@@ -71,9 +71,10 @@ async fn list_missing<'a>(
 
     let is_missing = |file: &&SeedFile| {
         let content = file.content.expose();
+        let may_replace = !content.is_empty() && !creation.mark.keeps_etcd;
         existing
             .get(file.path.as_str())
-            .is_none_or(|current| !content.is_empty() && current.bytes.expose() != content)
+            .is_none_or(|current| may_replace && current.bytes.expose() != content)
     };
     Ok(creation.seed_files.iter().filter(is_missing).collect())
 }
@@ -109,9 +110,19 @@ async fn write_seed_files(creation: &CreateContext) -> Result<(), OperationError
 }
 
 pub(super) fn init_step(creation: &Arc<CreateContext>) -> SharedStep {
+    let sentence = if creation.mark.keeps_etcd {
+        "run kubeadm init on the data in etcd: leaf certificates, API server, controllers"
+    } else if creation.has_seed() {
+        "run kubeadm init on the restored data: leaf certificates, etcd, API server, controllers"
+    } else {
+        "run kubeadm init: certificates, etcd, API server, controllers, kube-proxy and CoreDNS"
+    };
     StepDefinition::new("kubeadm-init", check_init, run_init)
-        .title(format!("Start the control plane on {}", creation.init_node().host))
-        .sentence(if creation.has_seed() { "run kubeadm init on the restored data: leaf certificates, etcd, API server, controllers" } else { "run kubeadm init: certificates, etcd, API server, controllers, kube-proxy and CoreDNS" })
+        .title(format!(
+            "Start the control plane on {}",
+            creation.init_node().host
+        ))
+        .sentence(sentence)
         .point_of_no_return()
         .bind_context(creation)
 }

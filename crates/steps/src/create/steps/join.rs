@@ -63,9 +63,14 @@ struct NodeJoins<'a> {
 }
 
 async fn join_all_nodes(creation: &CreateContext) -> Result<(), OperationError> {
-    let paths = SHARED.map(|name| format!("{KUBEADM_PKI}/{name}"));
+    let mut paths = SHARED.map(|name| format!("{KUBEADM_PKI}/{name}")).to_vec();
+    // The files for an external etcd have come with the seed.
+    if creation.mark.keeps_etcd {
+        paths.retain(|path| !path.starts_with(KUBEADM_ETCD_PKI));
+    }
+    let names: Vec<&str> = paths.iter().map(String::as_str).collect();
     let first = creation.connect_node(creation.init_node()).await?;
-    let mut shared = host_files::files(&first, &paths.each_ref().map(String::as_str)).await?;
+    let mut shared = host_files::files(&first, &names).await?;
     shared.retain(|path, _| paths.contains(path));
     if let Some(missing) = paths.iter().find(|path| !shared.contains_key(*path)) {
         return Err(OperationError::new(format!(
@@ -91,11 +96,26 @@ async fn join_all_nodes(creation: &CreateContext) -> Result<(), OperationError> 
 }
 
 impl NodeJoins<'_> {
-    /// Joins the control-plane nodes one at a time. etcd accepts only one learner, so the learner
-    /// of an earlier attempt is finished first, or removed if its host has left the inventory.
+    /// Joins the control-plane nodes one at a time.
     async fn join_control_planes(&self) -> Result<(), OperationError> {
         let mut control_plane_hosts: Vec<&PlannedNode> =
             self.creation.control_plane_hosts().collect();
+        if !self.creation.mark.keeps_etcd {
+            self.put_learner_first(&mut control_plane_hosts).await?;
+        }
+
+        for node in control_plane_hosts {
+            self.join_node(node).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the node with the learner of an earlier attempt to the front, because etcd accepts only
+    /// one learner. Removes a learner whose host has left the inventory.
+    async fn put_learner_first(
+        &self,
+        control_plane_hosts: &mut [&PlannedNode],
+    ) -> Result<(), OperationError> {
         let first = self
             .creation
             .connect_node(self.creation.init_node())
@@ -114,10 +134,6 @@ impl NodeJoins<'_> {
             } else {
                 etcd.remove(learner.id).await?;
             }
-        }
-
-        for node in control_plane_hosts {
-            self.join_node(node).await?;
         }
         Ok(())
     }

@@ -25,14 +25,20 @@ impl CreationFindings {
             return Ok(last);
         };
 
-        let first = vec![
+        let mut first = vec![
             marks::set_step(creation),
             preparation.step(),
             node_files::step(creation),
-            control_plane::preflight_step(creation),
         ];
+        let mut checks_and_files = vec![control_plane::preflight_step(creation)];
+        checks_and_files.extend(control_plane::seed_step(creation));
+        // The preflight checks connect to an external etcd, with the certificate from the seed.
+        if creation.mark.keeps_etcd {
+            checks_and_files.reverse();
+        }
+        first.extend(checks_and_files);
+
         Ok(PlanPart::new(self.notes.clone(), first)
-            .ends_with(control_plane::seed_step(creation))
             .followed_by(seed.before_init)
             .ends_with(Some(control_plane::init_step(creation)))
             .followed_by(seed.after_init)

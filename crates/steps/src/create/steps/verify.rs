@@ -76,9 +76,12 @@ async fn verify_cluster(creation: &CreateContext) -> Result<(), OperationError> 
             .map(|node| wait_for_node(creation, &kube, node)),
     )
     .await?;
-    creation
-        .wait_until("etcd", || check_members(creation))
-        .await?;
+    // An API server is ready only if its external etcd answers.
+    if !creation.mark.keeps_etcd {
+        creation
+            .wait_until("etcd", || check_members(creation))
+            .await?;
+    }
 
     if let Some(dns) = kube.object(DNS_DEPLOYMENT).await? {
         // The pods on kept workers must keep running.

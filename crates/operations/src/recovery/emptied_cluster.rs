@@ -1,0 +1,99 @@
+//! Plans a recovery after the only etcd member has lost its data, and has started again empty.
+
+use super::{DisasterFacts, RecoveryAction};
+use crate::restore_etcd::emptied_member::{find_emptied_revision, is_emptied_disk};
+use crate::restore_etcd::facts::RestoreIntent;
+use kopsrun_facts::etcd::detect_quorum::AnsweringMajority;
+use kopsrun_facts::etcd::inspect_member_machine::DataDirState;
+use kopsrun_state::PlanResult;
+use kopsrun_step_engine::OperationError;
+use kopsrun_step_engine::hint::suggest_command;
+
+impl DisasterFacts<'_> {
+    /// Returns the host of the emptied member. Returns `None` if the running etcd is no such member,
+    /// or if another reachable host has etcd data.
+    pub(super) fn find_emptied_host(
+        &self,
+        quorum: Option<&AnsweringMajority>,
+    ) -> PlanResult<Option<&str>> {
+        let [(own, identity)] = self.data.as_slice() else {
+            return Ok(None);
+        };
+        if quorum.is_none_or(|quorum| quorum.cluster_id != identity.cluster)
+            || find_emptied_revision(self.site, quorum, self.state)?.is_none()
+        {
+            return Ok(None);
+        }
+
+        for host in self.hosts {
+            let member = self.state.host(host).member_host(self.site.etcd_cluster)?;
+            if member.and_then(|member| member.data) == Some(DataDirState::Unreadable) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(own.name.as_str()))
+    }
+
+    /// Returns the restore of the newest verified set over the emptied member on `host`.
+    pub(super) fn choose_set_for_emptied(
+        &self,
+        host: &str,
+        notes: &mut Vec<String>,
+    ) -> PlanResult<RecoveryAction> {
+        let finding = format!("etcd on {host} has lost the cluster's data, and has started empty");
+        // Only the controller is searched, because `restore etcd` as a child run downloads nothing.
+        let sets = self.state.controller_sets()?.list_sets_of(self.known);
+        let Some(set) = sets.iter().rfind(|set| set.verification.is_some()) else {
+            return Err(self.refuse_without_set(&finding)?.into());
+        };
+
+        notes.push(finding);
+        notes.push(format!(
+            "best recovery source: the backup taken {}, at revision {}",
+            set.taken.strftime("%F %T UTC"),
+            set.revision
+        ));
+        if let Some(newest) = sets.last().filter(|newest| newest.taken > set.taken) {
+            let name = &newest.name;
+            notes.push(format!(
+                "backup set {name} is newer, but not verified; to use it: kopsrun restore etcd {name} --rollback --unverified"
+            ));
+        }
+        Ok(RecoveryAction::RestoreOverEmptied(set.name.clone()))
+    }
+
+    /// Returns the refusal for a controller without a verified set. It suggests no drill, because
+    /// that would take the set for one of another cluster.
+    fn refuse_without_set(&self, finding: &str) -> PlanResult<OperationError> {
+        let mut why = OperationError::new(format!(
+            "{finding}, but this controller has no verified backup of the cluster"
+        ));
+        if let Some(set) = self.state.all_sets()?.list_sets_of(self.known).last() {
+            let purpose = "see the plan for the newest backup set";
+            let restore = suggest_command(purpose, "kopsrun restore etcd").value(&set.name);
+            why = why.hint(restore.words("--rollback --unverified --plan"));
+        }
+
+        Ok(why
+            .hint(suggest_command("list all sets", "kopsrun backup list"))
+            .hint(suggest_command(
+                "only if you want to keep the running cluster instead of the old one",
+                "kopsrun backup create",
+            )))
+    }
+
+    /// Returns true if this restore replaces an emptied member, whose data is still on the disk.
+    /// That data must not be started again as if it were the cluster's.
+    pub(super) fn has_emptied_data(&self, intent: &RestoreIntent) -> PlanResult<bool> {
+        let Some((known, _)) = self.known.zip(intent.emptied_revision) else {
+            return Ok(false);
+        };
+        let [(host, _)] = self.data.as_slice() else {
+            return Ok(false);
+        };
+
+        let stored = self.state.host(&host.name).stored_database(host)?;
+        let revision = stored.as_ref().map_or(0, |stored| stored.revision);
+        Ok(is_emptied_disk(intent, known, revision))
+    }
+}

@@ -1,0 +1,67 @@
+//! Recognizes a cluster's only etcd member that has lost its data and has started again empty. It
+//! has quorum, often with the old cluster ID, and its revision grows as the API server fills it.
+
+use super::facts::RestoreIntent;
+use kopsrun_backup::{ClusterFingerprint, KnownCluster};
+use kopsrun_facts::etcd::detect_quorum::AnsweringMajority;
+use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
+use kopsrun_step_engine::cluster_site::ClusterSite;
+
+/// Returns the revision of the running etcd if it is such a member, or 0 if that can't be read.
+/// Returns `None` if it may have the cluster's data, if another host has data, or if the hosts have
+/// other CAs.
+pub(crate) fn find_emptied_revision(
+    site: &ClusterSite,
+    quorum: Option<&AnsweringMajority>,
+    state: &ClusterState,
+) -> PlanResult<Option<i64>> {
+    let Some(quorum) = quorum.filter(|quorum| quorum.voters == 1 && quorum.unwell.is_empty())
+    else {
+        return Ok(None);
+    };
+    let Some(known) = state.last_seen_cluster(site)? else {
+        return Ok(None);
+    };
+    let disks = state.disk_fingerprints(site)?;
+    let with_data = disks.iter().filter(|disk| !disk.etcd_cluster_id.is_empty());
+    if with_data.count() > 1 || !has_known_authorities(known, &disks) {
+        return Ok(None);
+    }
+
+    // Kubernetes never deletes kube-system. With the known UID the data is the cluster's own, even
+    // if it is older than the controller has seen.
+    let revision = quorum.has.map(|(revision, _)| revision);
+    if let Some(known_uid) = &known.fingerprint.kube_system_uid
+        && let Ok(uid) = state.kube_system_uid().attempt()?
+    {
+        let is_emptied = uid != Some(known_uid);
+        return Ok(is_emptied.then_some(revision.unwrap_or_default()));
+    }
+
+    // The revision can't tell an empty start from older data, so a backup must be ahead of it too.
+    let Some(revision) = revision.filter(|revision| *revision < known.revision) else {
+        return Ok(None);
+    };
+    let sets = state.controller_sets()?.list_sets_of(Some(known));
+    let has_later_set = sets
+        .iter()
+        .any(|set| set.verification.is_some() && set.revision > revision);
+    Ok(has_later_set.then_some(revision))
+}
+
+/// Returns true if the restore `begun` replaces an emptied member, and a disk at `revision` may
+/// still hold that member's data. The operator may have found the real disk since.
+pub(crate) fn is_emptied_disk(begun: &RestoreIntent, known: &KnownCluster, revision: i64) -> bool {
+    let is_behind = revision < known.revision;
+    let emptied = begun.emptied_revision;
+    emptied.is_some_and(|emptied| is_behind || emptied >= known.revision)
+        && !known.had_cluster_id(begun.cluster_id())
+}
+
+/// Returns true if a host has a CA of the known cluster, and no host has another one in its place.
+fn has_known_authorities(known: &KnownCluster, disks: &[ClusterFingerprint]) -> bool {
+    let print = &known.fingerprint;
+    let mut paths = disks.iter().flat_map(|disk| disk.authorities.keys());
+    paths.any(|path| print.authorities.contains_key(path))
+        && !disks.iter().any(|disk| disk.has_other_ca(print))
+}

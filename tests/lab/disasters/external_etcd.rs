@@ -1,0 +1,139 @@
+//! The loss of the only control-plane machine of a kubeadm cluster whose etcd is a service.
+
+use super::SmallCluster;
+use crate::machines::{TestLab, finish};
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+/// Tells kubeadm that etcd is external at `$at`, and gives etcd a certificate for that address.
+const DECLARE_EXTERNAL: &str = r#"set -e; pki=/etc/kubernetes/pki; export KUBECONFIG=/etc/kubernetes/admin.conf
+kubectl -n kube-system get configmap kubeadm-config -o 'jsonpath={.data.ClusterConfiguration}' | awk '/^[a-z]/ {skip = ($1 == "etcd:")} !skip' >cluster.yaml
+client=$pki/apiserver-etcd-client
+echo "etcd: {external: {endpoints: ['https://$at:2379'], caFile: $pki/etcd/ca.crt, certFile: $client.crt, keyFile: $client.key}}" >>cluster.yaml
+kubectl -n kube-system create configmap kubeadm-config --from-file=ClusterConfiguration=cluster.yaml --dry-run=client -o yaml |
+  kubectl replace --validate=false -f -
+cd $pki/etcd
+openssl req -new -key server.key -subj /CN=etcd -addext "subjectAltName=IP:$at,IP:127.0.0.1" -addext extendedKeyUsage=serverAuth,clientAuth |
+  openssl x509 -req -copy_extensions copy -CA ca.crt -CAkey ca.key -days 365 -out server.crt"#;
+
+const STOP_POD: &str = r#"set -e; cd /etc/kubernetes/manifests; rm etcd.yaml
+sed "s|--etcd-servers=.*|--etcd-servers=https://$at:2379|" kube-apiserver.yaml >../new.yaml; mv ../new.yaml kube-apiserver.yaml
+while pgrep -x etcd >/dev/null; do sleep 0.2; done"#;
+
+const START_SERVICE: &str = r#"set -e; pki=/etc/kubernetes/pki/etcd
+printf 'ETCD_%s\n' "NAME=$(hostname)" DATA_DIR=/var/lib/etcd "INITIAL_CLUSTER=$(hostname)=https://$at:2380" \
+  "ADVERTISE_CLIENT_URLS=https://$at:2379" "LISTEN_CLIENT_URLS=https://$at:2379,https://127.0.0.1:2379" \
+  "INITIAL_ADVERTISE_PEER_URLS=https://$at:2380" "LISTEN_PEER_URLS=https://$at:2380" >/etc/etcd.env
+for side in '' PEER_; do
+  printf "ETCD_$side%s\n" TRUSTED_CA_FILE=$pki/ca.crt CERT_FILE=$pki/server.crt KEY_FILE=$pki/server.key CLIENT_CERT_AUTH=true >>/etc/etcd.env
+done
+printf '%s\n' '[Service]' Type=notify EnvironmentFile=/etc/etcd.env ExecStart=/usr/local/bin/etcd Restart=always \
+  '[Install]' WantedBy=multi-user.target >/etc/systemd/system/etcd.service
+systemctl daemon-reload; systemctl enable -q --now etcd"#;
+
+const WAIT_FOR_API_SERVER: &str =
+    r#"until pgrep -a kube-apiserver | grep -qF "$at:2379"; do sleep 0.2; done"#;
+
+fn find_programs(lab: &TestLab) -> String {
+    lab.run(&["fetch-etcd"]).trim_end().to_owned()
+}
+
+/// Replaces the static pod of etcd on node1 by a service on `host`, which has the `address`.
+fn make_etcd_external(lab: &TestLab, host: &str, address: &str) {
+    let run = |on: &str, script: &str| lab.sh(on, &format!("at={address}; {script}"));
+    run("node1", DECLARE_EXTERNAL);
+    let members = lab.etcdctl("node1", &["member", "list"]);
+    let id = members.split(',').next().expect("a member");
+    let url = format!("--peer-urls=https://{address}:2380");
+    lab.etcdctl("node1", &["member", "update", id, &url]);
+    run("node1", STOP_POD);
+
+    if host != "node1" {
+        let mut copy = Command::new("cp");
+        copy.current_dir(lab.disk("node1"))
+            .args(["-a", "--parents", "var/lib/etcd", "etc/kubernetes/pki/etcd"])
+            .arg(lab.disk(host));
+        finish(&mut copy).says(0, &[]);
+        run(
+            "node1",
+            "rm -r /var/lib/etcd; find /etc/kubernetes/pki/etcd -type f ! -name ca.crt -delete",
+        );
+    }
+
+    let programs = find_programs(lab);
+    for name in ["etcd", "etcdctl", "etcdutl"] {
+        let target = lab.disk(host).join("usr/local/bin").join(name);
+        fs::copy(Path::new(&programs).join(name), target).expect("copied");
+    }
+    run(host, START_SERVICE);
+    run("node1", WAIT_FOR_API_SERVER);
+    lab.patiently(&["kubectl", "get", "--raw", "/readyz"]);
+}
+
+/// Writes the inventory with etcd on node2, and with this control-plane host.
+fn declare_own_etcd_host(lab: &TestLab, control_plane: &str) {
+    lab.declare(&[control_plane, "node2"], &["node4"]);
+    let both = format!("{control_plane}: {{}}, node2: {{}}");
+    let text = fs::read_to_string(lab.inventory()).expect("an inventory");
+    // The group of etcd comes first.
+    let text = text.replacen(&both, "node2: {}", 1);
+    let text = text.replacen(&both, &format!("{control_plane}: {{}}"), 1);
+    fs::write(lab.inventory(), text).expect("written");
+}
+
+/// The new machine has another name and another address. The first run is killed.
+#[test]
+#[ignore = "make test-full"]
+fn no_write_is_lost_with_the_control_plane_of_a_living_etcd() {
+    let mut cluster = SmallCluster::start_changed("livingetcd", "10.99.0.13", |lab| {
+        lab.more(&["node2"]);
+        make_etcd_external(lab, "node2", "10.99.0.12");
+        declare_own_etcd_host(lab, "node1");
+    });
+    cluster.lab.more_empty(&["node3"]);
+    let lab = &cluster.lab;
+    lab.patiently(&["kubectl", "create", "configmap", "after-the-backup"]);
+    let process = lab.sh("node2", "pgrep -x etcd");
+    declare_own_etcd_host(lab, "node3");
+    lab.run(&["rm", "node1"]);
+
+    let empty_since = cluster.read_clock();
+    lab.kill_after(&["recover", "--yes"], "forget-old-machines");
+    lab.kopsrun(&["recover", "--yes"]).says(
+        0,
+        &[
+            "was interrupted",
+            "keeps its data",
+            "nothing is left to recover",
+        ],
+    );
+    lab.patiently(&["kubectl", "get", "configmap", "after-the-backup"]);
+    assert_eq!(lab.sh("node2", "pgrep -x etcd"), process);
+    cluster.assert_recovered_with("node3", "node2", &empty_since);
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn one_command_restores_an_etcd_service_and_then_its_control_plane() {
+    let cluster = SmallCluster::start_changed("etcdservice", "10.99.0.11", |lab| {
+        make_etcd_external(lab, "node1", "10.99.0.11");
+    });
+    let lab = &cluster.lab;
+    lab.run(&["replace", "node1"]);
+    lab.run(&["empty", "node1"]);
+
+    let empty_since = cluster.read_clock();
+    let programs = find_programs(lab);
+    let recover = ["recover", "--accept-new-host-key", "node1", "--yes"];
+    let ran = lab.kopsrun(&[&recover[..], &["--programs", programs.as_str()]].concat());
+    ran.says(
+        0,
+        &[
+            "To do: restore etcd",
+            "then rebuild",
+            "nothing is left to recover",
+        ],
+    );
+    cluster.assert_recovered("node1", &empty_since);
+}
