@@ -22,6 +22,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+const STARTED_EMPTY: &str = "the cluster has its old CAs, but OTHER DATA: etcd may have lost its disk and started empty. \
+     From now on this controller takes it for the real cluster; see \"The only member has started empty\" in docs/disaster-recovery.md";
+
 /// Returns the fingerprint of the live cluster. Each CA is read from the first host that has it.
 pub async fn live(etcd: &EtcdCluster, cluster_id: u64) -> ClusterFingerprint {
     let mut print = ClusterFingerprint {
@@ -85,6 +88,10 @@ pub async fn note_seen(
     };
 
     let written = KnownClusters::read(&site.backups).and_then(|mut known| {
+        let before = known.0.get(&site.cluster);
+        if before.is_some_and(|before| has_started_empty(&before.fingerprint, &now.fingerprint)) {
+            sink.warn(None, STARTED_EMPTY.to_owned());
+        }
         known.note(&site.cluster, now);
         known.write(&site.backups)
     });
@@ -96,6 +103,18 @@ pub async fn note_seen(
             ),
         );
     }
+}
+
+/// Returns true if a cluster has its old CAs, but the data of a new Kubernetes.
+fn has_started_empty(before: &ClusterFingerprint, now: &ClusterFingerprint) -> bool {
+    let uids = before
+        .kube_system_uid
+        .as_ref()
+        .zip(now.kube_system_uid.as_ref());
+    let mut paths = now.authorities.keys();
+    uids.is_some_and(|(old, new)| old != new)
+        && paths.any(|path| before.authorities.contains_key(path))
+        && !now.has_other_ca(before)
 }
 
 /// Saves the etcd version after an upgrade, so that `backup list` can show which sets are too old.
@@ -361,5 +380,19 @@ mod tests {
         assert!(may_be(&set(Some("ours")), &meant));
         assert!(!may_be(&set(Some("other")), &meant));
         assert!(may_be(&set(None), &meant), "certificates alone");
+    }
+
+    #[test]
+    fn other_data_under_the_same_ca_is_an_empty_start() {
+        let make_print = |uid: &str, key: &str| ClusterFingerprint {
+            kube_system_uid: Some(uid.to_owned()),
+            authorities: [("/ca.crt".to_owned(), key.to_owned())].into(),
+            ..ClusterFingerprint::default()
+        };
+        let before = make_print("a", "old");
+
+        assert!(has_started_empty(&before, &make_print("b", "old")));
+        assert!(!has_started_empty(&before, &make_print("a", "old")));
+        assert!(!has_started_empty(&before, &make_print("b", "new")));
     }
 }
