@@ -9,13 +9,14 @@ use kopsrun_step_engine::wording::list_some;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-/// What the restored data says about the sandboxes that ran before the restore, by sandbox id.
+/// What the restored data says about the sandboxes that ran before the restore. A sandbox is known by
+/// its host and its id, because a host can report any id.
 #[derive(Debug, Default)]
 pub struct RestoredAddresses {
-    /// The restored data has the addresses of these sandboxes.
-    matching: BTreeSet<String>,
+    /// The addresses that the restored data has for each sandbox.
+    matching: BTreeMap<(String, String), BTreeSet<IpAddr>>,
     /// The addresses of these sandboxes may count as free in the restored data.
-    unrecorded: BTreeSet<String>,
+    unrecorded: BTreeSet<(String, String)>,
 }
 
 impl RestoredAddresses {
@@ -26,13 +27,14 @@ impl RestoredAddresses {
             for sandbox in &host.found.sandboxes {
                 let pod = host.find_pod(pods, &sandbox.pod_uid);
                 // Without dual stack, a pod's status has only one of its sandbox's addresses.
-                let is_matching = pod.is_some_and(|pod| {
+                let matching = pod.filter(|pod| {
                     !pod.addresses.is_empty() && pod.addresses.is_subset(&sandbox.addresses)
                 });
-                if is_matching {
-                    restored.matching.insert(sandbox.id.clone());
+                let key = identify_sandbox(&host.host, sandbox);
+                if let Some(pod) = matching {
+                    restored.matching.insert(key, pod.addresses.clone());
                 } else if sandbox.book == AddressBook::Cluster {
-                    restored.unrecorded.insert(sandbox.id.clone());
+                    restored.unrecorded.insert(key);
                 }
             }
         }
@@ -89,7 +91,8 @@ pub fn compare_addresses(
 
         for sandbox in &host.found.sandboxes {
             let pod = host.find_pod(pods, &sandbox.pod_uid);
-            let is_unrecorded = restored.unrecorded.contains(&sandbox.id);
+            let key = identify_sandbox(&host.host, sandbox);
+            let is_unrecorded = restored.unrecorded.contains(&key);
             let can_restart =
                 !has_wrong_range && pod.is_some_and(|pod| pod.can_restart && !pod.has_host_network);
             if pod.is_none() {
@@ -130,7 +133,8 @@ impl AddressFindings {
     }
 
     /// Leaves the address to one pod: preferably to the one that has it in the restored data, and
-    /// otherwise to one that can't be restarted.
+    /// otherwise to one that can't be restarted. A pod that has it in the restored data never gives
+    /// way, so two such pods are only named.
     fn add_duplicate(
         &mut self,
         address: IpAddr,
@@ -144,12 +148,16 @@ impl AddressFindings {
             .push(format!("{address} ({})", list_some(names)));
 
         users.retain(|user| !user.is_at_fault);
-        users.sort_by_key(|user| {
-            let is_matching = restored.matching.contains(&user.sandbox.id);
-            (!is_matching, user.can_restart)
-        });
-        for user in users.iter().skip(1).filter(|user| user.can_restart) {
-            self.add_replacement(user.host, user.sandbox);
+        let is_matching = |user: &AddressUser<'_>| {
+            let key = identify_sandbox(user.host, user.sandbox);
+            let recorded = restored.matching.get(&key);
+            recorded.is_some_and(|addresses| addresses.contains(&address))
+        };
+        users.sort_by_key(|user| (!is_matching(user), user.can_restart));
+        for user in users.iter().skip(1) {
+            if user.can_restart && !is_matching(user) {
+                self.add_replacement(user.host, user.sandbox);
+            }
         }
     }
 
@@ -182,6 +190,10 @@ impl AddressFindings {
             }
         }
     }
+}
+
+fn identify_sandbox(host: &str, sandbox: &PodSandbox) -> (String, String) {
+    (host.to_owned(), sandbox.id.clone())
 }
 
 fn describe_pod(host: &str, sandbox: &PodSandbox) -> String {

@@ -136,6 +136,25 @@ fn an_address_stays_with_the_pod_that_has_it_in_the_restored_data() {
 }
 
 #[test]
+fn a_host_cannot_claim_the_address_of_a_pod_on_another_host() {
+    let mut hosts = [
+        make_host("a", AddressBook::Cluster, &[("p", "10.0.0.2")]),
+        make_host("b", AddressBook::Cluster, &[("q", "10.0.0.1")]),
+    ];
+    let forged = &mut hosts[0].found.sandboxes[0];
+    forged.addresses.extend(parse_address("10.0.0.1"));
+    forged.id = "q-10.0.0.1".to_owned();
+    let pods = make_pods(&[("p", "a", "10.0.0.2"), ("q", "b", "10.0.0.1")]);
+    assert_eq!(list_restarts(&compare(&hosts, &pods)), ["p"]);
+
+    // The host has also written that address into the status of its own pod.
+    let pods = make_pods(&[("p", "a", "10.0.0.1"), ("q", "b", "10.0.0.1")]);
+    let findings = compare(&hosts, &pods);
+    assert!(findings.to_replace.is_empty());
+    assert_eq!(findings.duplicates, ["10.0.0.1 (p on a, q on b)"]);
+}
+
+#[test]
 fn a_newer_node_is_named_if_its_bridge_is_outside_its_pod_cidr() {
     let mut host = make_host("a", AddressBook::HostLocal, &[]);
     host.node = Some(make_node("a", json!({ "podCIDRs": ["10.0.3.0/24"] })));
