@@ -53,7 +53,7 @@ async fn run(restore: &RestoreContext) -> Result<String, OperationError> {
     };
     let health = match connect.await {
         Ok((kube, nodes)) => {
-            // A kubelet may have registered its node since the marks were set.
+            // The earlier step may have failed, or a kubelet may have registered its node since.
             node_marks::set_marks(restore, &kube, &nodes).await?;
             wait_for_health(restore, &kube).await?
         }

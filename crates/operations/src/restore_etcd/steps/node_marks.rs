@@ -18,6 +18,7 @@ use kopsrun_journal::MessageLevel;
 use kopsrun_state::{ClusterState, PlanOutcome, PlanResult};
 use kopsrun_step_engine::cluster_site::ClusterSite;
 use kopsrun_step_engine::fan_out::join_hosts;
+use kopsrun_step_engine::intents::read_intent;
 use kopsrun_step_engine::step::StepDefinition;
 use kopsrun_step_engine::wording::list_some;
 use kopsrun_step_engine::{OperationError, groups, pause};
@@ -29,6 +30,7 @@ use serde_json::{Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The file in the run record that holds the [`NewestNodes`], or `null` if they are unknown.
+/// It also becomes `null` once the marks are set, because the operator may change them afterwards.
 pub(crate) const INTENT: &str = "nodes.json";
 
 /// The nodes as they were before the restore stopped Kubernetes.
@@ -105,21 +107,58 @@ async fn connect_and_set(restore: &RestoreContext) -> Result<String, OperationEr
     Ok(String::new())
 }
 
-/// Brings the `restored` nodes up to date. It writes only where something differs.
+/// Brings the `restored` nodes up to date. It writes only where something differs, and does not set
+/// the newest marks again after it has succeeded.
 pub(super) async fn set_marks(
     restore: &RestoreContext,
     kube: &KubeClient,
     restored: &[Node],
 ) -> Result<(), OperationError> {
     let site = &restore.cx.site;
+    let mut hosts = groups::control_plane_hosts(site);
     let Some(newest) = &restore.newest_nodes else {
-        let hosts = groups::control_plane_hosts(site);
-        let copies = hosts
-            .iter()
-            .map(|host| copy_role(restore, kube, restored, host));
-        let results = join_hosts(copies.collect()).await;
-        return results.into_iter().collect();
+        return copy_roles(restore, kube, restored, &hosts).await;
     };
+    let run = &restore.cx.run;
+    if read_intent::<Json>(site, run.id(), INTENT)? == Some(Json::Null) {
+        return Ok(());
+    }
+    set_newest_marks(restore, kube, restored, newest).await?;
+
+    // A Node that its kubelet has registered again had no role before the restore either.
+    hosts.retain(|host| {
+        node::find(site, &newest.nodes, host).is_none_or(|own| !node::has_control_plane_label(own))
+    });
+    if !hosts.is_empty() {
+        let nodes = kube.nodes().await?;
+        copy_roles(restore, kube, &nodes, &hosts).await?;
+    }
+
+    run.write_file(INTENT, b"null").map_err(|error| {
+        OperationError::new(format!("{INTENT} of this run can't be written: {error}"))
+    })
+}
+
+async fn copy_roles(
+    restore: &RestoreContext,
+    kube: &KubeClient,
+    nodes: &[Node],
+    hosts: &[String],
+) -> Result<(), OperationError> {
+    let copies = hosts
+        .iter()
+        .map(|host| copy_role(restore, kube, nodes, host));
+    let results = join_hosts(copies.collect()).await;
+    results.into_iter().collect()
+}
+
+async fn set_newest_marks(
+    restore: &RestoreContext,
+    kube: &KubeClient,
+    restored: &[Node],
+    newest: &NewestNodes,
+) -> Result<(), OperationError> {
+    let site = &restore.cx.site;
 
     // Delete first, because a newer node may have the pod CIDR of a removed one.
     let taken = restore.set.manifest.taken;
@@ -131,7 +170,8 @@ pub(super) async fn set_marks(
     let by_name: BTreeMap<_, _> = restored.iter().map(|one| (node::name(one), one)).collect();
     let updates = newest.nodes.iter().map(|wanted| {
         let present = by_name.get(node::name(wanted)).copied();
-        update_node(kube, wanted, present)
+        let kept = KeptMarks::choose(site, &newest.nodes, wanted, present);
+        update_node(kube, wanted, present, kept)
     });
     let updates = join_hosts(updates.collect()).await;
 
@@ -211,24 +251,65 @@ fn is_lasting(taint: &NodeTaint) -> bool {
     !is_temporary(taint) || taint.key == OUT_OF_SERVICE
 }
 
-/// Returns the taints `present`, with the lasting ones replaced by those of `wanted`.
-fn merge_taints(present: &[NodeTaint], wanted: &Node) -> Vec<NodeTaint> {
+/// The restored roles and taints that stay although the newest Node lacks them. A Node that was
+/// deleted and has registered again has lost its marks, but nobody has removed them on purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum KeptMarks {
+    Nothing,
+    All,
+    /// The host is no control-plane host in the inventory, so it must not get that role back.
+    OfWorker,
+}
+
+impl KeptMarks {
+    fn choose(site: &ClusterSite, newest: &[Node], wanted: &Node, present: Option<&Node>) -> Self {
+        if present.is_none_or(|present| present.metadata.uid == wanted.metadata.uid) {
+            return Self::Nothing;
+        }
+        match node::host(site, newest, node::name(wanted)) {
+            Some(host) if !groups::control_plane_hosts(site).contains(&host) => Self::OfWorker,
+            _ => Self::All,
+        }
+    }
+
+    fn has_key(self, key: &str) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::All => key != OUT_OF_SERVICE,
+            Self::OfWorker => key != OUT_OF_SERVICE && !node::is_control_plane_role(key),
+        }
+    }
+}
+
+/// Returns the taints `present`, with the lasting ones that are not `kept` replaced by those of
+/// `wanted`.
+fn merge_taints(present: &[NodeTaint], wanted: &Node, kept: KeptMarks) -> Vec<NodeTaint> {
     let mut added = kube::taints(wanted);
     let mut merged = present.to_vec();
-    merged.retain(|taint| !is_lasting(taint) || added.contains(taint));
+    merged.retain(|taint| {
+        // The API refuses two taints with the same key and effect.
+        let is_rival = |new: &NodeTaint| new.key == taint.key && new.effect == taint.effect;
+        let stays = kept.has_key(&taint.key) && !added.iter().any(is_rival);
+        stays || !is_lasting(taint) || added.contains(taint)
+    });
     added.retain(|taint| is_lasting(taint) && !present.contains(taint));
     merged.extend(added);
     merged
 }
 
 /// Returns the changes to the labels of roles and of maintenance. `None` removes a label.
-fn compare_labels(present: &Node, wanted: &Node) -> BTreeMap<String, Option<String>> {
+fn compare_labels(
+    present: &Node,
+    wanted: &Node,
+    kept: KeptMarks,
+) -> BTreeMap<String, Option<String>> {
     let present = kube::labels(present).use_for_this_node_only();
     let wanted = kube::labels(wanted).use_for_this_node_only();
     let mut changes = BTreeMap::new();
     for (key, value) in present.iter().chain(wanted) {
         let is_mark = key.starts_with(ROLE) || is_maintenance_label(key, value);
-        if is_mark && present.get(key) != wanted.get(key) {
+        let stays = key.starts_with(ROLE) && kept.has_key(key) && !wanted.contains_key(key);
+        if is_mark && !stays && present.get(key) != wanted.get(key) {
             changes.insert(key.clone(), wanted.get(key).cloned());
         }
     }
@@ -246,7 +327,7 @@ fn build_node(wanted: &Node) -> Json {
         "spec": old["spec"],
         "status": { "addresses": old["status"]["addresses"], "nodeInfo": old["status"]["nodeInfo"] },
     });
-    new["spec"]["taints"] = json!(merge_taints(&[], wanted));
+    new["spec"]["taints"] = json!(merge_taints(&[], wanted, KeptMarks::Nothing));
     if let Some(cordon) = cordoned_by(wanted) {
         new["metadata"]["annotations"] = json!({ CORDON: cordon.by });
     }
@@ -276,6 +357,7 @@ async fn update_node(
     kube: &KubeClient,
     wanted: &Node,
     present: Option<&Node>,
+    kept: KeptMarks,
 ) -> Result<(), OperationError> {
     let name = node::name(wanted);
     let present = match present {
@@ -295,13 +377,13 @@ async fn update_node(
     }
 
     let taints = kube::taints(&present);
-    if merge_taints(&taints, wanted) != taints {
+    if merge_taints(&taints, wanted, kept) != taints {
         retaint(kube, name, |now: &[NodeTaint]| {
-            Ok(merge_taints(now, wanted))
+            Ok(merge_taints(now, wanted, kept))
         })
         .await?;
     }
-    let labels = compare_labels(&present, wanted);
+    let labels = compare_labels(&present, wanted, kept);
     if !labels.is_empty() {
         kube.label(name, &labels).await?;
     }
@@ -396,12 +478,12 @@ mod tests {
             &json!({ "taints": [taint("gpu"), taint("node.kubernetes.io/not-ready")], "podCIDR": "10.1.0.0/24" }),
         );
 
-        let merged = merge_taints(&kube::taints(&old), &new);
+        let merged = merge_taints(&kube::taints(&old), &new, KeptMarks::Nothing);
         let keys: Vec<_> = merged.iter().map(|taint| taint.key.as_str()).collect();
         assert_eq!(keys, [unreachable, "gpu"]);
-        assert_eq!(merge_taints(&merged, &new), merged);
+        assert_eq!(merge_taints(&merged, &new, KeptMarks::Nothing), merged);
         assert_eq!(
-            json!(compare_labels(&old, &new)),
+            json!(compare_labels(&old, &new, KeptMarks::Nothing)),
             json!({ "node-role.kubernetes.io/gpu": "", "node-role.kubernetes.io/ingress": null })
         );
 
@@ -409,6 +491,30 @@ mod tests {
             build_node(&new)["spec"],
             json!({ "taints": [taint("gpu")], "podCIDR": "10.1.0.0/24" })
         );
+    }
+
+    #[test]
+    fn a_node_that_has_registered_again_keeps_the_marks_of_the_set() {
+        let cluster =
+            TestCluster::with_inventory("[kube_control_plane]\nnode1\n[kube_node]\nnode4\n");
+        let role = "node-role.kubernetes.io/control-plane";
+        let taints = [role, "gpu", OUT_OF_SERVICE];
+        let taints = taints.map(|key| json!({ "key": key, "effect": "NoSchedule" }));
+
+        for (name, expected, removed) in
+            [("node1", vec![role, "gpu"], 0), ("node4", vec!["gpu"], 1)]
+        {
+            let old = make_node(name, &json!({ role: "" }), &json!({ "taints": taints }));
+            let mut bare = make_node(name, &json!({}), &json!({}));
+            bare.metadata.uid = Some("new".to_owned());
+            let newest = std::slice::from_ref(&bare);
+            let kept = KeptMarks::choose(&cluster.cx.site, newest, &bare, Some(&old));
+
+            let merged = merge_taints(&kube::taints(&old), &bare, kept);
+            let keys: Vec<_> = merged.iter().map(|taint| taint.key.as_str()).collect();
+            assert_eq!(keys, expected);
+            assert_eq!(compare_labels(&old, &bare, kept).len(), removed);
+        }
     }
 
     #[test]
